@@ -200,7 +200,7 @@ pub(crate) struct Clients {
     connections: Mutex<Connections>,
     /// The figures of closed connections by the address without the port. The row without a name has those of unknown
     /// clients.
-    closed: Table,
+    closed: Table<1>,
     hasher: RandomState,
 }
 
@@ -215,7 +215,7 @@ impl Default for Clients {
     fn default() -> Self {
         let hasher = RandomState::default();
         let limits = ShardLimits { rows: CLOSED_CLIENTS_MAX.get(), name_bytes: usize::MAX };
-        let closed = Table::new(1, limits, |_| b"", hasher.clone());
+        let closed = Table::new(limits, |_| b"", hasher.clone());
         Self { tables: Tables::new(&hasher), connections: Mutex::default(), closed, hasher }
     }
 }
@@ -290,8 +290,8 @@ impl Clients {
         let connections = self.connections();
         let prefixes = connections.open.values().map(|open| open.state().prefix_name.capacity());
         let prefixes: usize = prefixes.map(|bytes| bytes.next_multiple_of(16)).sum();
-        let tables = [&self.closed, &self.tables.prefixes, &self.tables.users];
-        let tables: usize = tables.map(Table::memory_bytes).iter().sum();
+        let Tables { prefixes: by_prefix, users: by_user } = &self.tables;
+        let tables = self.closed.memory_bytes() + by_prefix.memory_bytes() + by_user.memory_bytes();
         connections.open.len() * entry + prefixes + tables
     }
 }

@@ -8,6 +8,7 @@ limits::limit! {
 
 /// Returns the prefix of a key: the part up to its last slash, or nothing for a key without a slash.
 #[must_use]
+#[inline]
 pub fn of_key(key: &[u8]) -> &[u8] {
     up_to_slash(&key[..key.len().min(PREFIX_BYTES_MAX.get())])
 }

@@ -14,10 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hasher};
 
-/// Figures by name.
+/// Figures by name, in `SHARDS` parts with separate locks.
 #[derive(Debug)]
-pub(crate) struct Table {
-    shards: Box<[Mutex<Shard>]>,
+pub(crate) struct Table<const SHARDS: usize> {
+    shards: [Mutex<Shard>; SHARDS],
     limits: ShardLimits,
     /// Returns the name of the row into which a row is merged.
     parent: fn(&[u8]) -> &[u8],
@@ -87,15 +87,14 @@ impl Row {
     }
 }
 
-impl Table {
-    /// Creates an empty table. `shards` must be a power of two.
+impl<const SHARDS: usize> Table<SHARDS> {
+    /// Creates an empty table.
     pub(crate) fn new(
-        shards: usize,
         limits: ShardLimits,
         parent: fn(&[u8]) -> &[u8],
         hasher: RandomState,
     ) -> Self {
-        let shards = (0..shards).map(|_| Mutex::default()).collect();
+        let shards = std::array::from_fn(|_| Mutex::default());
         Self { shards, limits, parent, hasher, merging: Mutex::default() }
     }
 
@@ -212,7 +211,7 @@ impl Table {
     #[inline]
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
         // The map of a shard uses the lowest and the highest bits of the hash, so others select the shard.
-        self.shards[id(hash >> 32) as usize & (self.shards.len() - 1)].lock()
+        self.shards[id(hash >> 32) as usize % SHARDS].lock()
     }
 
     fn lock_rows(&self) -> MutexGuard<'_, ()> {

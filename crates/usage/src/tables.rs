@@ -25,8 +25,8 @@ pub(crate) const SHARDS: usize = 16;
 /// The figures by prefix and by user.
 #[derive(Debug)]
 pub(crate) struct Tables {
-    pub prefixes: Table,
-    pub users: Table,
+    pub prefixes: Table<SHARDS>,
+    pub users: Table<SHARDS>,
 }
 
 impl Tables {
@@ -40,8 +40,8 @@ impl Tables {
             name_bytes: USER_BYTES_PER_SHARD_MAX.get(),
         };
         Self {
-            prefixes: Table::new(SHARDS, prefix_limits, prefix::parent, hasher.clone()),
-            users: Table::new(SHARDS, user_limits, |_| b"", hasher.clone()),
+            prefixes: Table::new(prefix_limits, prefix::parent, hasher.clone()),
+            users: Table::new(user_limits, |_| b"", hasher.clone()),
         }
     }
 

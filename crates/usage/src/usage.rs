@@ -41,6 +41,7 @@ impl Usage {
     }
 
     /// Counts a read. `keys` is the number of keys that it has visited, and `bytes` is the size of the response.
+    #[inline]
     pub fn read(&self, sender: Sender<'_>, prefix: &[u8], keys: u64, bytes: u64) {
         let work = [(Counter::Reads, 1), (Counter::ReadKeys, keys), (Counter::ReadBytes, bytes)];
         self.count(sender, prefix, work);
