@@ -176,6 +176,12 @@ pub const TESTS: &[Long] = &[
         steps: &["QUORATE_LISTS=100 cargo xtask test -p quorate-process lists::"],
     },
     Long {
+        name: "large-store",
+        property: "the start, the latency of puts and the memory with stores of 1 GiB and 32 GiB",
+        duration: "10 min",
+        steps: &["scripts/large-store 1 \"$STATE\"", "scripts/large-store 32 \"$STATE\""],
+    },
+    Long {
         name: "fuzz",
         property: "ten minutes of mutated input for each parser of files and messages",
         duration: "2 h",

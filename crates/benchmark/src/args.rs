@@ -268,6 +268,12 @@ pub(crate) struct LeaseKeepalive {
     /// Total number of lease keepalive requests
     #[arg(long, default_value_t = 10_000)]
     pub(crate) total: u64,
+    /// Number of leases, which are renewed in turn; by default, one for each client (not in etcd)
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) leases: Option<u64>,
+    /// Time to live of the leases in seconds, which must exceed the time to grant and renew them (not in etcd)
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) ttl: i64,
     /// Renew on one open stream per client, as the keep-alive loops of clients do (not in etcd)
     #[arg(long)]
     pub(crate) stream: bool,

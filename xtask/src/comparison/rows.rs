@@ -5,7 +5,7 @@
 
 use super::figures::{
     ANON_AFTER, ANON_MAX, BYTES_WRITTEN, CLOSED_LOAD, CORES, CPU, EVENTS, Figure, OPEN_LOAD, P50,
-    P99, PEAK, START, SWITCHES, figure,
+    P99, PEAK, START, SWITCHES, THROUGHPUT, figure,
 };
 
 /// A row of the comparison: a load on a server.
@@ -66,6 +66,10 @@ const MILLION_WITH_PREFIX: &str = "put --batch 100 --total 1000000 --sequential-
 /// 1,000,000 keys without a prefix.
 const MILLION: &str = "put --batch 100 --total 1000000 --sequential-keys \
                        --key-space-size 1000000 --val-size 256 --conns 4 --clients 16";
+
+/// The same keys, with a request for each.
+const MILLION_PUTS: &str = "put --total 1000000 --sequential-keys --key-space-size 1000000 \
+                            --val-size 256 --conns 100 --clients 1000";
 
 /// 1,000,000 revisions of 10,000 keys, of which a compaction removes 99 out of 100.
 const REVISIONS: &str = "put --batch 100 --total 1000000 --sequential-keys \
@@ -287,6 +291,26 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         group: "resources",
+        name: "keys-from-transactions",
+        title: "a server that has received 1,000,000 keys in transactions of 100 puts",
+        prepare: &[MILLION],
+        load: "idle",
+        figures: &[ANON_AFTER.at_most(0.4)],
+        additional_figures: &[PEAK],
+        ..ROW
+    },
+    Row {
+        group: "resources",
+        name: "keys-from-puts",
+        title: "a server that has received 1,000,000 keys in single puts",
+        prepare: &[MILLION_PUTS],
+        load: "idle",
+        figures: &[ANON_AFTER.at_most(0.4)],
+        additional_figures: &[PEAK],
+        ..ROW
+    },
+    Row {
+        group: "resources",
         name: "start",
         title: "from the start without data to the first linearizable read",
         load: "restart",
@@ -335,6 +359,41 @@ pub const ROWS: &[Row] = &[
         title: "put of 256 bytes, one client",
         load: "put --conns 1 --clients 1 --key-space-size 100000 --val-size 256",
         figures: &[BYTES_WRITTEN.at_most(1.0)],
+        ..ROW
+    },
+    Row {
+        group: "scale",
+        name: "clients-4000",
+        title: "put of 256 bytes, 4,000 clients on 100 connections",
+        load: "put --conns 100 --clients 4000 --key-space-size 100000 --val-size 256",
+        figures: &[THROUGHPUT],
+        ..ROW
+    },
+    Row {
+        group: "scale",
+        name: "clients-16000",
+        title: "put of 256 bytes, 16,000 clients on 100 connections",
+        load: "put --conns 100 --clients 16000 --key-space-size 100000 --val-size 256",
+        figures: &[THROUGHPUT],
+        ..ROW
+    },
+    Row {
+        group: "scale",
+        name: "many-watchers",
+        title: "one put of 256 bytes per second to 100,000 watchers of one key, 1,000 streams",
+        load: "watch-fanout --watchers 100000 --streams 1000 --rate 1 --conns 100",
+        figures: &[CPU.with_title("server CPU, us per event")],
+        additional_figures: EVENTS,
+        ..ROW
+    },
+    Row {
+        group: "scale",
+        name: "many-leases",
+        title: "10,000 renewals per second of 1,000,000 leases",
+        load: "lease-keepalive --leases 1000000 --ttl 3600 --stream --rate 10000 \
+               --conns 100 --clients 1000",
+        figures: &[CPU, P99, ANON_MAX],
+        additional_figures: OPEN_LOAD,
         ..ROW
     },
     Row {

@@ -11,13 +11,12 @@ use prost::Message as _;
 
 /// Runs the sub-command.
 pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
-    let mut granting = Grants { ids: Vec::new() };
+    let mut granting = Grants { ttl: flags.ttl, ids: Vec::new() };
     let clients = bench.common.clients;
-    // One lease for each client.
-    let grants = clients as u64;
+    let grants = flags.leases.unwrap_or(clients as u64);
     bench.prepare(&mut granting, clients, grants).context("granting leases")?;
     let kind = if flags.stream { CallKind::Stream } else { CallKind::Once };
-    let mut load = KeepAlives { ids: granting.ids, kind };
+    let mut load = KeepAlives { ttl: flags.ttl, ids: granting.ids, next: 0, kind };
     let mut recorders = [bench.recorder("lease-keepalive")];
     let group = bench.group(&mut load, flags.total, flags.rate);
     let run_length = bench.run_length();
@@ -27,16 +26,14 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
     bench.finish()
 }
 
-/// The time to live of the leases, as in etcd's benchmark. It exceeds the length of usual runs.
-const TTL_SECONDS: i64 = 100;
-
 struct Grants {
+    ttl: i64,
     ids: Vec<i64>,
 }
 
 impl Load for Grants {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
-        let grant = LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 };
+        let grant = LeaseGrantRequest { ttl: self.ttl, id: 0 };
         grant.encode(message).expect("writing to a vector succeeds");
         Call::new(Method::LeaseGrant, 0)
     }
@@ -48,7 +45,10 @@ impl Load for Grants {
 }
 
 struct KeepAlives {
+    ttl: i64,
     ids: Vec<i64>,
+    /// The index of the lease that is renewed next.
+    next: usize,
     kind: CallKind,
 }
 
@@ -57,19 +57,16 @@ const ID: u64 = 2;
 const TTL: u64 = 3;
 
 impl Load for KeepAlives {
-    fn request(
-        &mut self,
-        RequestContext { slot, .. }: RequestContext,
-        message: &mut Vec<u8>,
-    ) -> Call {
-        let renewal = LeaseKeepAliveRequest { id: self.ids[slot % self.ids.len()] };
+    fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
+        let renewal = LeaseKeepAliveRequest { id: self.ids[self.next] };
+        self.next = (self.next + 1) % self.ids.len();
         renewal.encode(message).expect("writing to a vector succeeds");
         Call { method: Method::LeaseKeepAlive, recorder: 0, kind: self.kind }
     }
 
     fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
         // For an unknown lease, the response has a time to live of 0.
-        let is_renewed = scan::number(response, TTL) == TTL_SECONDS;
+        let is_renewed = scan::number(response, TTL) == self.ttl;
         if is_renewed { Step::Done } else { Step::Failed("a lease was not renewed") }
     }
 }

@@ -46,6 +46,7 @@ pub(crate) fn run_restart(common: &Common, flags: &Restart) -> Result<()> {
     let reading = meter.read()?;
     let cost = meter.cost(Meter::at_server_start(started_at), reading, 1)?;
     println!("First response:\t{:.1} ms after the start", seconds * 1e3);
+    crate::bench::print_cost(&cost);
     let figures = json!({
         "load": "restart", "reports": [recorder.figures(seconds)], "seconds": seconds, "cost": cost,
     });
