@@ -79,6 +79,7 @@ pub(crate) fn assemble<P: Peers>(
         metrics: Arc::clone(&shared.metrics),
         results: results.clone(),
         nudge: log_nudge,
+        recorded_index: 0,
     };
     let event_handler =
         ApplyEventHandler { shared: Arc::clone(&shared), peers: peers.clone(), changes, terms };

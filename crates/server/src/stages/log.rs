@@ -27,6 +27,9 @@ pub(crate) struct LogStage {
     pub results: Results,
     /// Wakes the log's thread if the log needs its next segment.
     pub nudge: WakingSender<()>,
+    /// The index of the last snapshot that [`LogStage::record`] has recorded, or 0. An append that was already waiting
+    /// can have a lower commit index. The log must not save that one: a restart would ignore the snapshot.
+    pub recorded_index: u64,
 }
 
 impl Stage for LogStage {
@@ -40,7 +43,7 @@ impl Stage for LogStage {
                     HardState { term: message.term, vote: message.vote, commit: message.commit };
                 save_received(&mut self.stage, &self.snapshotter, &self.metrics, snapshot, state)?;
             }
-            group.push(to_append(message));
+            group.push(to_append(message, self.recorded_index));
         }
         failpoint::hit("raftBeforeSave");
         let busy_before = self.metrics.log.busy_nanos();
@@ -72,6 +75,7 @@ impl LogStage {
             wal.save(&HardState { commit: record.index, ..state }, &[])?;
         }
         wal.save_snapshot(&record)?;
+        self.recorded_index = record.index();
         self.stage.wal_mut().release_lock_to(lock_to);
         // The receiver may have been dropped.
         let _ = done.send(());
@@ -152,9 +156,14 @@ fn save_received(
     Ok(())
 }
 
-/// Converts an append of raft. The stage returns the message once the entries are durable.
-fn to_append(message: Message) -> Append<Message> {
-    let hard_state = HardState { term: message.term, vote: message.vote, commit: message.commit };
+/// Converts an append of raft. If it has a hard state, the commit index is at least `commit_min`. The stage returns the
+/// message once the entries are durable.
+fn to_append(message: Message, commit_min: u64) -> Append<Message> {
+    let mut hard_state =
+        HardState { term: message.term, vote: message.vote, commit: message.commit };
+    if hard_state.term() > 0 && hard_state.commit() < commit_min {
+        hard_state.commit = Some(commit_min);
+    }
     let entries = message.entries.clone();
     Append { hard_state, entries, must_sync: false, token: message }
 }
@@ -183,6 +192,7 @@ mod tests {
             metrics: Arc::default(),
             results: results_tx,
             nudge: WakingSender::new(bounded(1).0, &Parker::new()),
+            recorded_index: 0,
         };
         (log, results)
     }
@@ -213,6 +223,25 @@ mod tests {
             raftpb::wal::Snapshot { index: Some(4), term, conf_state: Some(ConfState::default()) };
         log.record(WalSnapshot { record, lock_to: 0, done }).unwrap();
         assert_eq!((results.len(), recorded.try_recv()), (1, Ok(())));
+        assert_found_after_a_crash(&disk, 4);
+    }
+
+    #[test]
+    fn an_append_with_an_older_commit_index_does_not_invalidate_a_snapshot() {
+        let disk = MemFs::new();
+        let (mut log, _results) = log_stage(&disk);
+        let (term, vote) = (Some(1), Some(0));
+        let entry = |index: u64| Entry { index: Some(index), term, ..Entry::default() };
+        let append = |entries: Vec<Entry>, commit: u64| {
+            vec![Message { entries, term, vote, commit: Some(commit), ..Message::default() }]
+        };
+        log.run(append((1..=5).map(entry).collect(), 1)).unwrap();
+        let (done, _recorded) = tokio::sync::oneshot::channel();
+        let record =
+            raftpb::wal::Snapshot { index: Some(4), term, conf_state: Some(ConfState::default()) };
+        log.record(WalSnapshot { record, lock_to: 0, done }).unwrap();
+        // Raft created this append before entry 4 was committed.
+        log.run(append(vec![entry(6)], 2)).unwrap();
         assert_found_after_a_crash(&disk, 4);
     }
 
