@@ -7,7 +7,6 @@ use crate::connect::tls;
 use crate::exit::Exit;
 use crate::size::size;
 use api::mvccpb::KeyValue;
-use bytes::Bytes;
 use client::Client;
 use go::{parse_int, quote};
 use std::cmp::Ordering;
@@ -85,16 +84,18 @@ struct Branch {
 }
 
 impl Branch {
-    /// Adds a key. If it has more than [`DEPTH_MAX`] parts, the last level contains the rest of the key.
-    fn insert(&mut self, key: &str, value: i64) {
+    /// Adds a key. If it has more than [`DEPTH_MAX`] parts, the last level contains the rest of the key. Each part
+    /// is quoted separately, so a key that needs quotes is in the same branch as other keys with its prefix.
+    fn insert(&mut self, key: &[u8], value: i64) {
         let (mut branch, mut rest) = (self, key);
         for _ in 1..DEPTH_MAX {
-            let Some(slash) = rest.find('/').filter(|slash| slash + 1 < rest.len()) else { break };
+            let slash = rest.iter().position(|byte| *byte == b'/');
+            let Some(slash) = slash.filter(|slash| slash + 1 < rest.len()) else { break };
             let (part, after) = rest.split_at(slash + 1);
-            branch = branch.children.entry(part.to_owned()).or_default();
+            branch = branch.children.entry(printable_part(part)).or_default();
             rest = after;
         }
-        branch.children.entry(rest.to_owned()).or_default().value = Some(value);
+        branch.children.entry(printable_part(rest)).or_default().value = Some(value);
     }
 
     fn count(&self) -> usize {
@@ -127,7 +128,7 @@ pub(crate) async fn tree(call: &mut Call) -> Result<(), Exit> {
     let mut root = Branch::default();
     read_pages(&client, &prefix, 0, |page| {
         for KeyValue { key, value, .. } in page {
-            root.insert(&printable_key(&key), i64::try_from(value.len()).unwrap_or(i64::MAX));
+            root.insert(&key, i64::try_from(value.len()).unwrap_or(i64::MAX));
         }
         Ok(())
     })
@@ -137,11 +138,12 @@ pub(crate) async fn tree(call: &mut Call) -> Result<(), Exit> {
     call.io.print(lines)
 }
 
-/// Returns a key on one line, quoted if necessary.
-fn printable_key(key: &Bytes) -> String {
-    let quoted = quote(key);
+/// Returns a part of a key on one line, quoted if necessary. Unlike `key_text`, never shortens it: different parts must
+/// be different branches.
+fn printable_part(part: &[u8]) -> String {
+    let quoted = quote(part);
     let plain = quoted.trim_matches('"');
-    if plain.as_bytes() == &key[..] { plain.to_owned() } else { quoted }
+    if plain.as_bytes() == part && !plain.ends_with(' ') { plain.to_owned() } else { quoted }
 }
 
 #[cfg(test)]
@@ -172,7 +174,7 @@ mod tests {
     fn levels() {
         let mut root = Branch::default();
         for (key, size) in [("/a/b", 1), ("/a/c/d", 20), ("/a/c/e", 3), ("x", 4)] {
-            root.insert(key, size);
+            root.insert(key.as_bytes(), size);
         }
         let drawn = |depth| {
             let mut lines = String::new();
@@ -183,10 +185,22 @@ mod tests {
         assert_eq!(drawn(0), all);
         assert_eq!(drawn(2), "/\n  a/  3 keys\nx  4 B\n");
     }
+
+    #[test]
+    fn only_the_parts_of_a_key_that_need_quotes_are_quoted() {
+        let mut root = Branch::default();
+        for key in ["/a/b\n", "/a/c", "/a/d "] {
+            root.insert(key.as_bytes(), 1);
+        }
+        let mut lines = String::new();
+        root.draw(0, 0, &mut lines);
+        assert_eq!(lines, "/\n  a/\n    \"b\\n\"  1 B\n    \"d \"  1 B\n    c  1 B\n");
+    }
+
     #[test]
     fn a_key_with_very_many_slashes_has_a_limited_depth() {
         let mut root = Branch::default();
-        root.insert(&"/".repeat(1_000_000), 1);
+        root.insert("/".repeat(1_000_000).as_bytes(), 1);
         let mut lines = String::new();
         root.draw(0, 0, &mut lines);
         assert_eq!(lines.lines().count(), DEPTH_MAX);
