@@ -20,14 +20,21 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let keep = keep.ok_or_else(|| Exit::bad_args("--keep must be at least 1"))?;
     let new = Utc::now().format(NAME).to_string();
     delete_incomplete_backups(&folder);
+    // List the folder before saving. Otherwise, two concurrent commands could each delete the new backup of the other.
+    // With this order, the backup that is completed last always remains.
+    let surplus = surplus_backups(&folder, &new, keep);
     save_as(call, &folder.join(&new)).await?;
     let failed = |error: io::Error| {
         let why = io_error_text(&error);
         Exit::error(format!("could not delete old backups in {} ({why})", folder.display()))
     };
-    for file in surplus_backups(&folder, &new, keep).map_err(failed)? {
-        std::fs::remove_file(&file).map_err(failed)?;
-        call.io.print(format!("Deleted {}\n", file.display()))?;
+    for file in surplus.map_err(failed)? {
+        match std::fs::remove_file(&file) {
+            Ok(()) => call.io.print(format!("Deleted {}\n", file.display()))?,
+            // A concurrent command has deleted it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(failed(error)),
+        }
     }
     Ok(())
 }
@@ -64,6 +71,7 @@ fn is_backup(name: &str) -> bool {
 mod tests {
     use super::*;
     use crate::testing::TestServer;
+    use crate::{CommandLine, Io, QUORATECTL};
     use api::etcdserverpb::SnapshotResponse;
     use aws_lc_rs::digest::{SHA256, digest};
     use fake_server::Outcome;
@@ -102,6 +110,46 @@ mod tests {
         let output = test_server.succeed(&["snapshot", "rotate", path, "--keep", "1"], "");
         assert!(output.ends_with(&format!("Deleted {}\n", later.display())), "{output}");
         assert_eq!(fs::read_dir(folder.path()).expect("the folder exists").count(), 1);
+    }
+
+    /// An output that simulates a concurrent command, which finishes when the tested command reports its new backup.
+    struct ConcurrentCommand {
+        saves: PathBuf,
+        deletes: PathBuf,
+    }
+
+    impl io::Write for ConcurrentCommand {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            if bytes.starts_with(b"Snapshot saved") {
+                fs::write(&self.saves, "")?;
+                fs::remove_file(&self.deletes)?;
+            }
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn the_new_backup_of_a_concurrent_command_is_kept() {
+        let (test_server, folder) = (TestServer::start(), tempfile::tempdir().expect("a folder"));
+        let [old, concurrent] =
+            ["2025-01-01T000000Z.db", "2026-01-01T000000Z.db"].map(|name| folder.path().join(name));
+        fs::write(&old, "").expect("the file is written");
+        test_server.server.set_next_outcome("Snapshot", snapshot());
+        let words = ["snapshot", "rotate", folder.path().to_str().expect("a path"), "--keep", "1"];
+        let endpoints = ("ETCDCTL_ENDPOINTS".to_owned(), test_server.address.to_string());
+        let command_line = CommandLine {
+            program: "quoratectl".to_owned(),
+            words: words.iter().map(|word| word.as_bytes().to_vec()).collect(),
+            env: std::iter::once(endpoints).collect(),
+        };
+        let output = Box::new(ConcurrentCommand { saves: concurrent.clone(), deletes: old });
+        assert_eq!(QUORATECTL.run(command_line, Io { output, ..Io::none() }), 0);
+        assert!(concurrent.exists());
+        assert_eq!(fs::read_dir(folder.path()).expect("the folder exists").count(), 2);
     }
 
     #[test]
