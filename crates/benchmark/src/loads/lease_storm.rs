@@ -28,8 +28,10 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseStorm) -> Result<()> {
     let expire_at = Instant::now() + flags.after;
     let mut grants =
         Grants { expire_at, requested_at: Vec::new(), leases: Vec::new(), is_too_late: false };
-    bench.prepare(&mut grants, clients, flags.leases).context("granting")?;
+    let granted = bench.prepare(&mut grants, clients, flags.leases);
+    // Check this first: a late grant also fails, because the server increases its short time to live.
     ensure!(!grants.is_too_late, "granting the leases takes longer than --after");
+    granted.context("granting")?;
     let Grants { leases, .. } = grants;
     let batches = (leases.len() as u64).div_ceil(BATCH as u64);
     let mut keys = Keys { leases: &leases };
@@ -75,11 +77,28 @@ fn wait_until(bench: &mut Bench, time: Instant) -> Result<()> {
         if left.is_zero() {
             return Ok(());
         }
-        for nth in 0..bench.pool.wait(Some(left))? {
+        let ready = bench.pool.wait(Some(left))?;
+        if Instant::now() >= time {
+            // An expiry is no longer too early. The data stays in the socket for `record_expiries`.
+            return Ok(());
+        }
+        for nth in 0..ready {
             bench.pool.receive(nth, &mut events);
-            ensure!(events.list().is_empty(), "a lease has expired too early");
+            if let Some(event) = events.list().first() {
+                return Err(early_event_error(&event.kind));
+            }
         }
         bench.pool.flush();
+    }
+}
+
+/// Returns the error for an event of the watch call before the first lease may expire.
+fn early_event_error(kind: &EventKind) -> anyhow::Error {
+    match kind {
+        EventKind::Message(..) | EventKind::Counted(_) => {
+            anyhow::anyhow!("a lease has expired too early")
+        }
+        EventKind::Ended(result) => anyhow::anyhow!("the watch ended: {result:?}"),
     }
 }
 
@@ -217,5 +236,22 @@ impl Load for Keys<'_> {
 
     fn response(&mut self, _: usize, response: &[u8], _: &mut Vec<u8>) -> Step {
         check_revision(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_connection_is_not_reported_as_an_early_expiry() {
+        let lost = EventKind::Ended(Err(Failure::new(Code::Unavailable, "connection lost")));
+        let error = early_event_error(&lost).to_string();
+        assert!(
+            error.starts_with("the watch ended") && error.contains("connection lost"),
+            "{error}"
+        );
+        let error = early_event_error(&EventKind::Message(0, 1)).to_string();
+        assert_eq!(error, "a lease has expired too early");
     }
 }
