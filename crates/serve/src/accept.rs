@@ -213,6 +213,9 @@ mod tests {
             child.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
             let output = child.output().expect("it can be started");
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            // The child also succeeds if no test has this name.
+            let report = String::from_utf8_lossy(&output.stdout);
+            assert!(report.contains(" 1 passed"), "{report}");
             return;
         }
         let (member, logs) = (Member::start().await, Logs::record("quorate_serve"));
