@@ -223,9 +223,11 @@ mod tests {
         drop(stream);
         // This client does not even wait for the size.
         drop(ImageStream::of(image(), Arc::clone(&metrics)).now_or_never());
-        while metrics.images_open.get() > 0 {
+        // Each thread owns a reference to the metrics, even before it has counted its image as open.
+        while Arc::strong_count(&metrics) > 1 {
             tokio::task::yield_now().await;
         }
+        assert_eq!(metrics.images_open.get(), 0);
     }
 
     #[tokio::test]
