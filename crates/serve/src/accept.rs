@@ -52,6 +52,8 @@ pub async fn run(
             }
         }));
     }
+    // Close the port first, so that new clients try another member instead of waiting in the backlog.
+    drop(listener);
     while connections.join_next().await.is_some() {}
 }
 
@@ -60,6 +62,7 @@ mod tests {
     use super::*;
     use crate::client_stream::HALF_CLOSED_TIMEOUT;
     use crate::config::Http2Limits;
+    use crate::connection::CLIENT_STOP_TIMEOUT;
     use crate::http::{Access, Http};
     use crate::metrics::Metrics;
     use crate::testing::Member;
@@ -71,7 +74,7 @@ mod tests {
     use std::time::Duration;
     use testkit::Logs;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
+    use tokio::net::{TcpStream, UnixStream};
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
     use tokio_tungstenite::client_async;
@@ -198,6 +201,33 @@ mod tests {
         timeout(TIMEOUT, port.client_accepted()).await.expect("a connection");
         let stopped = timeout(Duration::from_secs(5), port.close()).await;
         stopped.expect("the handshake does not continue");
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_stopping_server_closes_its_port_before_it_waits_for_open_requests() {
+        let _limit = CLIENT_STOP_TIMEOUT.set(TIMEOUT);
+        let (member, folder) = (Member::start().await, tempfile::tempdir().expect("a folder"));
+        let path = folder.path().join("socket");
+        let endpoint = Endpoint::Unix(path.clone());
+        let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
+        let port = Port::open(listener.expect("a new socket"), with_json(&member));
+        let mut stream = UnixStream::connect(&path).await.expect("an open port");
+        let body = r#"{"create_request":{"key":"YQ=="}}"#;
+        let head = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length";
+        let request = format!("{head}: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).await.expect("an open connection");
+        let mut response = Vec::new();
+        while !response.ends_with(b"}\n\r\n") {
+            response.push(stream.read_u8().await.expect("the watch is created"));
+        }
+        port.stop.send(true).expect("the port is open");
+        // A listener removes the file of its socket when it is closed.
+        while path.exists() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(!port.accepting.is_finished(), "the watch is still open");
+        port.accepting.abort();
         member.server.stop().await;
     }
 

@@ -44,7 +44,7 @@ limits::limit! {
     const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
 
     /// Time for the remaining requests of a client when the server stops.
-    const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 }
 
 /// The API that a port serves. Clones are cheap.
