@@ -1,4 +1,5 @@
-//! The error type, which distinguishes failures of the disk, the file, and the source of a new file.
+//! The error type, which distinguishes I/O errors, invalid files, and errors of the [`Source`](crate::Source) that
+//! provides the data for a new file.
 
 /// Result of an operation.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -60,7 +61,7 @@ pub enum Error {
 
     /// The buckets or keys from the source are not in ascending order, or occur twice.
     #[error(
-        "key {} of bucket {} comes after {}",
+        "key {} of bucket {} is not greater than the previous key {}",
         .key.escape_ascii(), .bucket.escape_ascii(), .after.escape_ascii()
     )]
     Order {
@@ -74,7 +75,7 @@ pub enum Error {
 
     /// The source returned a key that is empty or longer than [`crate::KEY_BYTES_MAX`].
     #[error(
-        "a key of bucket {} that begins with {} has {bytes} bytes, allowed are 1 to 32768",
+        "in bucket {}, the key that begins with {} has {bytes} bytes, but must have 1 to 32768",
         .bucket.escape_ascii(), .start.escape_ascii()
     )]
     KeyLength {
@@ -88,7 +89,7 @@ pub enum Error {
 
     /// The source returned a value longer than [`crate::VALUE_BYTES_MAX`].
     #[error(
-        "the value of key {} of bucket {} has {bytes} bytes, allowed are 2147483646",
+        "the value of key {} of bucket {} has {bytes} bytes, the limit is 2147483646",
         .key.escape_ascii(), .bucket.escape_ascii()
     )]
     ValueLength {

@@ -171,24 +171,30 @@ fn invalid_input_is_reported() {
         let error = measure(&mut source, PageBytes::default()).unwrap_err().to_string();
         assert_eq!(error, wanted);
     };
-    check(list(&[("b", 1), ("a", 1)]), "key a of bucket bucket comes after b");
-    check(list(&[("b", 1), ("b", 1)]), "key b of bucket bucket comes after b");
+    check(
+        list(&[("b", 1), ("a", 1)]),
+        "key a of bucket bucket is not greater than the previous key b",
+    );
+    check(
+        list(&[("b", 1), ("b", 1)]),
+        "key b of bucket bucket is not greater than the previous key b",
+    );
     check(
         list(&[("", 1)]),
-        "a key of bucket bucket that begins with  has 0 bytes, allowed are 1 to 32768",
+        "in bucket bucket, the key that begins with  has 0 bytes, but must have 1 to 32768",
     );
     let long = "k".repeat(32769);
     let start = &long[..64];
     check(
         list(&[(&long, 1)]),
         &format!(
-            "a key of bucket bucket that begins with {start} has 32769 bytes, allowed are 1 to \
-             32768"
+            "in bucket bucket, the key that begins with {start} has 32769 bytes, but must \
+             have 1 to 32768"
         ),
     );
     measure(&mut list(&[(&long[1..], 1)]), PageBytes::default()).unwrap();
     let two = List(vec![(b"b".to_vec(), Vec::new()), (b"a".to_vec(), Vec::new())]);
-    check(two, "key a of bucket  comes after b");
+    check(two, "key a of bucket  is not greater than the previous key b");
 }
 
 #[test]
@@ -206,7 +212,7 @@ fn a_value_may_have_as_many_bytes_as_in_bbolt() {
     let error = measure(&mut Large, PageBytes::default()).unwrap_err().to_string();
     assert_eq!(
         error,
-        "the value of key k of bucket b has 2147483647 bytes, allowed are 2147483646"
+        "the value of key k of bucket b has 2147483647 bytes, the limit is 2147483646"
     );
 }
 
