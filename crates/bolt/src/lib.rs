@@ -1,8 +1,9 @@
 //! Reads bbolt files page by page, and writes complete new ones.
 //!
 //! etcd's data directory contains such a database file, `snapshot save` creates one, and members send one to each other
-//! as a snapshot. [`Reader`] reads a file and checks every number in it. [`write_image`] creates a new file from any
-//! [`Source`] of sorted buckets and keys. Any [`ReadAt`] can be read, and any [`std::io::Write`] can be written.
+//! as a snapshot. [`Reader`] reads a file and checks its page ids, offsets and lengths. [`write_image`] creates a new
+//! file from any [`Source`] of sorted buckets and keys. The crate opens no files: it reads from a [`ReadAt`], and
+//! writes to a [`std::io::Write`].
 //!
 //! The crate is not a storage engine, and never changes an existing file. It does not interpret the content of the
 //! buckets; `crates/apply` does. `docs/formats/db.md` describes the format.

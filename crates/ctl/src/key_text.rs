@@ -1,5 +1,5 @@
-//! Text from clients and servers for people: keys, names and errors. Control characters, invalid UTF-8 and marks for
-//! right-to-left text could change the terminal's output, and a space at the end of a key would be invisible.
+//! Escapes keys, names and error messages for a terminal. Control characters, invalid UTF-8 and marks for right-to-left
+//! text could change the terminal's output, and a space at the end of a key would be invisible.
 
 use go::quote;
 
@@ -15,6 +15,7 @@ pub(crate) fn key_text(key: &[u8]) -> String {
     }
     let quoted = quote(key);
     let plain = &quoted[1..quoted.len() - 1];
+    // A key with another first character could look like a label of the output, such as `-` or `(other)`.
     let is_plain = plain.as_bytes() == key
         && plain.starts_with(|first: char| first.is_alphanumeric() || "/_.".contains(first))
         && !plain.contains(' ');

@@ -13,7 +13,7 @@ pub fn member_id(peer_urls: &[&str], cluster_token: &str, unix_seconds: Option<u
     let mut urls = peer_urls.to_vec();
     urls.sort_unstable();
     let seconds = unix_seconds.map(|seconds| seconds.to_string()).unwrap_or_default();
-    first_8_bytes(&[&urls.concat(), cluster_token, &seconds].concat().into_bytes())
+    sha1_prefix(&[&urls.concat(), cluster_token, &seconds].concat().into_bytes())
 }
 
 /// Returns a cluster's id: the first 8 bytes of the SHA-1 hash of its initial members' ids in ascending order, each as
@@ -22,12 +22,12 @@ pub fn member_id(peer_urls: &[&str], cluster_token: &str, unix_seconds: Option<u
 pub fn cluster_id(member_ids: &[u64]) -> u64 {
     let mut ids = member_ids.to_vec();
     ids.sort_unstable();
-    first_8_bytes(&ids.into_iter().flat_map(u64::to_be_bytes).collect::<Vec<_>>())
+    sha1_prefix(&ids.into_iter().flat_map(u64::to_be_bytes).collect::<Vec<_>>())
 }
 
-/// Returns the first 8 bytes of the SHA-1 hash of `text`, as a big-endian number.
-fn first_8_bytes(text: &[u8]) -> u64 {
-    let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
+/// Returns the first 8 bytes of the SHA-1 hash of `bytes`, as a big-endian number.
+fn sha1_prefix(bytes: &[u8]) -> u64 {
+    let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
     hash.as_ref().iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
 }
 
@@ -73,6 +73,10 @@ mod tests {
         let urls = ["http://b:1", "http://a:1"];
         assert_eq!(member_id(&urls, "", None), member_id(&[urls[1], urls[0]], "", None));
         assert_ne!(member_id(&urls, "", Some(1)), member_id(&urls, "", Some(2)));
+    }
+
+    #[test]
+    fn invalid_ids_are_rejected() {
         for bad in ["", "+1", "-1", "xyz", "10000000000000000"] {
             assert_eq!(parse_id(bad), None, "{bad}");
         }

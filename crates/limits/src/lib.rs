@@ -63,7 +63,8 @@ impl<T: Value> Limit<T> {
 }
 
 /// Declares limits. Each one is a constant of type [`Limit`], with its value in release builds and the least value that
-/// tests may choose. The documentation of the constant gives the reason for the value.
+/// may be drawn from a seed. `least` is no minimum for a test that sets the limit itself. The documentation of the
+/// constant gives the reason for the value.
 ///
 /// ```
 /// # use quorate_limits as limits;

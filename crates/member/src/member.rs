@@ -14,7 +14,7 @@ use std::fmt::Write;
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// The member's id, which is never 0.
+    /// The member's id. It is never 0 in a cluster, but JSON without an id is parsed as 0.
     pub id: u64,
     /// The URLs on which the member listens for peers.
     pub peer_urls: Vec<String>,
@@ -29,14 +29,15 @@ pub struct Member {
 /// The decoded field `context` of a membership change ([`raftpb::ConfChange`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
-    /// The member. Only its id is set in a promotion.
+    /// The member. For a promotion, all fields except the id are empty.
     pub member: Member,
-    /// Whether the change promotes a learner. For raft, both are the same change: it adds a voter.
+    /// Whether the change promotes a learner. Raft has the same change type for promoting a learner and for adding a
+    /// voter, and this field distinguishes them.
     pub is_promote: bool,
 }
 
-/// The reason why a write to a [`String`] cannot fail.
-const WRITES: &str = "writing to a string succeeds";
+/// The panic message for writes to a [`String`], which cannot fail.
+const STRING_WRITE_SUCCEEDS: &str = "writing to a string succeeds";
 
 impl Member {
     /// Creates a voter. Its id is computed by [`member_id`]: for an initial member of a cluster, from the peer URLs and
@@ -50,7 +51,8 @@ impl Member {
         Self { id, peer_urls, name, ..Self::default() }
     }
 
-    /// Returns true if the member has ever started: its name is published at the first start.
+    /// Returns true if the member has a name. A member that was added to a running cluster publishes its name at its
+    /// first start. Compat: an initial member has a name from the beginning, so it always counts as started.
     #[must_use]
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
@@ -89,7 +91,7 @@ impl Member {
 
     /// Writes the member. `more` follows the last field: it is empty, or contains fields that start with a comma.
     fn push_json(&self, out: &mut String, more: &str) {
-        write!(out, "{{\"id\":{},", self.id).expect(WRITES);
+        write!(out, "{{\"id\":{},", self.id).expect(STRING_WRITE_SUCCEEDS);
         self.push_raft_attributes(out);
         self.push_attributes(out);
         out.push_str(more);
@@ -167,11 +169,11 @@ pub fn conf_state_json(state: &ConfState) -> String {
     ];
     let mut out = String::from("{");
     for (name, ids) in lists.into_iter().filter(|(_, ids)| !ids.is_empty()) {
-        write!(out, "\"{name}\":").expect(WRITES);
-        push_list(&mut out, ids, |out, id| write!(out, "{id}").expect(WRITES));
+        write!(out, "\"{name}\":").expect(STRING_WRITE_SUCCEEDS);
+        push_list(&mut out, ids, |out, id| write!(out, "{id}").expect(STRING_WRITE_SUCCEEDS));
         out.push(',');
     }
-    write!(out, "\"auto_leave\":{}}}", state.auto_leave()).expect(WRITES);
+    write!(out, "\"auto_leave\":{}}}", state.auto_leave()).expect(STRING_WRITE_SUCCEEDS);
     out
 }
 
@@ -184,6 +186,7 @@ impl<'de> Deserialize<'de> for Context {
 impl<'de> Fields<'de> for Context {
     fn read_field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<bool, A::Error> {
         let member = &mut self.member;
+        // `name` is in lower case, because Go ignores the case of field names.
         match name {
             "id" => read_value(map, &mut member.id),
             "peerurls" => read_strings(map, &mut member.peer_urls),

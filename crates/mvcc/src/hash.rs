@@ -5,10 +5,19 @@
 //! members have already removed a record that others still have. `is_included` excludes such records, so that all
 //! members compute the same hash.
 //!
+//! A key's *kept* revision is the put that a read at the revision of the hash finds (etcd's map `keep`). Up to the
+//! revision of the hash, the hash includes:
+//! - all records above the compact revision;
+//! - of the other records, only those of kept revisions. Compat: this omits a record that was live at the compaction
+//!   and was replaced later, although all members still have it.
+//!
+//! Compat: if no key has a kept revision, the second group consists of the records that were live at the compaction.
+//!
 //! [`HashJob`] computes the hash in steps, from a pinned store and a copy of the index, while writes and compactions
 //! continue.
 //!
-//! Invariant: the caller pins the store before a compaction removes records that this copy of the index contains.
+//! Invariant: the pinned store has a record for each revision in the copy of the index. So the caller must pin the
+//! store before a compaction removes any of them.
 
 use crate::index::{Index, KeyRange};
 use crate::{Error, Result};
@@ -34,9 +43,9 @@ pub struct KeyHash {
 pub(crate) struct Parameters {
     pub compact_revision: i64,
     pub revision: i64,
-    /// True for the hash that a compaction computes, and false for that of a request. Compat: if a key was deleted
-    /// exactly at `revision`, its deletion counts as a kept revision only for a compaction. This matters only for
-    /// [`KeptRevisions::any`].
+    /// True for the hash that a compaction computes, and false for that of a request. Compat: for a compaction, a
+    /// deletion exactly at `revision` also counts as a kept revision. This only affects
+    /// [`KeptRevisions::has_kept_revision`], and so the choice between the two lists.
     pub by_compaction: bool,
 }
 
@@ -60,21 +69,21 @@ pub(crate) struct HashJob {
 enum Stage {
     /// Collects the kept revisions from the index, continuing at this key.
     CollectKept(Vec<u8>),
-    /// Hashes the records of the pinned store. `Merge` contains the revisions up to the compact revision that are
-    /// included.
+    /// Hashes the records of the pinned store. A record up to the compact revision is included only if `Merge` contains
+    /// its revision.
     Scan(PinScan, Merge),
 }
 
-/// The revisions up to the compact revision that can be included in the hash. [`KeptRevisions::select`] returns one of
-/// the two lists.
+/// Two lists of revisions, both limited to the compact revision. [`KeptRevisions::select`] chooses the list that the
+/// hash includes.
 #[derive(Debug, Default)]
 struct KeptRevisions {
-    /// Revisions that are live at the revision of the hash.
+    /// The kept revisions: those that are live at the revision of the hash.
     live_at_hash: Runs,
     /// Revisions that are live at the compact revision.
     live_at_compaction: Runs,
-    /// True if any revision is kept, including those above the compact revision.
-    any: bool,
+    /// True if any key has a kept revision, even one that is above the compact revision and so in neither list.
+    has_kept_revision: bool,
 }
 
 /// Sorted runs of revisions, one for each step of the computation. Sorting a million revisions at once would delay
@@ -154,7 +163,7 @@ impl HashJob {
                 true => history.kept(revision),
                 false => history.at(revision),
             };
-            kept.any |= kept_item.is_some();
+            kept.has_kept_revision |= kept_item.is_some();
             let kept_item = kept_item.filter(|item| item.main() <= compact_revision);
             kept.live_at_hash.all.extend(kept_item.map(|item| item.revision()));
             let live = history.at(compact_revision).map(|item| item.revision());
@@ -168,11 +177,12 @@ impl HashJob {
 }
 
 impl KeptRevisions {
-    /// Returns the revisions up to the compact revision that are included.
+    /// Returns the list that the hash includes.
     fn select(self) -> Merge {
-        // Compat: if no revision is kept, etcd includes all records of its file. Up to the compact
+        // Compat: if no revision is kept, etcd includes all records of the bucket `key`. Up to the compact
         // revision, these are the records that were live at the compaction.
-        let Runs { all, ends } = if self.any { self.live_at_hash } else { self.live_at_compaction };
+        let Runs { all, ends } =
+            if self.has_kept_revision { self.live_at_hash } else { self.live_at_compaction };
         let starts = std::iter::once(0).chain(ends.iter().copied());
         // A step that has found no revision has an empty run.
         let runs = starts.zip(&ends).filter(|(start, end)| start < end);

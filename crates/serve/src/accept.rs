@@ -90,7 +90,8 @@ mod tests {
         keepalive_timeout: Duration::from_secs(20),
     };
 
-    /// An open port with permits for two connections: one client, and the next connection.
+    /// An open port with two permits. [`run`] acquires a permit before it accepts a connection, so no permit is
+    /// available while one client is connected.
     struct Port {
         permits: ConnectionPermits,
         stop: watch::Sender<bool>,
@@ -132,7 +133,7 @@ mod tests {
         (listener, address)
     }
 
-    /// Returns the calls of a member over gRPC and JSON.
+    /// Returns an API that serves gRPC and JSON for a member.
     fn with_json(member: &Member) -> Api {
         let metrics = Arc::new(Metrics::new(false));
         let grpc = Api::grpc(&member.server, Arc::clone(&metrics.requests), LIMITS);
@@ -158,7 +159,7 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// An idle watch writes nothing, so that a failed write cannot end it.
+    /// An idle watch writes nothing, so the server cannot detect the disconnection by a failed write.
     #[tokio::test]
     async fn an_idle_watch_ends_when_its_client_disconnects() {
         let _limit = HALF_CLOSED_TIMEOUT.set(Duration::from_millis(100));
@@ -187,7 +188,7 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Otherwise, a client that only opens connections could delay the stop.
+    /// If the server waited for handshakes, a client that only opens connections could delay the stop.
     #[tokio::test]
     async fn a_stopping_server_does_not_wait_for_handshakes() {
         let (member, folder) = (Member::start().await, tempfile::tempdir().expect("a folder"));
@@ -234,7 +235,7 @@ mod tests {
     /// This variable is set in the process without free file descriptors.
     const CHILD: &str = "QUORATE_TEST_ACCEPT";
 
-    /// The limit of open files applies to all tests of a process, so this test starts its own program again.
+    /// The limit of open files applies to all tests of a process, so this test runs itself in a child process.
     #[tokio::test]
     async fn a_port_accepts_connections_after_an_error() {
         if std::env::var_os(CHILD).is_none() {

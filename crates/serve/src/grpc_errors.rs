@@ -21,8 +21,8 @@ pub(crate) fn reject_non_grpc<B>(request: &Request<B>) -> Option<Response> {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     let content_type =
         content_type.and_then(|content_type| content_type.to_str().ok()).unwrap_or_default();
-    // Over HTTP/2 without TLS, a request can only be a gRPC call with a wrong content type. Over
-    // HTTP/1 or TLS, it can also be for a web page, which does not exist.
+    // HTTP/2 without TLS is only for gRPC, so another content type receives a gRPC error. Over
+    // HTTP/1 or TLS, the client may have requested a web page, so it receives status 404.
     let is_plain_http2 =
         request.version() == Version::HTTP_2 && request.uri().scheme_str() != Some("https");
     let is_grpc = request.version() == Version::HTTP_2 && is_grpc_content_type(content_type);
@@ -43,7 +43,10 @@ fn is_grpc_content_type(content_type: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['+', ';']))
 }
 
-/// Returns true if a request is a gRPC call. Compat: like etcd, searches the whole content type.
+/// Returns true if the content type contains `application/grpc` anywhere (Compat: etcd routes in the same way).
+///
+/// `connection.rs` uses this to route HTTP/2 requests over TLS to gRPC or HTTP. The request can still be invalid:
+/// [`reject_non_grpc`] makes the exact check afterwards.
 pub(crate) fn is_grpc_call<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     content_type
@@ -74,7 +77,7 @@ impl ContentType {
     }
 }
 
-/// Returns the error message for a path without a method.
+/// Returns the error message for a path that is malformed, or names an unknown service or method.
 pub(crate) fn unknown_method_message(path: &str) -> String {
     let Some((service, method)) = path.strip_prefix('/').unwrap_or(path).rsplit_once('/') else {
         return format!("malformed method name: {path:?}");

@@ -1,9 +1,11 @@
 //! `lease-storm`: many leases that expire in the same second.
 //!
-//! Each grant has a shorter time to live than the previous ones, so that all leases expire in the same second. Each
-//! lease has a key, and a watcher receives the deletion of the key. The latency of an expiry is the time of its
-//! deletion event, minus the time of the response to the grant, minus the time to live. If the event arrives before the
-//! time to live has passed since the request for the grant, the lease has expired too early, which is an error.
+//! The time to live (TTL) of the grants decreases by one each second, so that all leases expire in the same second.
+//! Each lease has a key, and a watcher receives the deletion of the key.
+//!
+//! - The latency of an expiry is `deletion event - (grant response + TTL)`. It starts at the response, so that the
+//!   duration of the grant does not count as a delay of the expiry.
+//! - If `deletion event < grant request + TTL`, the lease has expired too early, which is an error.
 
 use crate::args::LeaseStorm;
 use crate::bench::Bench;
@@ -43,19 +45,19 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseStorm) -> Result<()> {
     };
     let mut created = bench.recorder("watch-make");
     let layout = WatcherLayout { streams: 1, per_stream: 1 };
-    let events = watchers::create(&mut bench, layout, request, &mut created)?;
+    let early_events = watchers::create(&mut bench, layout, request, &mut created)?;
     let ready = Instant::now();
     ensure!(
-        events == 0 && ready < expire_at,
+        early_events == 0 && ready < expire_at,
         "leases expire before the watcher exists: increase --after"
     );
 
     let mut recorders = [bench.recorder("lease-storm")];
     wait_until(&mut bench, expire_at)?;
-    let from = bench.meter.read()?;
+    let meter_before = bench.meter.read()?;
     let last_expiry = record_expiries(&mut bench, &leases, flags.timeout, &mut recorders[0])?;
-    let to = bench.meter.read()?;
-    let cost = bench.meter.cost(from, to, flags.leases)?;
+    let meter_after = bench.meter.read()?;
+    let cost = bench.meter.cost(meter_before, meter_after, flags.leases)?;
     let seconds = last_expiry.saturating_duration_since(expire_at).as_secs_f64();
     bench.show(&recorders[0], seconds)?;
     let worst = recorders[0].figures(seconds).latency_us.max / 1e3;
@@ -163,7 +165,8 @@ const PREFIX: &str = "/storm/";
 /// Keys per transaction. etcd accepts up to 128.
 const BATCH: usize = 100;
 
-/// The shortest time to live that etcd grants, in seconds. It grants this one if a shorter one is requested.
+/// The shortest time to live that this load accepts, in seconds. A server increases shorter ones to its own minimum,
+/// which depends on its election timeout and is 2 seconds by default.
 const TTL_SECONDS_MIN: u64 = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -180,7 +183,7 @@ struct Grants {
     /// The request time and the time to live in seconds of the grant in flight, by slot.
     requested_at: Vec<(Instant, u64)>,
     leases: Vec<Lease>,
-    /// Whether a grant needed a time to live below the shortest one.
+    /// Whether a grant needed a time to live below [`TTL_SECONDS_MIN`].
     is_too_late: bool,
 }
 

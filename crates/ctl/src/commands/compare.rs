@@ -41,7 +41,7 @@ pub(crate) async fn diff(call: &mut Call) -> Result<(), Exit> {
     if lines.is_empty() { Ok(()) } else { Err(Exit::silent(1)) }
 }
 
-/// Connects to another cluster, with the certificates, user and timeouts for this one.
+/// Connects to another cluster, with the certificates, user and timeouts of the first cluster.
 async fn connect_to_other_cluster(call: &mut Call, endpoint: String) -> Result<Client, Exit> {
     let files = ["cert", "key", "cacert"].map(|flag| call.text(flag));
     let tls =
@@ -79,14 +79,14 @@ const DEPTH_MAX: usize = 500;
 #[derive(Debug, Default)]
 struct Branch {
     /// The size of the value, if a key ends here.
-    value: Option<i64>,
+    value_size: Option<i64>,
     children: BTreeMap<String, Branch>,
 }
 
 impl Branch {
     /// Adds a key. If it has more than [`DEPTH_MAX`] parts, the last level contains the rest of the key. Each part
     /// is quoted separately, so a key that needs quotes is in the same branch as other keys with its prefix.
-    fn insert(&mut self, key: &[u8], value: i64) {
+    fn insert(&mut self, key: &[u8], value_size: i64) {
         let (mut branch, mut rest) = (self, key);
         for _ in 1..DEPTH_MAX {
             let slash = rest.iter().position(|byte| *byte == b'/');
@@ -95,18 +95,20 @@ impl Branch {
             branch = branch.children.entry(printable_part(part)).or_default();
             rest = after;
         }
-        branch.children.entry(printable_part(rest)).or_default().value = Some(value);
+        branch.children.entry(printable_part(rest)).or_default().value_size = Some(value_size);
     }
 
     fn count(&self) -> usize {
-        usize::from(self.value.is_some()) + self.children.values().map(Branch::count).sum::<usize>()
+        usize::from(self.value_size.is_some())
+            + self.children.values().map(Branch::count).sum::<usize>()
     }
 
-    /// Writes one line for each part, indented by its level. Below `depth` levels, only the number of keys is written.
-    /// If `depth` is 0, all levels are written.
+    /// Writes one line for each part, indented by its level. Writes at most `depth` levels, or all if `depth` is 0. A
+    /// part whose deeper levels are omitted is followed by its number of keys.
     fn draw(&self, indent: usize, depth: usize, lines: &mut String) {
         for (part, branch) in &self.children {
-            let value = branch.value.map(|value| format!("  {}", size(value))).unwrap_or_default();
+            let value =
+                branch.value_size.map(|value| format!("  {}", size(value))).unwrap_or_default();
             let cut = indent + 1 == depth && !branch.children.is_empty();
             let count = if cut { format!("  {} keys", branch.count()) } else { String::new() };
             *lines += &format!("{:width$}{part}{value}{count}\n", "", width = 2 * indent);

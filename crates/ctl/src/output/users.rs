@@ -1,4 +1,4 @@
-//! Formats responses about users and roles.
+//! Formats responses about roles, and the confirmations of changes to users and roles.
 
 use super::json::Value;
 use super::{Json, Printable, TextOutput};
@@ -8,7 +8,7 @@ use client::prefix_end;
 use go::quote;
 use prost::Message;
 
-/// The response to a successful change, with a sentence for people. The format `fields` only has the fields of the
+/// The response to a successful change, with a sentence for people. `--write-out fields` prints only the response
 /// header.
 pub(crate) struct Confirmation<M> {
     pub(crate) text: String,
@@ -44,9 +44,9 @@ pub(crate) struct RolePermissions<'a> {
 impl Printable for RolePermissions<'_> {
     fn simple(&self, out: &mut TextOutput) {
         out.line(format_args!("Role {}", self.name));
-        // Compat: if the role has the name `root` and no permissions, it is shown with all of them.
+        // Compat: a role `root` without listed permissions is shown with access to all keys.
         let is_root = self.name == "root" && self.response.perm.is_empty();
-        for (title, other) in
+        for (title, excluded) in
             [("KV Read:", permission::Type::Write), ("KV Write:", permission::Type::Read)]
         {
             out.line(format_args!("{title}"));
@@ -54,7 +54,8 @@ impl Printable for RolePermissions<'_> {
                 out.line(format_args!("\t[, <open ended>"));
             }
             // A permission to read and write is listed under both titles.
-            for permission in self.response.perm.iter().filter(|each| each.perm_type() != other) {
+            for permission in self.response.perm.iter().filter(|each| each.perm_type() != excluded)
+            {
                 range(out, permission);
             }
         }

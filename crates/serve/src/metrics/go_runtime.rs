@@ -1,7 +1,7 @@
-//! The metrics of Go's runtime that have a meaning here, because dashboards use them.
+//! The `go_*` metrics of Go's runtime, which dashboards for etcd use. Metrics without an equivalent here are constants.
 //!
-//! Compat: tasks count as goroutines, and there is no garbage collection. Counters of Go's allocator for allocations,
-//! frees and objects are omitted.
+//! Compat: tasks and threads count as goroutines, because both do work that etcd does in goroutines. There is no
+//! garbage collection. Counters of Go's allocator for allocations, frees and objects are omitted.
 
 #![allow(clippy::cast_precision_loss, reason = "samples are floats")]
 

@@ -22,7 +22,7 @@ use std::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 
 limits::limit! {
-    /// Bytes in each part of a backup or snapshot that is sent, as in etcd. Smaller ones cost more time for each byte:
+    /// Bytes in each part of a backup or snapshot that is sent, as in etcd. Smaller parts cost more time for each byte:
     /// with parts of single bytes, a new member would need minutes to receive a small database.
     const IMAGE_PART_BYTES: usize = 32 << 10, least 1 << 10;
     /// Maximum number of parts of a backup or snapshot that wait to be sent; then its writer waits.
@@ -38,8 +38,8 @@ pub struct ImageStream {
 }
 
 impl ImageStream {
-    /// Returns the next part of the image, or `None` at the end. All parts except the last have 32 KiB. There are no
-    /// more parts after an error.
+    /// Returns the next part of the image, or `None` at the end. All parts except the last have `IMAGE_PART_BYTES`
+    /// (32 KiB). There are no more parts after an error.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
         self.parts.recv().await
     }
@@ -70,7 +70,9 @@ impl ImageStream {
             metrics.images.record(open_image.since.elapsed());
         };
         background::start("image", write);
-        let bytes = size.await.map_err(|_| io::Error::other("it was cut short"))??;
+        let bytes = size
+            .await
+            .map_err(|_| io::Error::other("the thread that writes the image has exited"))??;
         Ok(Self { bytes, parts })
     }
 }
@@ -158,8 +160,8 @@ impl Server {
     }
 }
 
-/// Sends the current state of the store to a follower. It replaces the snapshot in `message`, which raft selected, and
-/// which is older. Raft receives a report of the result (etcd `server.go: createMergedSnapshotMessage`).
+/// Sends the current state of the store to a follower. This state replaces the snapshot that raft has put in `message`,
+/// which can be older. Raft receives a report of the result (etcd `server.go: createMergedSnapshotMessage`).
 pub(crate) async fn send(shared: Arc<Shared>, transport: Transport, mut message: Message) {
     let to = message.to();
     match request_image(&shared).await {
@@ -170,8 +172,8 @@ pub(crate) async fn send(shared: Arc<Shared>, transport: Transport, mut message:
         }
         Err(error) => {
             tracing::warn!(to = peer::identity::format_id(to), %error, "cannot send a snapshot");
-            // The queue accepts this report even if it is full. So the only possible error is that the driver has
-            // exited.
+            // `Inbox::try_send` exempts `SnapshotSent` from the limit of the queue. So the only possible error is that
+            // the driver has exited.
             let status = SnapshotStatus::Failure;
             let _ = shared.inbox.try_send(Input::SnapshotSent { to, status });
         }
@@ -218,7 +220,8 @@ mod tests {
         let single = SingleMember::start(Config::default());
         let image = || single.member.with_machine(|machine| machine.image());
         let metrics = Arc::<Metrics>::default();
-        let stream = ImageStream::of(image(), Arc::clone(&metrics)).await.expect("it is complete");
+        let stream =
+            ImageStream::of(image(), Arc::clone(&metrics)).await.expect("a readable store");
         assert_eq!(metrics.images_open.get(), 1, "it waits for its client");
         drop(stream);
         // This client does not even wait for the size.
@@ -253,7 +256,7 @@ mod tests {
         let mut expected = Vec::new();
         bolt::write_image(&mut image(), PageBytes::default(), &mut expected)
             .expect("it is complete");
-        let mut stream = ImageStream::of(image(), Arc::default()).await.expect("it is complete");
+        let mut stream = ImageStream::of(image(), Arc::default()).await.expect("a readable store");
         assert_eq!((stream.bytes, stream.parts.max_capacity()), (expected.len() as u64, 2));
         let mut received = Vec::new();
         while let Some(part) = stream.next().await {
@@ -282,7 +285,7 @@ mod tests {
         running.stop().await;
     }
 
-    /// Otherwise, the client would keep an incomplete backup.
+    /// Without the error, the client would keep an incomplete backup.
     #[tokio::test]
     async fn a_backup_ends_with_an_error_if_the_store_cannot_be_read() {
         let _limits = (IMAGE_PART_BYTES.set(3000), IMAGE_PARTS_MAX.set(1));
@@ -295,7 +298,7 @@ mod tests {
         single.sync_store();
         let image = single.member.with_machine(|machine| machine.image());
         // The thread has read a part of the store, and waits for the client.
-        let mut stream = ImageStream::of(image, Arc::default()).await.expect("it is complete");
+        let mut stream = ImageStream::of(image, Arc::default()).await.expect("a readable store");
         let store = &single.member.shared().dirs.store;
         for name in disk.read_dir(store).expect("a directory") {
             disk.fail_reads(&store.join(name));

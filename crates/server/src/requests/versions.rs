@@ -43,7 +43,7 @@ async fn version(server: &Server, member: &Member) -> Option<Version> {
 }
 
 /// Returns the version of each member's server; `None` for a member that does not report it within
-/// `timeout`.
+/// `timeout`. Unlike [`members_versions`], logs nothing.
 pub(crate) async fn members_versions_within(
     server: &Server,
     timeout: Duration,
@@ -63,9 +63,10 @@ async fn request_version(
     }
     let request = PeerRequest::get(&Path::Version.to_string(), VERSION_REPLY_BYTES_MAX.get());
     match tokio::time::timeout(timeout, server.transport.request(member.id, &request)).await {
-        Ok(Ok(reply)) => parse_version(&reply.body).ok_or_else(|| "it is no version".to_owned()),
+        Ok(Ok(reply)) => parse_version(&reply.body)
+            .ok_or_else(|| "the response contains no valid version".to_owned()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer in {timeout:?}")),
+        Err(_) => Err(format!("no response within {timeout:?}")),
     }
 }
 
@@ -80,6 +81,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_size_of_a_reply_with_versions_is_limited() {
+        // `least` only restricts the values that are drawn from a seed, so a test can set a lower one.
         let _limit = VERSION_REPLY_BYTES_MAX.set(50);
         let other = MockMember::start(|path, _| match path {
             "/version" => (200, json_of(50, r#"{"etcdserver":"3.5.1"}"#)),

@@ -25,7 +25,7 @@ pub(crate) struct LogStage {
     pub snapshotter: Snapshotter,
     pub metrics: Arc<Metrics>,
     pub results: Results,
-    /// Wakes the log's thread if the log needs its next segment.
+    /// Wakes the log's thread to preallocate the next segment, which it does in [`WalStage::idle`].
     pub nudge: WakingSender<()>,
     /// The index of the last snapshot that [`LogStage::record`] has recorded, or 0. An append that was already waiting
     /// can have a lower commit index. The log must not save that one: a restart would ignore the snapshot.
@@ -69,7 +69,7 @@ impl LogStage {
     pub(crate) fn record(&mut self, snapshot: WalSnapshot) -> Result<(), Fatal> {
         let WalSnapshot { record, lock_to, done } = snapshot;
         let wal = self.stage.wal_mut();
-        // A restart ignores the records of snapshots above the log's commit index, so increase it first.
+        // Increase the log's commit index first: a restart ignores the records of snapshots above that index.
         let state = *wal.hard_state();
         if state.commit() < record.index() {
             wal.save(&HardState { commit: record.index, ..state }, &[])?;
@@ -101,6 +101,7 @@ pub(crate) fn run(
         if let Ok(snapshot) = snapshots.try_recv() {
             lock(log).record(snapshot)?;
         } else if messages.is_empty() {
+            // Waiting appends have priority over the preallocation of a segment.
             if nudges.try_recv().is_ok() {
                 lock(log).stage.idle()?;
             } else {
@@ -110,14 +111,14 @@ pub(crate) fn run(
         }
         messages.extend(appends.try_iter());
         group_commit.gather(&mut messages, appends, count_entries);
-        let (started, requests) = (Instant::now(), messages.iter().map(count_entries).sum());
+        let (started, entries) = (Instant::now(), messages.iter().map(count_entries).sum());
         if !messages.is_empty() {
             lock(log).run(std::mem::take(&mut messages))?;
         }
         // These appends arrived during the sync.
         messages.extend(appends.try_iter());
-        if requests > 0 {
-            group_commit.record_sync(started, requests, messages.iter().map(count_entries).sum());
+        if entries > 0 {
+            group_commit.record_sync(started, entries, messages.iter().map(count_entries).sum());
         }
     }
 }
@@ -146,6 +147,7 @@ fn save_received(
     stage.wal_mut().save_snapshot(&record)?;
     failpoint::hit("raftAfterSaveSnap");
     let hard_state = HardState { commit: Some(snapshot.index()), ..state };
+    // Always true, unless the simulator has planted this bug to check that it finds it.
     let must_sync = !planted::is(Bug::SnapshotNotCommitted);
     let commit = Append { hard_state, entries: Vec::new(), must_sync, token: () };
     failpoint::hit("raftBeforeApplySnap");
@@ -165,6 +167,7 @@ fn to_append(message: Message, commit_min: u64) -> Append<Message> {
         hard_state.commit = Some(commit_min);
     }
     let entries = message.entries.clone();
+    // The log always syncs entries, and a new term or vote. `must_sync` would only force a sync in other cases.
     Append { hard_state, entries, must_sync: false, token: message }
 }
 

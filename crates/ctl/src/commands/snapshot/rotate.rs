@@ -40,7 +40,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Deletes the incomplete backups of commands that were killed. A running command has locked its file. Errors are ignored,
-/// because such a file only needs space.
+/// because a remaining file only wastes space.
 fn delete_incomplete_backups(folder: &Path) {
     for file in std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
     {
@@ -52,8 +52,8 @@ fn delete_incomplete_backups(folder: &Path) {
     }
 }
 
-/// Returns the oldest backups, so that `keep` backups remain without them. The backup `new` always remains: if the
-/// clock was set back, other backups have later times.
+/// Returns the backups to delete: all except `new` and the `keep - 1` newest others. `new` is never deleted, even if
+/// other backups have later times because the clock was set back.
 fn surplus_backups(folder: &Path, new: &str, keep: usize) -> io::Result<Vec<PathBuf>> {
     let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
     let mut others = names.collect::<io::Result<Vec<_>>>()?;

@@ -4,7 +4,7 @@ use crate::exit::Exit;
 use crate::size::size;
 use api::quoratepb::Activity;
 
-/// A column with a rate per second.
+/// A figure: a column that shows a rate per second.
 #[derive(Debug)]
 pub(super) struct Figure {
     /// The name for `--sort`. The heading is the same in capitals, and JSON has `_` for `-`.
@@ -23,6 +23,8 @@ const fn bytes(name: &'static str, read: fn(&Activity) -> f64) -> Figure {
 }
 
 /// The columns with rates, in their order. If the terminal is too narrow, the last ones are omitted.
+///
+/// `load` is the member's estimate of the work that the requests cause. Its unit is one put of a small value.
 pub(super) const FIGURES: [Figure; 10] = [
     count("load", |row| row.load),
     count("reads", |row| row.reads as f64),
@@ -52,7 +54,7 @@ pub(super) fn rates(row: &Activity, seconds: f64) -> Rates {
 
 impl Figure {
     /// Returns a rate as text.
-    #[expect(clippy::cast_possible_truncation, reason = "a larger number becomes the largest size")]
+    #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
     pub(super) fn text(&self, rate: f64) -> String {
         if self.is_bytes {
             return size(rate as i64);
@@ -93,7 +95,8 @@ impl SortColumn {
         SortColumn(self.0.saturating_add_signed(steps).min(count - 1))
     }
 
-    /// Returns the position of the rate by which prefixes are selected.
+    /// Returns the position of this column in [`Rates`], or that of the load for a column with names. `roll_up` uses
+    /// this rate to decide which prefixes are too small for a row of their own.
     pub(super) fn figure(self) -> usize {
         if self.0 < FIGURES.len() { self.0 } else { LOAD }
     }

@@ -6,16 +6,17 @@
 //!                    ^                +-- all have no data ----> create the cluster
 //!                    +----- wait -----+-- one does not reply
 //! ```
-//! [`find_cluster`] runs before the member starts. During this time, [`EmptyMember`] responds to requests of the other
-//! members that this member has no data.
-//! `admission.rs` is the request to the leader, for both sides, and `promotion.rs` makes the learner a voter.
+//! [`find_cluster`] runs before the member starts. During this time, [`EmptyMember`] reports to the other members that
+//! this member has no data. `admission.rs` sends the request for admission, and handles it on the leader.
+//! `promotion.rs` makes the learner a voter.
 //!
 //! Invariants:
-//! - a member without a reply may have data. So a member creates a cluster only after every other initial member has
-//!   replied that it would create the same one. The ids of a new cluster are computed from the flags, so members that
-//!   create it at the same time create only one;
-//! - a member that was active and has lost its data returns with a new id, as a learner. So does a removed member: its
-//!   data is set aside when it stops (`removed_data.rs`).
+//! - a member that does not reply may have data. So a member creates a cluster only after every other initial member
+//!   has replied that it would create the same one. The ids of a new cluster are computed from the flags, so members
+//!   that create it at the same time create only one;
+//! - a member that has lost its data joins as a learner with a new id if it was active, which means that it may have
+//!   voted or acknowledged entries. A removed member also joins in this way if it is started again, because its data is
+//!   set aside when it stops (`removed_data.rs`).
 
 mod admission;
 mod client_api;
@@ -40,8 +41,8 @@ use waiting::WaitingLog;
 /// Time between two rounds of requests to the other members.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Waits until a member without data can join its cluster or create it. Returns `None` if it creates the cluster, or if
-/// it has data.
+/// Waits until a member without data can join its cluster or create it. Returns `None` if there is no cluster to join:
+/// either the member already has data, or the caller must create the cluster.
 ///
 /// # Errors
 /// The errors of [`EmptyMember::of`].
@@ -62,7 +63,7 @@ pub(crate) async fn find_cluster(
 }
 
 /// Returns true if two members have a peer URL in common. A cluster accepts only one of them. Host names are not looked
-/// up, because a proxy can have the names of several members.
+/// up, because the names of several members can resolve to the address of one proxy.
 fn shares_url(member: &Member, peer_urls: &[String]) -> bool {
     member.peer_urls.iter().any(|url| peer_urls.contains(url))
 }

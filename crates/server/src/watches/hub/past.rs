@@ -7,15 +7,14 @@ use mvcc::{KeyRange, PastChanges, Read as _, View};
 use std::sync::Arc;
 
 limits::limit! {
-    /// Changes that a lagging watcher receives at once. It then waits for its next turn. A transaction is never
-    /// divided.
+    /// Maximum number of changes that a lagging watcher receives in one turn. A transaction is never divided.
     pub(super) const WATCH_CATCH_UP_CHANGES: usize = 1000, least 1;
     /// Bytes of changes after which a lagging watcher receives no further transaction in the same turn.
     pub(super) const WATCH_CATCH_UP_BYTES: u64 = 1 << 20, least 1;
 }
 
-/// A part of the events that a watcher has missed. The next watcher often needs the same part, because many clients
-/// resume their watches at the same revision when they connect again.
+/// A batch of the events that a watcher has missed. The hub caches the last batch. Other watchers often need the same
+/// one, because many clients resume their watches at the same revision when they connect again.
 pub(super) struct PastEvents {
     key: Bytes,
     range_end: Bytes,
@@ -26,12 +25,12 @@ pub(super) struct PastEvents {
     /// The compact revision: it determines which previous values exist.
     compacted: i64,
     pub events: Arc<WatchEvents>,
-    /// The revision at which the part after this one starts, if there is one.
+    /// The revision at which the next batch starts, if there is one.
     pub next: Option<i64>,
 }
 
 impl PastEvents {
-    /// Reads the next part of the events that a watcher has missed, up to the revision `to`.
+    /// Reads the next batch of the events that a watcher has missed, up to the revision `to`.
     pub(super) fn read(
         watcher: &Watcher,
         view: &View,
@@ -73,10 +72,11 @@ impl PastEvents {
         })
     }
 
-    /// Returns true if [`PastEvents::read`] would return the same for these arguments.
+    /// Returns true if [`PastEvents::read`] would return the same for these arguments. `to` is the hub's revision,
+    /// which never decreases.
     pub(super) fn is_for(&self, watcher: &Watcher, compacted: i64, to: i64) -> bool {
         let options = &watcher.options;
-        // If there are more events, this part does not depend on the last revision.
+        // A batch that has reached a limit stays the same if `to` increases.
         (self.to == to || self.next.is_some())
             && (self.from, self.compacted) == (watcher.next, compacted)
             && self.filter == options.event_filter()
@@ -84,7 +84,7 @@ impl PastEvents {
     }
 }
 
-/// Keeps the first transactions with about `bytes_max` bytes, and at least one transaction.
+/// Keeps whole transactions until their total size exceeds `bytes_max`, and removes the rest.
 fn truncate_to_bytes(past: &mut PastChanges, bytes_max: u64) {
     let (mut bytes, mut last) = (0, None);
     let first_removed = past.changes.iter().position(|change| {
