@@ -96,14 +96,17 @@ fn show_entries(call: &mut Call, list: EntryList) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Reads pages up to the limit of the request.
+/// Reads pages up to the limit of the request. All pages have the same revision.
 async fn list(client: &Client, request: &ListRequest) -> Result<ListResponse, Error> {
     let (mut next, mut all) = (request.clone(), ListResponse::default());
     loop {
         let page = client.list(&next).await?;
         next.limit -= i64::try_from(page.entries.len()).unwrap_or(i64::MAX);
         all.entries.extend(page.entries);
-        (all.header, all.more) = (page.header, page.more);
+        if next.revision <= 0 {
+            next.revision = page.header.as_ref().map_or(0, |header| header.revision);
+        }
+        (all.header, all.more) = (all.header.or(page.header), page.more);
         match all.entries.last() {
             Some(last) if all.more && next.limit > 0 => next.after = last.key.clone(),
             _ => return Ok(all),

@@ -3,6 +3,7 @@
 use super::undo;
 use crate::testing::{TestServer, call};
 use api::Code;
+use api::etcdserverpb::ResponseHeader;
 use api::quoratepb::{
     KeyEntry, ListRequest, ListResponse, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
 };
@@ -53,6 +54,21 @@ fn folders_and_keys_are_listed_in_pages() {
     let second = ListRequest { after: "/b".into(), limit: 7, ..first.clone() };
     let sent: Vec<ListRequest> = test_server.server.requests("List");
     assert_eq!(sent, [first, second]);
+}
+
+#[test]
+fn later_pages_have_the_revision_of_the_first() {
+    let test_server = TestServer::start();
+    for (entry, revision, more) in
+        [(key(b"a", 2, 1), 7, true), (key(b"b", 2, 1), 8, true), (key(b"c", 2, 1), 9, false)]
+    {
+        let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
+        let page = ListResponse { header, entries: vec![entry], more };
+        test_server.server.set_next_outcome("List", Outcome::message(&page));
+    }
+    test_server.succeed(&["ls"], "");
+    let sent: Vec<ListRequest> = test_server.server.requests("List");
+    assert_eq!(sent.iter().map(|sent| sent.revision).collect::<Vec<_>>(), [0, 7, 7]);
 }
 
 #[test]
