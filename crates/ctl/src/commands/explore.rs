@@ -10,6 +10,8 @@ use api::quoratepb::{
 };
 use bytes::Bytes;
 use client::{Client, Code, Error, prefix_end};
+use std::time::Duration;
+use tokio::time::timeout;
 
 pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
     let prefix = match &call.args[..] {
@@ -24,9 +26,11 @@ pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
         deleted: call.switch("deleted"),
         ..ListRequest::default()
     };
-    let client = call.connect().await?;
+    let (client, time_limit) = (call.connect().await?, call.duration("command-timeout"));
     let alternative = "`tree` reads the keys itself";
-    let found = at_any_member(&client, alternative, async |client| list(client, &request).await);
+    let found = at_any_member(&client, time_limit, alternative, async |client| {
+        list(client, &request).await
+    });
     let ListResponse { header, entries, more } = found.await?;
     show_entries(call, EntryList { header, entries, more })
 }
@@ -45,9 +49,11 @@ pub(crate) async fn search(call: &mut Call) -> Result<(), Exit> {
         match_case: call.switch("match-case"),
         ..SearchRequest::default()
     };
-    let client = call.connect().await?;
+    let (client, time_limit) = (call.connect().await?, call.duration("command-timeout"));
     let alternative = "`get --prefix --keys-only` prints all keys";
-    let found = at_any_member(&client, alternative, async |client| find(client, &request).await);
+    let found = at_any_member(&client, time_limit, alternative, async |client| {
+        find(client, &request).await
+    });
     let SearchResponse { header, entries, more, .. } = found.await?;
     show_entries(call, EntryList { header, entries, more })
 }
@@ -70,9 +76,14 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
         // The restoration of many keys takes long, and must not end in the middle.
         config = config.timeout(None);
     }
-    let client = call.connect_with(config).await?;
+    let (client, time_limit) = (call.connect_with(config).await?, call.duration("command-timeout"));
+    // Without a timeout, the client would wait forever for a connection.
+    if !responds(&client, time_limit).await {
+        return Err(Exit::bad_connection("context deadline exceeded"));
+    }
     let alternative = "`revert` restores a single key";
-    let undone = at_any_member(&client, alternative, async |client| client.undo(&request).await);
+    let undone =
+        at_any_member(&client, time_limit, alternative, async |client| client.undo(&request).await);
     let response: UndoResponse = undone.await?;
     call.show(&UndoneChanges { response, revision, dry_run })
 }
@@ -124,10 +135,17 @@ async fn find(client: &Client, request: &SearchRequest) -> Result<SearchResponse
     Ok(all)
 }
 
-/// Sends a request to a member that supports it. In a cluster with members of etcd, only some do. `alternative` is the
-/// advice if there is none.
+/// Returns true if a member responds within `time_limit`, even with an error.
+async fn responds(client: &Client, time_limit: Duration) -> bool {
+    let status = timeout(time_limit, client.status()).await;
+    !matches!(status, Err(_) | Ok(Err(Error::TimedOut { .. } | Error::Lost { .. })))
+}
+
+/// Sends a request to a member that supports it. In a mixed cluster, the members that run etcd do not. Skips members
+/// that do not respond within `time_limit`. If no member supports the request, the error recommends `alternative`.
 async fn at_any_member<T>(
     client: &Client,
+    time_limit: Duration,
     alternative: &str,
     send: impl AsyncFn(&Client) -> Result<T, Error>,
 ) -> Result<T, Exit> {
@@ -135,15 +153,22 @@ async fn at_any_member<T>(
         matches!(result, Err(Error::Other { code: Code::Unimplemented, .. }))
     };
     let mut result = send(client).await;
+    let mut servers = "server";
     for endpoint in client.endpoints() {
         if !is_missing(&result) {
             break;
         }
-        result = send(&client.at(endpoint)?).await;
+        let member = client.at(endpoint)?;
+        // The request itself cannot test the member: an `undo` that gets no response must not be sent again.
+        if responds(&member, time_limit).await {
+            result = send(&member).await;
+        } else {
+            servers = "reachable server";
+        }
     }
     if is_missing(&result) {
         return Err(Exit::error(format!(
-            "no server at these endpoints supports this command, which needs a current version of Quorate: {alternative}"
+            "no {servers} at these endpoints supports this command, which needs a current version of Quorate: {alternative}"
         )));
     }
     result.map_err(|error| match error {

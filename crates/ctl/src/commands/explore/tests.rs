@@ -1,6 +1,6 @@
 //! The requests of the commands, and their output.
 
-use super::undo;
+use super::{at_any_member, undo};
 use crate::testing::{TestServer, call};
 use api::Code;
 use api::etcdserverpb::ResponseHeader;
@@ -8,10 +8,12 @@ use api::quoratepb::{
     KeyEntry, ListRequest, ListResponse, SearchRequest, SearchResponse, UndoRequest, UndoResponse,
 };
 use bytes::Bytes;
+use client::{Client, Config, Error};
 use fake_server::{FakeServer, Outcome};
+use std::net::TcpListener;
 use std::time::Duration;
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 fn folder(key: &'static [u8], keys: i64) -> KeyEntry {
     KeyEntry { key: key.into(), folder: true, keys, ..KeyEntry::default() }
@@ -212,6 +214,31 @@ fn members_without_the_service_are_skipped() {
         let ended = test_server.run(words, "");
         assert!(ended.code == 1 && ended.errors.contains(alternative), "{ended:?}");
     }
+}
+
+#[tokio::test]
+async fn members_that_do_not_respond_are_skipped() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let server = FakeServer::default();
+    let addresses = [silent.local_addr().expect("an address"), server.listen().await];
+    let endpoints = addresses.map(|address| address.to_string());
+    let client = Config::new(endpoints.to_vec()).connect().expect("the settings are valid");
+    // The first attempt uses all endpoints, and reaches a member of etcd.
+    let send = async |client: &Client| match &client.endpoints()[..] {
+        [only] => Ok(only.to_string()),
+        _ => Err(Error::Other { code: Code::Unimplemented, message: String::new() }),
+    };
+    let chosen = at_any_member(&client, Duration::from_secs(2), "", send).await;
+    assert_eq!(chosen.ok(), Some(format!("http://{}", endpoints[1])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undo_fails_if_no_member_responds() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = silent.local_addr().expect("an address");
+    let (mut call, _) = call(&format!("undo a --revision 7 --endpoints {address}"));
+    let undone = timeout(Duration::from_secs(9), undo(&mut call)).await.expect("the command ends");
+    assert_eq!(undone.expect_err("no member responds").text, "context deadline exceeded");
 }
 
 #[test]
