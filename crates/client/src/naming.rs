@@ -1,7 +1,7 @@
 //! Service discovery: names of services with their addresses, in the format of etcd's resolver for Go's gRPC clients.
 
 use crate::pb::event::EventType;
-use crate::{Error, Kv, Result, Watcher};
+use crate::{Kv, Result, Watcher};
 use serde_json::{Value, json};
 
 /// An address of a service.
@@ -60,12 +60,11 @@ impl Endpoint {
         json!({"Op": 0, "Addr": self.address, "Metadata": self.metadata}).to_string()
     }
 
-    fn decode(key: &str, value: &[u8]) -> Result<Endpoint> {
-        let value: Value = serde_json::from_slice(value).unwrap_or_default();
-        let address = value["Addr"].as_str().ok_or_else(|| {
-            Error::Invalid(format!("the key {key} has no endpoint: the field `Addr` is missing"))
-        })?;
-        Ok(Endpoint { address: address.to_owned(), metadata: value["Metadata"].clone() })
+    /// Returns `None` if the value is not a JSON object with an address.
+    fn decode(value: &[u8]) -> Option<Endpoint> {
+        let value: Value = serde_json::from_slice(value).ok()?;
+        let address = value["Addr"].as_str()?;
+        Some(Endpoint { address: address.to_owned(), metadata: value["Metadata"].clone() })
     }
 }
 
@@ -103,18 +102,18 @@ impl<K: Kv> Service<K> {
         self.store.delete(format!("{}{key}", self.prefix)).await.map(drop)
     }
 
-    /// Returns all endpoints with their keys, and the revision of the read.
+    /// Returns all endpoints with their keys, and the revision of the read. Values that are not endpoints are skipped.
     ///
     /// # Errors
-    /// The errors of the store, and [`Error::Invalid`] if a value is not an endpoint.
+    /// The errors of the store.
     pub async fn list(&self) -> Result<(Vec<(String, Endpoint)>, i64)> {
         let response = self.store.get(&*self.prefix).prefix().await?;
         let revision = response.header.unwrap_or_default().revision;
-        let endpoints = response.kvs.iter().map(|kv| {
-            let key = self.strip_prefix(&kv.key);
-            Endpoint::decode(&key, &kv.value).map(|endpoint| (key, endpoint))
-        });
-        Ok((endpoints.collect::<Result<_>>()?, revision))
+        let endpoints = response
+            .kvs
+            .iter()
+            .filter_map(|kv| Some((self.strip_prefix(&kv.key), Endpoint::decode(&kv.value)?)));
+        Ok((endpoints.collect(), revision))
     }
 
     /// Watches the changes after a revision.
@@ -148,7 +147,7 @@ impl<K: Kv> Updates<K> {
                 if event.r#type() == EventType::Delete {
                     return Some(Update::Removed { key });
                 }
-                let endpoint = Endpoint::decode(&key, &kv.value).ok()?;
+                let endpoint = Endpoint::decode(&kv.value)?;
                 Some(Update::Added { key, endpoint })
             });
             let updates: Vec<Update> = updates.collect();
@@ -167,7 +166,7 @@ mod tests {
     use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
-    async fn other_values_do_not_interrupt_the_updates_of_a_service() {
+    async fn values_that_are_not_endpoints_are_skipped() {
         let server = FakeServer::default();
         let service = Service::new(connect(&server), "printers");
         service.add("a", "a.test:1", 0).await.expect("the server responds");
@@ -187,7 +186,7 @@ mod tests {
         assert_eq!(next(&mut updates).await, [Update::Added { key: "d".to_owned(), endpoint }]);
         service.remove("a").await.expect("the server responds");
         assert_eq!(next(&mut updates).await, [Update::Removed { key: "a".to_owned() }]);
-        let error = service.list().await.expect_err("a value is no endpoint").to_string();
-        assert!(error.contains("the key b has no endpoint"), "{error}");
+        let (all, _) = service.list().await.expect("other values are skipped");
+        assert_eq!(all.iter().map(|(key, _)| key.as_str()).collect::<Vec<_>>(), ["d"]);
     }
 }
