@@ -5,12 +5,14 @@ use super::{FinishedSpan, Shared, Tracer, Tracing};
 use client::{Client, Config};
 use net::boxed;
 use std::hash::RandomState;
+use std::iter::from_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 limits::limit! {
     /// Maximum number of spans that wait for the collector. Further ones are dropped and counted.
@@ -19,7 +21,7 @@ limits::limit! {
     /// Maximum number of spans in one request to the collector.
     const SPAN_BATCH_MAX: usize = 512, least 1;
 
-    /// Time for which a span waits for further ones, which are sent in the same request.
+    /// Maximum time to collect spans for one request. A full batch is sent immediately.
     const SPAN_INTERVAL: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 
     /// Time for a response of the collector.
@@ -84,25 +86,33 @@ async fn send(
     mut stopped: oneshot::Receiver<()>,
 ) {
     let (mut spans, mut is_stopping) = (Vec::new(), false);
-    while !is_stopping {
-        tokio::select! {
-            () = sleep(SPAN_INTERVAL.get()) => {}
-            _ = &mut stopped => is_stopping = true,
-        }
-        while let Ok(span) = finished.try_recv() {
-            spans.push(span);
-            if spans.len() >= SPAN_BATCH_MAX.get() {
-                export(&collector, request(&tracing, &spans)).await;
-                spans.clear();
+    let mut next_warning = Instant::now();
+    loop {
+        let mut interval = pin!(sleep(SPAN_INTERVAL.get()));
+        while !is_stopping && spans.len() < SPAN_BATCH_MAX.get() {
+            tokio::select! {
+                Some(span) = finished.recv() => spans.push(span),
+                () = &mut interval => break,
+                _ = &mut stopped => is_stopping = true,
             }
         }
+        let space = SPAN_BATCH_MAX.get().saturating_sub(spans.len());
+        spans.extend(from_fn(|| finished.try_recv().ok()).take(space));
         if !spans.is_empty() {
             export(&collector, request(&tracing, &spans)).await;
             spans.clear();
         }
-        let dropped = dropped.swap(0, Ordering::Relaxed);
-        if dropped > 0 {
-            tracing::warn!(dropped, "spans were left out, as the collector does not keep up");
+        let is_last = is_stopping && finished.is_empty();
+        // An overload causes one warning per interval, instead of one per batch.
+        if is_last || Instant::now() >= next_warning {
+            let dropped = dropped.swap(0, Ordering::Relaxed);
+            if dropped > 0 {
+                tracing::warn!(dropped, "spans were left out, as the collector does not keep up");
+                next_warning = Instant::now() + SPAN_INTERVAL.get();
+            }
+        }
+        if is_last {
+            return;
         }
     }
 }

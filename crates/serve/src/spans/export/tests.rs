@@ -13,7 +13,6 @@ use prost::Message as _;
 use std::future::pending;
 use std::sync::Mutex;
 use tokio::io::duplex;
-use tokio::time::Instant;
 
 /// The requests to a collector: the time since its start in milliseconds, and the number of spans.
 type Received = Arc<Mutex<Vec<(u128, usize)>>>;
@@ -102,7 +101,7 @@ async fn spans_are_sent_in_batches() {
     end_calls(&tracer, 1);
     sleep(millis(700)).await;
     exporter.end().await;
-    assert_eq!(*received.lock().expect("no panic"), [(700, 2), (700, 2), (700, 1), (1400, 1)]);
+    assert_eq!(*received.lock().expect("no panic"), [(0, 2), (0, 2), (700, 1), (1400, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,6 +132,19 @@ async fn waiting_spans_are_limited() {
     let warnings = logs.take(tracing::Level::WARN);
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].ends_with(" dropped=2") && warnings[1].ends_with(" dropped=1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_spans_are_logged_while_others_still_wait() {
+    let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(1)];
+    let _times = [SPAN_INTERVAL.set(millis(10)), COLLECTOR_TIMEOUT.set(millis(100))];
+    let logs = testkit::Logs::record("quorate_serve");
+    let (tracer, exporter) = start(collector(false).0);
+    end_calls(&tracer, 5);
+    sleep(millis(150)).await;
+    let warnings = logs.take(tracing::Level::WARN);
+    assert!(warnings.iter().any(|line| line.ends_with(" dropped=2")), "{warnings:?}");
+    exporter.end().await;
 }
 
 #[tokio::test(start_paused = true)]
