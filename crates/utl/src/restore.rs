@@ -3,6 +3,7 @@
 use crate::database::{error_exit, system_call_error};
 use crate::log::{log, text};
 use ctl::{Call, Exit, path};
+use member::InitialCluster;
 use server::offline::{
     Progress, ProgressFilter, Restore, RestoredMember, clean_up_on_signals,
     restore as restore_member,
@@ -68,12 +69,29 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
     let restored = restore_member(&request, &mut progress_logger(call));
     let RestoredMember { member_id, revision, .. } =
         restored.map_err(|error| error_exit(&error))?;
-    for member in cluster.split(',') {
-        let (name, url) = member.split_once('=').unwrap_or(("", member));
-        let fields = [("added-peer-name", text(name)), ("added-peer-peer-urls", text(url))];
+    for (name, urls) in members(&cluster) {
+        let fields = [("added-peer-name", text(name)), ("added-peer-peer-urls", text(urls))];
         log(call, "info", "added member", &fields);
     }
     let results = [("local-member-id", text(member_id)), ("revision", revision.to_string())];
     log(call, "info", "restored snapshot", &[&paths[..], &results].concat());
     Ok(())
+}
+
+/// Returns the name and the peer URLs of each member in a valid `--initial-cluster`.
+fn members(initial_cluster: &str) -> Vec<(String, String)> {
+    let cluster = InitialCluster::parse(initial_cluster).unwrap_or_default();
+    cluster.urls.into_iter().map(|(name, urls)| (name, urls.join(","))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::members;
+
+    #[test]
+    fn each_member_is_listed_once() {
+        let expected = [("a", "http://h:1,http://h:3"), ("b", "http://h:2")]
+            .map(|(name, urls)| (name.to_owned(), urls.to_owned()));
+        assert_eq!(members("a=http://h:1,b=http://h:2,a=http://h:3,"), expected);
+    }
 }
