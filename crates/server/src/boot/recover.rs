@@ -93,15 +93,20 @@ pub(crate) fn only_member(cluster: &Cluster) -> Option<u64> {
 /// Returns the member that may continue from this store without its log: the only one, or with `--force-new-cluster`
 /// the one with the configured name.
 ///
-/// The store does not record to which member it belongs. If members were removed from the cluster, this member can be
-/// one of them, and the only member in the store still runs. So its name or its peer URLs must match the flags.
+/// The store does not record to which member it belongs. The only member that it lists can be a different one that
+/// still runs, in two cases:
+/// - This member was removed from the cluster.
+/// - This member joined the cluster, and has not yet applied the entry that added it.
+///
+/// If either case is possible, the name or the peer URLs of the listed member must match the flags.
 ///
 /// Compat: the database of etcd 3.5.1 lacks the names of members that were added. If such a member continues on another
 /// machine with other URLs, `--force-new-cluster` confirms that no other member runs.
 pub(crate) fn member_to_continue(config: &Config, cluster: &Cluster) -> Option<u64> {
     let has_name = |member: &Member| member.name == config.name;
+    let may_have_joined = (!config.new_cluster || config.auto_join) && !config.force_new_cluster;
     let is_this_member = |member: &Member| {
-        cluster.removed().next().is_none()
+        (cluster.removed().next().is_none() && !may_have_joined)
             || has_name(member)
             || is_same_text(&member.peer_urls, &config.advertise_peer_urls)
             || (config.force_new_cluster && member.name.is_empty())
@@ -159,5 +164,32 @@ pub(crate) fn log_behind_store_error(
         log: dirs.wal.clone(),
         log_end,
         store_end: machine.consistent_index(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use member::ValidChange;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_member_that_joins_does_not_continue_as_the_first_member() {
+        let disk = Arc::new(vfs::MemFs::new());
+        let opened = backend::open(disk, "/store".as_ref(), backend::Options::default());
+        let (mut store, mut cluster) = (opened.expect("an empty disk").store, Cluster::default());
+        let first = Member { id: 1, ..Member::new("a", vec!["http://h:1".to_owned()], "", None) };
+        cluster.apply(&mut store, ValidChange::Add(first));
+        for (name, new_cluster, auto_join, expected) in [
+            ("b", false, false, None),
+            ("b", true, true, None),
+            ("a", false, false, Some(1)),
+            // A member that has always been alone can have a new name.
+            ("b", true, false, Some(1)),
+        ] {
+            let config =
+                Config { name: name.to_owned(), new_cluster, auto_join, ..Config::default() };
+            assert_eq!(member_to_continue(&config, &cluster), expected, "{name} {new_cluster}");
+        }
     }
 }
