@@ -4,9 +4,10 @@
 use crate::frame::usize_of;
 
 limits::limit! {
-    /// Bytes between two records that are read together. To copy more takes longer than another system call.
+    /// Maximum gap in bytes between two records that are read together. Reading a larger gap takes longer than another
+    /// system call.
     pub(crate) const READ_GAP_BYTES: u64 = 2048, least 1;
-    /// Bytes that are read together, unless one record is larger. More would need more memory for each reader.
+    /// Maximum size in bytes of a group of records, unless one record is larger. It limits the memory of each reader.
     pub(crate) const READ_RUN_BYTES: u64 = 1 << 20, least 1;
 }
 

@@ -80,8 +80,8 @@ impl fmt::Display for InitialCluster {
 }
 
 /// Returns the first log entries of a new cluster: one membership change per member, ordered by id, in term 1. Each
-/// member writes them to its own log as already committed. Raft never compares committed entries, so they must be
-/// identical on all members (etcd `server/etcdserver/bootstrap.go`).
+/// member writes them to its own log as already committed. They must be identical on all members, because raft never
+/// compares committed entries and would not detect a difference (etcd `server/etcdserver/bootstrap.go`).
 #[must_use]
 pub fn bootstrap_entries(members: &[Member]) -> Vec<Entry> {
     let mut members: Vec<&Member> = members.iter().collect();
@@ -138,7 +138,8 @@ fn parse_url(text: &str) -> Result<String, UrlError> {
     let (host, port) =
         host_port.rsplit_once(':').ok_or_else(|| UrlError::HostPort { url: url() })?;
     let bracketed = host.strip_prefix('[').is_some_and(|host| host.ends_with(']'));
-    if !bracketed && host.contains([':', '[', ']']) || host_port.ends_with(']') {
+    // An IPv6 address needs brackets. In `[::1]`, the last colon is part of the address, and the port is missing.
+    if (!bracketed && host.contains([':', '[', ']'])) || host_port.ends_with(']') {
         return Err(UrlError::HostPort { url: url() });
     }
     if !port.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -248,7 +249,10 @@ mod tests {
         let initial = InitialCluster::parse(text).expect("a list");
         let mut members = initial.members("token").expect("four members");
         assert!(members.is_sorted_by_key(|member| member.id));
-        assert!(!members.is_sorted_by_key(|member| member.name.clone()), "or the test says little");
+        assert!(
+            !members.is_sorted_by_key(|member| member.name.clone()),
+            "the orders by name and by id must differ"
+        );
         let entries = bootstrap_entries(&members);
         members.reverse();
         assert_eq!(bootstrap_entries(&members), entries);

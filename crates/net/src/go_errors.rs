@@ -7,14 +7,14 @@ use std::io;
 
 /// Replaces the text of a TLS error by Go's text. Other errors remain unchanged.
 pub(crate) fn to_go_error(error: io::Error) -> io::Error {
-    match tls(&error).map(text) {
+    match rustls_error(&error).map(text) {
         Some(text) => io::Error::new(error.kind(), text),
         None => error,
     }
 }
 
 /// Returns the rustls error inside an I/O error.
-pub(crate) fn tls(error: &io::Error) -> Option<&Error> {
+fn rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
@@ -36,7 +36,7 @@ fn text(error: &Error) -> String {
 pub(crate) fn certificate_text(error: &CertificateError) -> String {
     let unverified = |text: &str| format!("tls: failed to verify certificate: x509: {text}");
     match error {
-        // This error comes from `allowed_cns` or `allowed_hostnames`. A wrong name of a server has the next variant.
+        // `allowed_cns` or `allowed_hostnames` rejected the client. A wrong server name is `NotValidForNameContext`.
         CertificateError::NotValidForName => "client certificate authentication failed".to_owned(),
         CertificateError::NotValidForNameContext { expected, presented } => {
             let host = expected.to_str();

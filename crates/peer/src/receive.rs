@@ -54,7 +54,7 @@ pub(crate) fn rejection_reason(message: &Message, local_id: u64) -> Option<&'sta
     match message_type {
         Err(_) => Some("its type is unknown"),
         Ok(kind) if kind.is_local() => Some("its type is not for the network"),
-        Ok(_) if PSEUDO_IDS.contains(&message.from()) => Some("its sender is no member"),
+        Ok(_) if PSEUDO_IDS.contains(&message.from()) => Some("its sender has a reserved id"),
         Ok(_) if message.to() != local_id => Some("it is for another member"),
         Ok(_) => None,
     }
@@ -90,7 +90,7 @@ mod tests {
     use tracing::Level;
 
     #[tokio::test]
-    async fn a_rejected_message_does_not_stop_later_ones() {
+    async fn an_error_of_raft_does_not_stop_later_messages() {
         let raft = Arc::<NullRaft>::default();
         raft.rejections.store(2, Ordering::SeqCst);
         let member = Arc::new(member_for(Arc::clone(&raft), Vec::new()));

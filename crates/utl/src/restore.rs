@@ -10,11 +10,11 @@ use server::offline::{
 };
 
 /// Returns a callback that logs the progress of a long operation. [`ProgressFilter`] selects the
-/// lines: at most one every two seconds, and one at the end of each step that already has a line.
+/// lines: at most one every two seconds, and one at the end of each step whose progress was logged before.
 pub(crate) fn progress_logger(call: &mut Call) -> impl FnMut(Progress) + '_ {
-    let mut pace = ProgressFilter::default();
+    let mut filter = ProgressFilter::default();
     move |progress| {
-        if pace.is_due(&progress) {
+        if filter.is_due(&progress) {
             let Progress { step, done, total } = progress;
             let mib = |bytes: u64| (bytes >> 20).to_string();
             log(call, "info", step, &[("done-mib", mib(done)), ("total-mib", mib(total))]);
@@ -35,6 +35,7 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
     opened.map_err(|error| system_call_error("open", &snapshot, &error))?;
     let bump = u64::try_from(call.number("bump-revision")).unwrap_or_default();
     if (bump > 0) != call.switch("mark-compacted") {
+        // Compat: etcd's text. It misnames `--bump-revision`, and is the same whichever of the two flags is missing.
         return Err(Exit::bad_args("--mark-compacted required if --revision-bump > 0"));
     }
     let name = call.text("name").to_owned();

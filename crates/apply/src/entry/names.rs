@@ -1,4 +1,4 @@
-//! Names in encoded requests: the bytes in the log, and the escaped text that a `String` can contain.
+//! Escapes the names of users, roles and members in encoded requests, and restores them. Passwords count as names.
 //!
 //! The protobuf library rejects a request with a name that is not valid UTF-8, but members before
 //! etcd 3.7 apply it. See [`auth::name_from_bytes`] for the text that stands for such a name.
@@ -25,19 +25,21 @@ pub(super) fn unescape(request: &[u8]) -> Option<Vec<u8>> {
 /// The content of a field.
 enum Content {
     Name,
-    /// A message with names, identified by the number of the request's field or by [`ATTRIBUTES`].
+    /// A nested message with names. Its id is the number of the request's field that contains it, or [`ATTRIBUTES`].
     Message(usize),
     Other,
 }
 
-/// The request itself.
+/// The id of the request itself. No field has this number.
 const REQUEST: usize = 0;
-/// The attributes of a member.
+/// The id of a member's attributes, which are not a direct field of the request.
 const ATTRIBUTES: usize = 1;
 
 /// Returns the content of a field, by the field numbers of `raft_internal.proto` and `rpc.proto`.
 fn content(message: usize, field: usize) -> Content {
     match (message, field) {
+        // 100: `header`, 1012: `authenticate`, 11xx: `auth_user_*`, 12xx: `auth_role_*`,
+        // 1301: `cluster_member_attr_set`.
         (REQUEST, 100 | 1012 | 1100..=1105 | 1200..=1204 | 1301) => Content::Message(field),
         (1301, 2) => Content::Message(ATTRIBUTES),
         // A name, and then a password or the name of a role.
@@ -47,8 +49,8 @@ fn content(message: usize, field: usize) -> Content {
     }
 }
 
-/// Copies an encoded message, and replaces its names by the results of `map`. Keys and numbers are read as length
-/// delimiters, because all of them are varints.
+/// Copies an encoded message, and replaces its names by the results of `map`. Field tags and integer values are
+/// decoded with the function for length delimiters, because all three are varints.
 fn map_names<'a>(
     mut rest: &'a [u8],
     message: usize,
@@ -57,8 +59,8 @@ fn map_names<'a>(
     let mut mapped = Vec::with_capacity(rest.len());
     while !rest.is_empty() {
         let start = rest;
-        let key = decode_length_delimiter(&mut rest).ok()?;
-        let (field, wire_type) = (key >> 3, key & 7);
+        let tag = decode_length_delimiter(&mut rest).ok()?;
+        let (field, wire_type) = (tag >> 3, tag & 7);
         let value_bytes = match wire_type {
             0 => decode_length_delimiter(&mut rest).map(|_| 0).ok()?,
             1 => 8,
@@ -76,7 +78,7 @@ fn map_names<'a>(
                 continue;
             }
         };
-        encode_length_delimiter(key, &mut mapped).ok()?;
+        encode_length_delimiter(tag, &mut mapped).ok()?;
         encode_length_delimiter(value.len(), &mut mapped).ok()?;
         mapped.extend(&*value);
     }

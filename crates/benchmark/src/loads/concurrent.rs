@@ -1,4 +1,4 @@
-//! `read-under-write` and `compact-under-load`: two concurrent loads, of which one is measured.
+//! `read-under-write` and `compact-under-load`: the latency of requests at a fixed rate, during a second load.
 
 use crate::args::{CompactUnderLoad, Put, ReadUnderWrite};
 use crate::bench::Bench;
@@ -27,6 +27,7 @@ pub(crate) fn run_reads(mut bench: Bench, flags: &ReadUnderWrite) -> Result<()> 
     let total = bench.common.seconds.is_none().then_some(flags.total);
     let reader = Group {
         load: &mut reads,
+        // A group with a rate ignores this field, and starts as many clients as it needs.
         clients: 0,
         rate: Some(flags.rate),
         total,
@@ -35,9 +36,11 @@ pub(crate) fn run_reads(mut bench: Bench, flags: &ReadUnderWrite) -> Result<()> 
     let clients = bench.common.clients;
     let writer =
         Group { load: &mut writes, clients, rate: None, total: None, starts_after_warmup: false };
-    let length = bench.common.seconds.map_or(Length::Group(0), Length::Time);
+    let length = bench.common.seconds.map_or(Length::Group(MAIN_LOAD), Length::Time);
     let run_length = RunLength { warmup: bench.common.warmup, length };
-    let outcome = bench.run_with_cost_per(&mut [reader, writer], run_length, &mut recorders, 0)?;
+    // The resource costs are reported per read.
+    let outcome =
+        bench.run_with_cost_per(&mut [reader, writer], run_length, &mut recorders, MAIN_LOAD)?;
     for (name, recorder) in ["Read summary:", "Put summary:"].iter().zip(&recorders) {
         println!("\n{name}");
         bench.show(recorder, outcome.seconds)?;
@@ -60,6 +63,7 @@ pub(crate) fn run_compaction(mut bench: Bench, flags: &CompactUnderLoad) -> Resu
     let mut recorders = [bench.recorder("put"), bench.recorder("compaction")];
     let puts = Group {
         load: &mut load,
+        // A group with a rate ignores this field, and starts as many clients as it needs.
         clients: 0,
         rate: Some(flags.rate),
         total: None,
@@ -72,17 +76,24 @@ pub(crate) fn run_compaction(mut bench: Bench, flags: &CompactUnderLoad) -> Resu
         total: Some(1),
         starts_after_warmup: true,
     };
-    let run_length = RunLength { warmup: bench.common.warmup, length: Length::Group(1) };
+    let run_length =
+        RunLength { warmup: bench.common.warmup, length: Length::Group(BACKGROUND_LOAD) };
+    // The resource costs are reported per put.
     let outcome =
-        bench.run_with_cost_per(&mut [puts, compaction], run_length, &mut recorders, 0)?;
+        bench.run_with_cost_per(&mut [puts, compaction], run_length, &mut recorders, MAIN_LOAD)?;
     println!("\nPut summary, while revisions up to {revision} are compacted:");
-    bench.show(&recorders[0], outcome.seconds)?;
+    bench.show(&recorders[MAIN_LOAD], outcome.seconds)?;
     println!("\nCompaction:\t{:.3} secs", outcome.seconds);
-    bench.show(&recorders[1], outcome.seconds)?;
+    bench.show(&recorders[BACKGROUND_LOAD], outcome.seconds)?;
     bench.json.insert("revision".into(), revision.into());
     bench.show_cost(&outcome)?;
     bench.finish()
 }
+
+/// The index of the group and of the recorder for the requests at a fixed rate.
+const MAIN_LOAD: usize = 0;
+/// The index of the group and of the recorder for the concurrent writes or the compaction.
+const BACKGROUND_LOAD: usize = 1;
 
 /// The number of keys that are read and written.
 const KEYS: u64 = 1000;
@@ -120,7 +131,7 @@ impl Load for Reads {
         RangeRequest { key, ..RangeRequest::default() }
             .encode(message)
             .expect("writing to a vector succeeds");
-        Call::new(Method::Range, 0)
+        Call::new(Method::Range, MAIN_LOAD)
     }
 
     fn response(&mut self, _: usize, response: &[u8], _: &mut Vec<u8>) -> Step {
@@ -129,12 +140,12 @@ impl Load for Reads {
     }
 }
 
-/// Puts that are recorded by the second recorder.
+/// Puts that are recorded as the background load.
 struct Writes(Puts);
 
 impl Load for Writes {
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call {
-        Call { recorder: 1, ..self.0.request(context, message) }
+        Call { recorder: BACKGROUND_LOAD, ..self.0.request(context, message) }
     }
 
     fn response(&mut self, _: usize, response: &[u8], _: &mut Vec<u8>) -> Step {
@@ -151,6 +162,6 @@ impl Load for Compaction {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
         let compaction = CompactionRequest { revision: self.revision, physical: true };
         compaction.encode(message).expect("writing to a vector succeeds");
-        Call::new(Method::Compact, 1)
+        Call::new(Method::Compact, BACKGROUND_LOAD)
     }
 }

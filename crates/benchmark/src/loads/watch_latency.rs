@@ -1,5 +1,5 @@
-//! `watch-latency`: the time from the response to a put to its events. `watch-get`: reads while watchers receive old
-//! events.
+//! `watch-latency`: the time between a put's response and its watch events. `watch-get`: the latency of reads while
+//! watchers receive old events.
 
 use crate::args::{WatchGet, WatchLatency};
 use crate::bench::Bench;
@@ -38,14 +38,15 @@ pub(crate) fn run(mut bench: Bench, flags: &WatchLatency) -> Result<()> {
     };
     let mut recorders =
         [bench.recorder("watch-latency-put"), bench.recorder("watch-latency-watch")];
-    // In etcd's benchmark, one client sends all puts, whatever `--clients` is.
+    // As in etcd's benchmark, one client sends all puts, whatever `--clients` is. The n-th event of each watcher then
+    // belongs to the n-th response, unless a put fails but is applied.
     let mut group = bench.group(&mut load, flags.put_total, flags.put_rate);
     group.clients = 1;
     let run_length = bench.run_length();
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
     let response_times = std::mem::take(&mut load.response_times);
     for (number, at) in load.events.values().flat_map(|times| times.iter().enumerate()) {
-        // An event that arrives before the response has latency 0.
+        // `succeeded` records latency 0 for an event that arrives before the response.
         if let Some(responded_at) = response_times.get(number) {
             recorders[WATCH].succeeded(*responded_at, *at);
         }
@@ -70,6 +71,7 @@ pub(crate) fn run_get(mut bench: Bench, flags: &WatchGet) -> Result<()> {
         }
     }
     let streams = flags.streams.min(flags.watchers);
+    // All streams have the same number of watchers, so the total is rounded up.
     let layout = WatcherLayout { streams, per_stream: flags.watchers.div_ceil(streams.max(1)) };
     let request = |_| WatchCreateRequest {
         key: Bytes::from_static(b"watchkey"),

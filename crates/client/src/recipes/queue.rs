@@ -1,11 +1,13 @@
-//! A queue with keys of the form `<name>/<time>`, which are removed in the order of their creation.
+//! A queue with keys of the form `<name>/<time>`, which are removed in the order of their mod revisions.
 
 use super::{create_unique, take_first, wait_for_first};
 use crate::pb::range_request::SortTarget;
 use crate::{Kv, Result};
 use bytes::Bytes;
 
-/// A first-in, first-out queue. Each item is received by one program.
+/// A first-in, first-out queue. At most one consumer receives each item.
+///
+/// The queue contains all keys with the prefix `<name>/`. So the queue `jobs` includes the items of `jobs/urgent`.
 ///
 /// ```no_run
 /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
@@ -34,13 +36,15 @@ impl<K: Kv> Queue<K> {
     /// # Errors
     /// The errors of the store.
     pub async fn push(&self, value: impl AsRef<[u8]>) -> Result<()> {
-        create_unique(&self.store, &self.prefix, value.as_ref(), 0).await.map(drop)
+        let no_lease = 0;
+        create_unique(&self.store, &self.prefix, value.as_ref(), no_lease).await.map(drop)
     }
 
     /// Removes and returns the oldest item, or returns `None` if the queue is empty.
     ///
     /// # Errors
-    /// The errors of the store. After an uncertain error, the item may have been removed and is lost.
+    /// The errors of the store. If the outcome is unknown ([`Error::is_uncertain`](crate::Error::is_uncertain)), the
+    /// item may have been removed, and is then lost.
     pub async fn try_pop(&self) -> Result<Option<Bytes>> {
         Ok(take_first(&self.store, &self.prefix, SortTarget::Mod).await?.0)
     }

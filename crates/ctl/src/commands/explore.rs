@@ -27,7 +27,7 @@ pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
         ..ListRequest::default()
     };
     let (client, time_limit) = (call.connect().await?, call.duration("command-timeout"));
-    let alternative = "`tree` reads the keys itself";
+    let alternative = "use `tree` instead";
     let found = at_any_member(&client, time_limit, alternative, async |client| {
         list(client, &request).await
     });
@@ -73,7 +73,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let request = UndoRequest { key, range_end, revision, dry_run, ..UndoRequest::default() };
     let mut config = call.prepare_config()?;
     if !call.is_set("command-timeout") {
-        // The restoration of many keys takes long, and must not end in the middle.
+        // An undo of many keys takes long and is not atomic: after a timeout, only some keys would be restored.
         config = config.timeout(None);
     }
     let (client, time_limit) = (call.connect_with(config).await?, call.duration("command-timeout"));

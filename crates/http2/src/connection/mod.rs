@@ -6,7 +6,7 @@
 //! until there is no event, sends the bytes in [`Connection::out`], and gets the closed streams
 //! from [`Connection::next_closed`].
 //!
-//! - After a `Violation`, input is ignored. The GOAWAY is the last output.
+//! - After a `Violation`, input is ignored. The driver sends the GOAWAY and closes the connection.
 //! - `next_closed` returns each stream that an [`Event::Head`] has announced exactly once.
 //! - The memory for a client is limited. Header fields have a maximum size, and the flow-control
 //!   windows limit the bodies. The replies to frames are limited by the size of the output: while
@@ -74,13 +74,14 @@ pub(crate) struct Connection<T> {
     timeouts: Timeouts,
     shutdown: Shutdown,
     flood: Flood,
-    /// The time at which the driver's current run started.
+    /// The time at which the driver's current run started. See [`Connection::set_now`].
     now: Instant,
 }
 
 /// The data that the driver stores for a stream.
 pub(crate) trait StreamData: Default {
-    /// Records that `bytes` bytes of a message in parts were queued.
+    /// Records that `bytes` bytes were queued as one part of a message that is produced part by part.
+    /// Messages that are queued whole do not cause this call.
     fn queued(&mut self, bytes: usize);
 
     /// Records that `bytes` queued bytes were moved to the output.
@@ -123,7 +124,7 @@ enum Phase {
     Failed,
 }
 
-/// The client's SETTINGS, and the state of the announcement that one of them requires.
+/// The client's SETTINGS, and whether the server has announced the size of its HPACK table.
 #[derive(Debug)]
 struct PeerSettings {
     initial_window: u32,
@@ -270,8 +271,8 @@ impl<T: StreamData> Connection<T> {
     pub(crate) fn set_timeout(&mut self, key: Key, timeout: Duration) {
         if let Some(stream) = self.streams.get_mut(key) {
             // The client cancels the call when its timeout expires. It started the timeout before
-            // the request arrived here, so less than `timeout` remains. So after half of this time,
-            // a cancellation must no longer count as a rapid reset.
+            // the request arrived here, so less than `timeout` remains. As a margin for this delay,
+            // a cancellation counts as a rapid reset only in the first half of the timeout.
             stream.rapid_until =
                 stream.rapid_until.min(self.now + RAPID_RESET_TIME.get().min(timeout / 2));
         }
@@ -309,7 +310,8 @@ impl<T: StreamData> Connection<T> {
     }
 
     /// Records that `len` bytes of a body were consumed, but can reopen only the window of the
-    /// connection. The driver calls [`Connection::reopen_stream_window`] later.
+    /// connection. The driver calls [`Connection::reopen_stream_window`] later. `len` must not
+    /// exceed the stream's unconsumed bytes.
     pub(crate) fn consume_connection_window(&mut self, key: Key, len: usize) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         stream.unconsumed -= len;
@@ -368,7 +370,7 @@ impl<T: StreamData> Connection<T> {
         self.out.put_slice(&head.bytes());
     }
 
-    fn put_number(&mut self, kind: u8, id: u32, number: u32) {
+    fn put_u32_frame(&mut self, kind: u8, id: u32, number: u32) {
         let mut bytes = [0; frame::FRAME_HEAD_LEN + 4];
         bytes[..frame::FRAME_HEAD_LEN]
             .copy_from_slice(&FrameHead { len: 4, kind, flags: 0, id }.bytes());
@@ -377,11 +379,11 @@ impl<T: StreamData> Connection<T> {
     }
 
     fn put_window_update(&mut self, id: u32, increment: u32) {
-        self.put_number(frame::WINDOW_UPDATE, id, increment);
+        self.put_u32_frame(frame::WINDOW_UPDATE, id, increment);
     }
 
     fn put_reset(&mut self, id: u32, reason: Reason) {
-        self.put_number(frame::RST_STREAM, id, reason.0);
+        self.put_u32_frame(frame::RST_STREAM, id, reason.0);
     }
 
     fn put_ping(&mut self, flags: u8, data: [u8; 8]) {

@@ -1,4 +1,5 @@
-//! [`History`], all revisions of a key. The newest ones are in the leaf, and older ones in [`RevisionChunks`].
+//! [`History`], all revisions of a key. The newest ones are in the key's leaf of the index tree, and older ones in
+//! [`RevisionChunks`].
 //!
 //! Invariants: revisions are ascending. The leaf contains at least one revision of each key, and its revisions are
 //! newer than those in the chunks.
@@ -22,7 +23,7 @@ pub struct History<'a> {
 enum OlderRef<'a> {
     Direct(Option<&'a RevisionChunks>),
     /// The older revisions of all keys of a leaf, and the index of the key. They are accessed only when needed, because
-    /// they are in other memory than the leaf.
+    /// they are in a separate allocation, which can cause a cache miss.
     InLeaf(&'a OlderRevisions, usize),
 }
 
@@ -110,6 +111,7 @@ impl<'a> History<'a> {
     pub fn kept(&self, main: i64) -> Option<&'a Item> {
         let is_kept = |item: &&Item| {
             let is_at_main = item.main() == main;
+            // `planted` injects bugs for tests. Without them, the rule is `!item.is_tombstone() || is_at_main`.
             let drops_deletion = planted::is(Bug::CompactionDropsDeletion)
                 || planted::is(Bug::RevisionFromRemainingChanges);
             match item.is_tombstone() {
@@ -120,14 +122,14 @@ impl<'a> History<'a> {
         self.floor(main).filter(is_kept)
     }
 
-    /// Returns true if a compaction at `main` removes any revision.
+    /// Returns true if a compaction at `main` drops any revision.
     pub(crate) fn has_dead(&self, main: i64) -> bool {
         let oldest = self.iter().next().expect("a key in the index has a revision");
         oldest.main() <= main && self.kept(main) != Some(oldest)
     }
 }
 
-/// Removes the revisions of a key that a compaction at `main` makes unused, and passes them to `dropped`. Afterwards,
+/// Removes the revisions of a key that a compaction at `main` drops, and passes them to `dropped`. Afterwards,
 /// `recent` is empty if no revision is left.
 pub(crate) fn prune(
     recent: &mut Vec<Item>,
@@ -139,7 +141,7 @@ pub(crate) fn prune(
     let oldest_kept = history.kept(main).copied();
     let oldest_kept =
         oldest_kept.or_else(|| history.iter().find(|item| item.main() > main).copied());
-    let is_unused =
+    let is_dropped =
         |item: &Item| oldest_kept.is_none_or(|first| item.revision() < first.revision());
     if let Some(shared) = older {
         match &oldest_kept {
@@ -153,7 +155,7 @@ pub(crate) fn prune(
     if older.as_deref().is_some_and(RevisionChunks::is_empty) {
         *older = None;
     }
-    let cut = recent.partition_point(is_unused);
+    let cut = recent.partition_point(is_dropped);
     recent.drain(..cut).for_each(|item| dropped(&item));
 }
 

@@ -12,25 +12,27 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{DuplexStream, duplex};
 
-/// Returns a proxy for a member to which `open` connects. `change` selects its views and its registry.
+/// Returns a proxy for the member to which `dial_member` connects. By default, the proxy has no namespace, no leasing
+/// and no advertised address. `configure` can change any of its fields.
 pub(super) fn proxy(
-    open: impl Fn() -> DuplexStream + Clone + Send + Sync + 'static,
-    change: impl FnOnce(&mut Proxy),
+    dial_member: impl Fn() -> DuplexStream + Clone + Send + Sync + 'static,
+    configure: impl FnOnce(&mut Proxy),
 ) -> Arc<Proxy> {
-    let dialer = Dialer::in_process(open.clone());
+    let dialer = Dialer::in_process(dial_member.clone());
     let address = Address::parse("http://member.test:1").expect("a URL");
     let time = Duration::from_secs(10);
     let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
     let members = Members::new(vec![address], dialer.clone(), dialer, keep_alive);
-    let client = Config::in_process(open.clone()).connect().expect("the settings are valid");
-    let call_client = connect_for_calls(Config::in_process(open), &TlsOptions::default());
+    let client = Config::in_process(dial_member.clone()).connect().expect("the settings are valid");
+    // Unlike `client`, this one has no timeout.
+    let call_client = connect_for_calls(Config::in_process(dial_member), &TlsOptions::default());
     let call_client = call_client.expect("the settings are valid");
     let namespace = String::new();
     let keys = KeyViews { client, call_client, namespace, ordered: None, leasing: None };
     let registry = Arc::new(Registry::new(""));
     let (counters, watches) = (Arc::default(), Mutex::default());
     let mut proxy = Proxy { members, keys, registry, counters, watches };
-    change(&mut proxy);
+    configure(&mut proxy);
     Arc::new(proxy)
 }
 

@@ -158,7 +158,7 @@ pub(super) async fn health(
     let excluded = values(query, "exclude");
     let serializable = values(query, "serializable").first().is_some_and(|first| first == "true");
     let unhealthy_reason = unhealthy_reason(server, &excluded, serializable).await;
-    metrics.health(unhealthy_reason.is_none());
+    metrics.record_health(unhealthy_reason.is_none());
     match unhealthy_reason {
         None => respond(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#),
         Some(unhealthy_reason) => {

@@ -1,8 +1,7 @@
 //! `/metrics`: the metrics of a member, with etcd's names.
 //!
 //! The `server` crate counts events in the member, and this module counts calls (`requests.rs`).
-//! For each request for the page, [`Metrics`] writes all counters with their names, and computes
-//! the gauges.
+//! For each scrape, [`Metrics`] writes all counters with their names, and computes the gauges.
 //!
 //! Names, types, help texts, labels and buckets are those of etcd 3.7.4; a test compares all of
 //! them. Metrics of features that do not exist are 0, as in an etcd that does not use them.
@@ -83,7 +82,7 @@ impl Metrics {
     }
 
     /// Counts a request for `/health`.
-    pub(crate) fn health(&self, healthy: bool) {
+    pub(crate) fn record_health(&self, healthy: bool) {
         if healthy { self.healthy.inc() } else { self.unhealthy.inc() }
     }
 
@@ -136,7 +135,7 @@ impl Metrics {
         response
     }
 
-    /// Writes the metrics of health checks and of requests for the page.
+    /// Writes the metrics of health checks and of scrapes.
     #[allow(clippy::cast_precision_loss, reason = "samples are floats")]
     fn render(&self, page: &mut Page) {
         page.counter(
@@ -169,7 +168,7 @@ impl Metrics {
                 }
             }
         });
-        // Compat: the current request is counted when it is complete.
+        // Compat: the count excludes the current scrape.
         let help = "Total number of scrapes by HTTP status code.";
         page.family("promhttp_metric_handler_requests_total", "counter", help, |family| {
             for (code, count) in [("200", self.scrapes.get()), ("500", 0), ("503", 0)] {
@@ -177,13 +176,12 @@ impl Metrics {
             }
         });
         let help = "Current number of scrapes being served.";
-        let now = self.open_scrapes.get() as f64;
-        page.gauge("promhttp_metric_handler_requests_in_flight", help, now);
+        let in_flight = self.open_scrapes.get() as f64;
+        page.gauge("promhttp_metric_handler_requests_in_flight", help, in_flight);
     }
 }
 
-/// Counts a request for the page as open until this is dropped, which also happens if the client
-/// disconnects.
+/// Counts a scrape as open until this is dropped, which also happens if the client disconnects.
 struct OpenScrape<'a>(&'a Gauge);
 
 impl<'a> OpenScrape<'a> {
@@ -224,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_without_a_user_do_not_see_the_names_of_keys() {
+    async fn prefixes_are_hidden_if_authentication_is_enabled() {
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let (member, metrics) = (Member::start_with(config).await, Metrics::new(false));
         metrics.requests.usage.write(Sender::default(), b"/customers/ann/", 7);

@@ -46,30 +46,30 @@ impl Exporter {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub(crate) fn start(tracing: Tracing) -> client::Result<(Tracer, Exporter)> {
-        let collector = Config::new([&tracing.address]);
-        Self::start_with(collector, tracing)
+    pub(crate) fn start(settings: Tracing) -> client::Result<(Tracer, Exporter)> {
+        let collector = Config::new([&settings.address]);
+        Self::start_with(collector, settings)
     }
 
-    fn start_with(collector: Config, tracing: Tracing) -> client::Result<(Tracer, Exporter)> {
+    fn start_with(collector: Config, settings: Tracing) -> client::Result<(Tracer, Exporter)> {
         let collector = collector.timeout(COLLECTOR_TIMEOUT.get()).connect()?;
         let (queue, finished) = mpsc::channel(WAITING_SPANS_MAX.get());
         let (stop, stopped) = oneshot::channel();
         let dropped = Arc::<AtomicU64>::default();
         let shared = Shared {
             queue,
-            per_million: u64::from(tracing.per_million),
+            per_million: u64::from(settings.per_million),
             random: RandomState::new(),
             random_counter: AtomicU64::new(0),
             dropped: Arc::clone(&dropped),
         };
-        let task = tokio::spawn(boxed(send(collector, tracing, finished, dropped, stopped)));
+        let task = tokio::spawn(boxed(send(collector, settings, finished, dropped, stopped)));
         Ok((Tracer(Arc::new(shared)), Exporter { stop, task }))
     }
 
     /// Sends the remaining spans, but waits only for a limited time.
     pub async fn end(self) {
-        // An error means that the task has ended, and has sent everything.
+        // This fails only if the task has panicked or was cancelled.
         let _ = self.stop.send(());
         let abort = self.task.abort_handle();
         if timeout(LAST_SPANS_TIMEOUT.get(), self.task).await.is_err() {
@@ -80,7 +80,7 @@ impl Exporter {
 
 async fn send(
     collector: Client,
-    tracing: Tracing,
+    settings: Tracing,
     mut finished: mpsc::Receiver<FinishedSpan>,
     dropped: Arc<AtomicU64>,
     mut stopped: oneshot::Receiver<()>,
@@ -99,7 +99,7 @@ async fn send(
         let space = SPAN_BATCH_MAX.get().saturating_sub(spans.len());
         spans.extend(from_fn(|| finished.try_recv().ok()).take(space));
         if !spans.is_empty() {
-            export(&collector, request(&tracing, &spans)).await;
+            export(&collector, request(&settings, &spans)).await;
             spans.clear();
         }
         let is_last = is_stopping && finished.is_empty();

@@ -64,12 +64,15 @@ impl InitialMembers {
     }
 }
 
-/// Describes how the listed and the advertised URLs differ. Compat: etcd's text, except for the part from its resolver.
+/// Describes how the listed and the advertised URLs differ.
+///
+/// Compat: this is etcd's text, without the resolver's error that etcd appends.
 fn url_mismatch(name: &str, listed: &[String], advertised: &[String]) -> String {
     let missing: Vec<_> = listed.iter().filter(|url| !advertised.contains(url)).collect();
     if missing.is_empty() {
         let missing: Vec<_> = advertised.iter().filter(|url| !listed.contains(url)).collect();
         let missing = missing.into_iter().map(String::as_str).collect::<Vec<_>>().join(",");
+        // Compat: etcd prints the advertised URLs here, not the value of `--initial-cluster`.
         let own: Vec<_> = advertised.iter().map(|url| format!("{name}={url}")).collect();
         return format!(
             "--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={}",

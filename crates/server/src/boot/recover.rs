@@ -19,10 +19,11 @@ use wal::Wal;
 use wal::snap::Snapshotter;
 
 /// Continues a log that ends at entry `log_end` from the state of the store, if no other member can have more entries.
-/// `id` is this member. The order of durable steps is the same as for a received snapshot.
+/// `--force-new-cluster` skips this check. `id` is this member. The order of durable steps is the same as for a
+/// received snapshot.
 ///
 /// # Errors
-/// [`Fatal::LogBehindStore`] if the cluster has other members.
+/// [`Fatal::LogBehindStore`] if the cluster has other members, and `--force-new-cluster` is not set.
 pub(crate) fn continue_log(
     config: &Config,
     dirs: &Dirs,
@@ -58,14 +59,15 @@ pub(crate) fn continue_log(
 /// entries then cannot be mistaken for those that the store has applied since.
 const SKIPPED_TERMS: u64 = 1000;
 
-/// Returns true if the log was lost between two entries with these terms.
+/// Returns true if the terms of two consecutive entries show that the member lost its log after the first of them, and
+/// continued without it.
 pub(crate) fn is_log_lost_between(previous: u64, term: u64) -> bool {
     term > previous + SKIPPED_TERMS
 }
 
-/// Rejects a log that was put back after the store had continued without it. Both have an entry at the last applied
-/// index, but the term of the store's entry is then at least [`SKIPPED_TERMS`] above `log_term`, the term of the log's
-/// entry.
+/// Rejects a log that was put back after the store had continued without it. `log_term` is the term of the log's
+/// entry at the store's last applied index. A store that has continued without this log has a term that is at least
+/// [`SKIPPED_TERMS`] higher.
 pub(crate) fn check_same_history(
     dirs: &Dirs,
     machine: &StateMachine,
@@ -83,7 +85,8 @@ pub(crate) fn check_same_history(
     Err(Fatal::Config { field: "wal-dir", reason })
 }
 
-/// Returns the only member, if it is a voter. A learner could have more entries.
+/// Returns the id of the cluster's only member, if it is a voter. Returns `None` for a voter with a learner, because
+/// the learner can have entries that the voter has lost.
 pub(crate) fn only_member(cluster: &Cluster) -> Option<u64> {
     let mut members = cluster.members();
     let first = members.next().filter(|member| !member.is_learner)?;
@@ -101,7 +104,7 @@ pub(crate) fn only_member(cluster: &Cluster) -> Option<u64> {
 /// If either case is possible, the name or the peer URLs of the listed member must match the flags.
 ///
 /// Compat: the database of etcd 3.5.1 lacks the names of members that were added. If such a member continues on another
-/// machine with other URLs, `--force-new-cluster` confirms that no other member runs.
+/// machine with other URLs, the operator sets `--force-new-cluster` to declare that no other member runs.
 pub(crate) fn member_to_continue(config: &Config, cluster: &Cluster) -> Option<u64> {
     let has_name = |member: &Member| member.name == config.name;
     let may_have_joined = (!config.new_cluster || config.auto_join) && !config.force_new_cluster;
@@ -137,8 +140,9 @@ pub(crate) fn other_member_error(
     };
     let reason = format!(
         "there is no log in {}. If it is in another directory, name it with --wal-dir. The only member in {} has the \
-         name {:?} and the peer URLs {}, and the flags have others. If this is the data of that member, start it with \
-         the same {flags}. If the member was removed from its cluster, move {} away, and add the member again",
+         name {:?} and the peer URLs {}, but the flags specify a different name and different URLs. If this is the \
+         data of that member, start it with the same {flags}. If the member was removed from its cluster, move {} \
+         away, and add the member again",
         dirs.wal.display(),
         data.display(),
         only.name,

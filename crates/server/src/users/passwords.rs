@@ -1,9 +1,10 @@
 //! The queue for checks of passwords, and a cache of correct passwords.
 //!
 //! The check of a password takes tens of milliseconds of processor time, because bcrypt is slow on purpose. So that
-//! this does not delay other work, one password is checked at a time, on an idle processor. If no processor is idle for
-//! too long, the check starts with a higher priority, and competes with other work. Waiting logins take turns by user,
-//! so that a user with many logins does not delay other users. Logins whose clients have given up are skipped.
+//! this does not delay other work, at most two threads check passwords, each one password at a time. The first thread
+//! has idle priority: it runs only while a processor has no other work. If a check has no result after a timeout, it
+//! also starts on the second thread, which competes with other work. Waiting logins take turns by user, so that a user
+//! with many logins does not delay other users. Logins whose clients have given up are skipped.
 //!
 //! After a successful check, a fast keyed hash (HMAC) of the password is cached, so that many clients that reconnect at
 //! the same time need no further checks. This hash and its key are only in memory.
@@ -19,17 +20,19 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 limits::limit! {
-    /// Time that the check of a password waits for an idle processor. A client waits for two seconds.
+    /// Time that the check of a password waits for an idle processor. It must be well below two seconds, after which
+    /// `etcdctl` abandons a login by default.
     pub(super) const IDLE_PROCESSOR_TIMEOUT: Duration = Duration::from_millis(250), least Duration::from_millis(1);
 }
 
-/// The priority of a check that found no idle processor. A client waits two seconds for a login, and with the priority
-/// of long copies, the check would take a second while all processors are busy.
+/// The priority of a check that found no idle processor. It is slightly below normal. With the default priority of
+/// background threads (nice 10), a check would take a second while all processors are busy, which is half of the time
+/// that `etcdctl` waits for a login.
 const BUSY_PRIORITY: Priority = Priority::Nice(3);
 
 limits::limit! {
     /// Maximum number of logins and password changes that wait or are checked; further ones are rejected. Each check
-    /// takes tens of milliseconds, so that later clients would wait longer than their timeout.
+    /// takes tens of milliseconds, so clients in a longer queue would time out anyway.
     const LOGINS_MAX: usize = 4096, least 1;
     /// Maximum number of logins of a single user that wait or are checked; further ones are rejected, so that other
     /// users can still log in.
@@ -39,7 +42,7 @@ limits::limit! {
 /// The queue of password checks, and the passwords that were correct.
 #[derive(Debug)]
 pub(crate) struct Passwords {
-    /// Owned by the thread that has a higher priority, until it finishes.
+    /// Owned by the thread with [`BUSY_PRIORITY`], until it finishes.
     priority_thread: Arc<Semaphore>,
     /// Owned by the thread that only runs on an idle processor, until it finishes. So there is one such thread while
     /// all processors are busy, instead of one for each login.
@@ -77,7 +80,7 @@ impl Default for Passwords {
 
 impl Passwords {
     /// Runs expensive work for a user when it is the user's turn. The work starts on a thread that only runs on an idle
-    /// processor. After `idle_timeout`, it also starts on a second thread with a higher priority, so it can run twice.
+    /// processor. After `idle_timeout`, it also starts on a second thread with [`BUSY_PRIORITY`], so it can run twice.
     /// The first result is returned. There are never more than these two threads, even if their callers have stopped
     /// waiting. If `idle_timeout` is 0, only the second thread is used.
     pub(super) async fn run_in_turn<T: Send + 'static>(

@@ -206,7 +206,7 @@ fn members_without_the_service_are_skipped() {
     test_server.server.set_next_outcome("List", Outcome::message(&found));
     assert!(test_server.succeed(&["ls"], "").contains('a'));
     for (words, method, alternative) in [
-        (&["ls"][..], "List", "`tree` reads the keys itself"),
+        (&["ls"][..], "List", "use `tree` instead"),
         (&["search", "a"], "Search", "`get --prefix --keys-only` prints all keys"),
         (&["undo", "a", "--revision", "1"], "Undo", "`revert` restores a single key"),
     ] {
@@ -229,7 +229,7 @@ async fn members_that_do_not_respond_are_skipped() {
         _ => Err(Error::Other { code: Code::Unimplemented, message: String::new() }),
     };
     let chosen = at_any_member(&client, Duration::from_secs(2), "", send).await;
-    assert_eq!(chosen.ok(), Some(format!("http://{}", endpoints[1])));
+    assert!(chosen.is_ok_and(|url| url.ends_with(endpoints[1].as_str())));
 }
 
 #[tokio::test(start_paused = true)]
