@@ -94,7 +94,8 @@ struct Recording;
 
 impl Recording {
     fn begin() -> Option<Self> {
-        (!IS_RECORDING.swap(true, Ordering::Relaxed)).then_some(Self)
+        // `then_some(Self)` would create and drop a value, which clears the flag of the running recording.
+        if IS_RECORDING.swap(true, Ordering::Relaxed) { None } else { Some(Self) }
     }
 }
 
@@ -145,6 +146,7 @@ mod tests {
         let (status, text) = error_of("profile").await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
         assert!(text.contains("cpu profiling already in use"), "{text}");
+        assert!(Recording::begin().is_none(), "a rejected request does not end the recording");
     }
 
     #[cfg(not(feature = "heap-profiles"))]
