@@ -247,8 +247,8 @@ impl<S: Storage> RawNode<S> {
         }
     }
 
-    /// Adds the messages that need durable state to the others, because the application stores the state before it
-    /// sends any message. Messages to this node itself wait for `advance`.
+    /// Adds the messages that need durable state to `ready.messages`, because the application stores the state before
+    /// it sends any message. Messages to this node itself wait for `advance`.
     fn queue_for_advance(&mut self, ready: &mut Ready, after_append: Vec<Message>) {
         assert!(self.steps_on_advance.is_empty(), "`advance` was not called for the last `Ready`");
         let id = self.raft.id;
@@ -262,9 +262,9 @@ impl<S: Storage> RawNode<S> {
     /// Returns the response to process once all entries that are unstable now are durable.
     ///
     /// A change of leader can replace entries, and a later one can restore them. The response to their first write must
-    /// not be mistaken for that to their second write (an ABA problem). So a response contains the current term, and is
-    /// ignored after the term has changed. The next response acknowledges that write too: it contains the *last*
-    /// unstable entry.
+    /// not be mistaken for the response to their second write (an ABA problem). So a response contains the current
+    /// term, and is ignored after the term has changed. The next response also acknowledges the write whose response
+    /// was ignored: it contains the *last* unstable entry.
     fn append_response(&self, ready: &Ready) -> Option<Message> {
         let raft = &self.raft;
         let unstable = raft.log.unstable.len() > 0;

@@ -39,12 +39,12 @@ limits::limit! {
     /// Time for which a response waits for memory before the call is rejected.
     const BUDGET_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(5);
 
-    /// Maximum number of connections in the list of those that have a share of the budget, before the ones without a
-    /// share are removed.
+    /// Length of the list of connections with a share of the budget, at which connections that have released their
+    /// shares are removed from it.
     const BUDGET_HOLDERS_MAX: usize = 256, least 1;
 
-    /// Bytes that a connection receives at once of the body of a large response. With more, a slow client would
-    /// look like one that reads nothing.
+    /// Bytes of a large response body that are passed to the transport at once. With more, a slow client would look
+    /// like one that reads nothing.
     const RESPONSE_PIECE_BYTES: usize = 256 << 10, least 1 << 10;
 
     /// Bytes of a part of a large list, except for a single larger record. A part stays in the processor's cache
@@ -122,11 +122,11 @@ pub struct Connection {
     origin: Origin,
     /// The audit log for the requests of the client, if there is one.
     pub(crate) audit: Option<Arc<AuditedClient>>,
-    /// The figures of the client; `None` if it is unknown.
+    /// The request statistics of the client (crate `usage`); `None` if the client is unknown.
     pub(crate) usage: Option<usage::Client>,
     /// The local address of the connection, if calls are traced.
     local_address: Option<SocketAddr>,
-    /// The permit of the connection, if connections are limited.
+    /// Counts the connection towards the limit of open connections (`limits.rs`), if there is one.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -168,7 +168,7 @@ impl Connection {
         Self { origin, ..Self::default() }
     }
 
-    /// Adds the figures of the client.
+    /// Adds the request statistics of the client.
     pub(crate) fn with_usage(self, usage: Option<usage::Client>) -> Self {
         Self { usage, ..self }
     }
@@ -242,7 +242,7 @@ impl MemoryShare {
         self.0.release_records();
     }
 
-    /// Returns the size of the response, as it was estimated.
+    /// Returns the estimated size of a whole response. Only valid before `release_records`.
     pub(crate) fn response_bytes(&self) -> u64 {
         lock(&self.0.permit).num_permits() as u64 * UNIT_BYTES / COPIES
     }

@@ -5,10 +5,10 @@
 //! As in Go's server, an HTTP/1 connection may be idle for any time. The time for a request's
 //! header fields starts with its first byte.
 //!
-//! Scripts such as `printf 'GET /metrics HTTP/1.0\r\n\r\n' | nc -N localhost 2379` close their side of
-//! the connection after the request. hyper would then drop the response. So it reads the end of the
-//! input only after the response to a GET was sent. For other methods, it reads the end immediately:
-//! the client has probably gone, and a call that waits, for example for a lock, must be cancelled.
+//! Scripts such as `printf 'GET /metrics HTTP/1.0\r\n\r\n' | nc -N localhost 2379` close their side of the connection
+//! after the request. hyper would then drop the response. So this stream reports the end of the input to hyper only
+//! after the response to a GET was sent. For other methods, it reports the end immediately: the client has probably
+//! gone, and a call that waits, for example for a lock, must be cancelled.
 //!
 //! hyper does not read further input once it has received more than the request, for example a line feed that a script
 //! appends. So that a disconnected client is detected in this case too, the stream then reads ahead.

@@ -106,6 +106,7 @@ impl Api {
     /// Creates an API with HTTP and without gRPC.
     #[must_use]
     pub fn http(http: Http, limits: Http2Limits) -> Self {
+        // The size limit for gRPC requests is 0, because this API serves none.
         Self::new(None, Some(http), options(0, limits))
     }
 
@@ -119,7 +120,7 @@ impl Api {
         Self { audit, ..self }
     }
 
-    /// Returns the figures that count the requests.
+    /// Returns the request statistics (crate `usage`).
     fn usage(&self) -> Option<&Usage> {
         match (&self.grpc, &self.http) {
             (Some(grpc), _) => Some(&grpc.resources.usage),

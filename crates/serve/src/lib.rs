@@ -1,6 +1,6 @@
 //! The client API of a member: gRPC, HTTP, JSON, metrics.
 //!
-//! Layer F8. The member itself is in the `server` crate, which has no types of gRPC. `member.rs`
+//! Layer F8 of ARCHITECTURE.md. The member itself is in the `server` crate, which has no types of gRPC. `member.rs`
 //! starts a member with its ports.
 //!
 //! A request arrives through `accept.rs` and `connection.rs`. `fast_calls/` handles the frequent

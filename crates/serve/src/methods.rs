@@ -212,7 +212,7 @@ impl Method {
         self.row().access
     }
 
-    /// Returns true if a learner serves the method. `serializable` is a property of the request.
+    /// Returns true if a learner serves the method. `serializable` is true for a serializable range.
     #[must_use]
     pub fn is_served_by_learner(self, serializable: bool) -> bool {
         match self.row().learners {

@@ -158,7 +158,8 @@ impl<S: Storage> Raft<S> {
             self.send_append(from);
         }
         if from != self.id {
-            // The acknowledgement can free space in the window for more than one append.
+            // The acknowledgement can free space in the window for more than one append. `false`: send no append
+            // without entries.
             while self.maybe_send_append(from, false) {}
         }
         self.finish_transfer(from);

@@ -31,7 +31,7 @@ impl<S: Storage> Raft<S> {
         let changes = entries.iter().map(decode_change).collect::<Result<Vec<_>, _>>()?;
         let pending_before = self.pending_conf_index;
         let first = self.log.last_index() + 1;
-        // Only used by `Bug::ConfigurationAtAppend`.
+        // Only used by `Bug::ConfigurationAtAppend`, a deliberate bug that the simulator must find (`planted.rs`).
         let mut planted_change = None;
         for ((entry, change), index) in entries.iter_mut().zip(changes).zip(first..) {
             let Some(change) = change else { continue };

@@ -220,10 +220,9 @@ impl<S: Storage> Raft<S> {
     fn respond_to_lower_term(&mut self, message: Message, kind: MessageType) {
         let from = message.from();
         match kind {
-            // This node has a higher term than its leader, for example because it started elections
-            // while it was disconnected. It cannot follow that leader. With these options, other
-            // nodes may ignore or reject its vote requests, so only this response informs the
-            // leader of the higher term.
+            // This node has a higher term than its leader, for example because it started elections while it was
+            // disconnected. It cannot follow that leader. With `check_quorum` or `pre_vote`, other nodes may ignore or
+            // reject its vote requests, so only this response informs the leader of the higher term.
             MessageType::MsgApp | MessageType::MsgHeartbeat
                 if self.config.check_quorum || self.config.pre_vote =>
             {

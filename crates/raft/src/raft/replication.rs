@@ -35,9 +35,9 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Adds to the size of the uncommitted entries, or returns false if the limit would be exceeded. A single proposal
-    /// of any size is always accepted, and so are empty entries, because a new leader must be able to append its first
-    /// one.
+    /// Adds the size of `entries` to `unapplied_size`, or returns false if the limit would be exceeded. While that size
+    /// is 0, a proposal of any size is accepted. Empty entries are always accepted, because a new leader must be able
+    /// to append its first one.
     fn increase_unapplied_size(&mut self, entries: &[Entry]) -> bool {
         let size = payload_size(entries);
         let total = self.unapplied_size.saturating_add(size);

@@ -115,7 +115,7 @@ impl Progress {
                     self.next += entries as u64;
                     self.inflights.add(self.next - 1, bytes);
                 }
-                // A full window allows one more append, without entries.
+                // A full window pauses sending. Each heartbeat response then permits one append without entries.
                 self.msg_app_flow_paused = self.inflights.is_full();
             }
             ProgressState::Probe => self.msg_app_flow_paused |= entries > 0,

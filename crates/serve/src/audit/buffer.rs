@@ -128,7 +128,8 @@ impl Buffer {
         }
     }
 
-    /// Returns the error for a change if the configuration rejects changes whose lines cannot be written.
+    /// Returns an error while changes are rejected: `rejects_on_error` is set, and the last write has failed or the
+    /// buffer is full.
     pub(super) fn check(&self) -> Result<(), Status> {
         if !self.is_rejecting.load(Ordering::Relaxed) {
             return Ok(());
@@ -165,7 +166,7 @@ impl Buffer {
         !lines.is_empty()
     }
 
-    /// Returns the lines at once.
+    /// Removes and returns the waiting lines, without waiting for the write period.
     pub(super) fn take_now(&self) -> Vec<u8> {
         std::mem::take(&mut self.lock().lines)
     }

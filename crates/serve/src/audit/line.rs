@@ -182,7 +182,7 @@ pub(super) fn push_string(out: &mut Vec<u8>, text: &str) {
 
 /// Adds the name of a user as a JSON string. `name` has the form that entries of the raft log contain.
 pub(super) fn push_user(out: &mut Vec<u8>, name: &[u8]) {
-    // `name_from_bytes` changes only names with other characters.
+    // `name_from_bytes` does not change a plain name, so its conversion is skipped.
     if is_plain(name) {
         push_plain(out, name)
     } else {

@@ -83,7 +83,7 @@ impl AuditLog {
                 log.lease_expired(&lease);
             }
         });
-        // This fails only for a second member, and there is only one.
+        // `set` fails only if it is called twice, and a log has only one member.
         let _ = self.server.set(server.clone());
     }
 
@@ -125,7 +125,8 @@ impl AuditLog {
         self.buffer.add(Importance::Low, |fields| {
             match user {
                 Some(user) => fields.text("user", user),
-                // Members do not store the creator, so it is unknown for leases from before the start.
+                // Members do not store the creator, so it is unknown for leases that were granted before this member
+                // started.
                 None => fields.null("user"),
             };
             fields.text("method", LEASE_EXPIRY).id("lease", lease.id.cast_unsigned());

@@ -40,7 +40,7 @@ pub(super) fn is_denied(status: &Status) -> bool {
         || status.message == Error::UserEmpty.text()
 }
 
-/// Adds the result of a request: the revision after it, or the error.
+/// Adds the result of a request: the revision after it, which is omitted if it is 0, or the error.
 pub(super) fn add_result(fields: &mut Fields<'_>, result: Result<i64, &Status>) {
     match result {
         Ok(revision) => {

@@ -189,6 +189,7 @@ impl Handler for Calls {
             Kind::KeepAlive(KeepAlive::new(server, caller, responder.clone()))
         };
         let mut call = Call { method, kind, caller: None, started: None, version, span };
+        // `false`: a stream is never a serializable read.
         match self.admit(&mut call, false) {
             Ok(_) => Route::Streaming(call),
             Err(status) => Route::Reject(status),

@@ -35,6 +35,7 @@ pub(super) fn delete_range(
 }
 
 pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<CallResponse>) {
+    // `true`: a large response may be sent in parts.
     kv::range(call, request, true, move |result| match result {
         Ok(RangeReply::Parts(response)) => {
             let message = RangeMessage::new(response);

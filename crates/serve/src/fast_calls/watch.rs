@@ -210,7 +210,7 @@ impl Outbox {
 
 impl Drop for Outbox {
     fn drop(&mut self) {
-        // If the stream is still open, the member stops.
+        // The outbox of an open stream is dropped only when the member stops. For a closed stream, this has no effect.
         self.responder.clone().finish(api::Error::Stopped.into());
     }
 }

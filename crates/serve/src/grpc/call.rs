@@ -32,13 +32,14 @@ impl Incoming {
     /// Makes the checks that are independent of the request and the user. Compat: for some methods,
     /// they precede the decoding or other checks of the request.
     pub(crate) fn check_member(&self) -> Result<(), Status> {
+        // `false`: the request is not a serializable range.
         check_member(self.resources.server(), &self.caller, self.method, false)
     }
 }
 
 impl<'a> Call<'a> {
-    /// Checks a call. `serializable` is a property of its request. Some methods need no permission
-    /// check here ([`Access::CheckedLater`]).
+    /// Checks a call. `serializable` is true for a serializable range, which a learner may serve. Some methods need no
+    /// permission check here ([`Access::CheckedLater`]).
     pub(crate) async fn admit(
         resources: &'a Resources,
         caller: &'a Caller,

@@ -167,7 +167,7 @@ pub(super) fn visited_keys(range: &RangeRequest, records: usize, count: i64) -> 
     }
 }
 
-/// Returns the number of keys and the size of the values in the response to a read-only transaction.
+/// Returns the number of keys, and the bytes of all keys and values, in the response to a read-only transaction.
 pub(super) fn read_size(response: &TxnResponse) -> (u64, u64) {
     let (mut keys, mut bytes) = (0, 0);
     for op in &response.responses {

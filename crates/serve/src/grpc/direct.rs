@@ -34,6 +34,7 @@ impl InProcessStore {
     }
 
     async fn call(&self, method: Method) -> Result<Call<'_>> {
+        // `false`: the request is not a serializable range.
         Call::admit(&self.resources, &self.caller, method, false).await.map_err(client_error)
     }
 

@@ -1,7 +1,7 @@
 //! Maps each method to the function that implements it.
 //!
-//! The functions require a [`Call`](super::call::Call), which only the checks in `call.rs` can
-//! create. So no check can be omitted.
+//! The functions require a [`Call`](super::call::Call), which only the checks in `call.rs` can create. So no check can
+//! be omitted. The argument of `admit` is true only for a serializable range, which a learner may serve.
 
 use crate::grpc::handler::{Handler, Reply, decode, decode_on_stream};
 use crate::grpc::{

@@ -1,5 +1,5 @@
-//! Encodes the responses of fast calls. The store contains encoded records, which are inserted into
-//! responses without decoding them.
+//! Encodes the responses of the frequent calls in `fast_calls`. The store contains encoded records, which are inserted
+//! into responses without decoding them.
 //!
 //! Fields are written in ascending order, without zero values, like in Go and prost.
 
@@ -22,7 +22,7 @@ pub(crate) enum CallResponse {
     Range(EncodedRange),
     Txn(TxnResponse),
     KeepAlive(LeaseKeepAliveResponse),
-    /// Any watch response without events.
+    /// A watch response without events, or a fragment of a large one.
     Watch(WatchResponse),
     Events(EventsResponse),
     /// A message that another thread has encoded.

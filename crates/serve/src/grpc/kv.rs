@@ -1,9 +1,8 @@
 //! Implements the requests for keys and values, for all transports.
 //!
-//! `put`, `txn`, `delete_range` and `range` are for fast calls. They never block, and call `done`
-//! with the response on any thread. They start a task only if a request must wait. `put_async`,
-//! `txn_async`, `delete_range_async` and `range_async` are the async versions for all other
-//! callers.
+//! `put`, `txn`, `delete_range` and `range` are for the frequent calls in `fast_calls`. They never block, and call
+//! `done` with the response on any thread. They start a task only if a request must wait. `put_async`, `txn_async`,
+//! `delete_range_async` and `range_async` are the async versions for all other callers.
 
 use crate::grpc::call::Call;
 use crate::grpc::range::{PendingRange, RangeReply};
@@ -27,7 +26,7 @@ pub(crate) fn put(
     request: PutRequest,
     done: impl FnOnce(Result<PutResponse, Status>) + Send + 'static,
 ) {
-    // Compat: the quota is checked before the request.
+    // Compat: the quota is checked before the request is validated.
     let quota = call.server().check_quota(apply::put_cost(&request)).map_err(status);
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
         return reject(call.server(), error, done);
@@ -166,8 +165,8 @@ async fn receive<T>(response: ResponseReceiver<T>) -> Result<T, Status> {
     response.await.unwrap_or_else(|_| Err(api::Error::Stopped.into()))
 }
 
-/// Rejects a request. If the database is full, the client receives the error when the NOSPACE alarm
-/// is active.
+/// Rejects a request. If the database is full, the client receives the error only after the attempt to activate the
+/// NOSPACE alarm.
 fn reject<T>(
     server: &Server,
     error: Status,

@@ -18,8 +18,8 @@ use server::{Error, Server};
 use tokio::sync::oneshot;
 
 limits::limit! {
-    /// Maximum number of leases of a cluster; further ones are not granted. Each segment of the store starts with all
-    /// leases, and cannot exceed 4 GiB.
+    /// Maximum number of leases of a cluster; further ones are not granted. Each segment file of the store starts with
+    /// a copy of all leases, and cannot exceed 4 GiB.
     const LEASES_MAX: usize = 50_000_000, least 1_000_000;
 }
 

@@ -41,7 +41,8 @@ pub(super) struct PendingRange {
 pub(super) enum PreparedRange {
     /// A small response, or an error.
     Result(mvcc::Result<RangeResult>),
-    /// A share of the memory budget for a large response. If it is sent in parts, also the turn to locate its records.
+    /// A share of the memory budget for a large response. If it is sent in parts, also a turn to locate its records: a
+    /// permit of the semaphore that limits concurrent large reads.
     Memory(MemoryShare, Option<Turn>),
 }
 
@@ -220,6 +221,7 @@ impl PendingRange {
         let (sender, prefix) = (sender(connection, &self.identity), range_prefix(&self.request));
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
+            // Counts a slow request that has deleted 0 keys.
             resources.usage.completed(sender, prefix, true, 0);
         }
         slow_requests::range(server, elapsed, result.is_ok());

@@ -53,7 +53,7 @@ struct ChunkStream {
     resources: Resources,
     identity: Identity,
     connection: Arc<Connection>,
-    /// The prefix of the range, for the usage figures.
+    /// The prefix of the range, for the request statistics (crate `usage`).
     prefix: Bytes,
     chunks: RangeStream,
     first: Option<Chunk>,

@@ -51,6 +51,7 @@ impl Resources {
         if !serializable && !self.server.is_single_voter_leader() {
             return self.clone().read_after_index(read, caller.clone(), done);
         }
+        // `false`: the read has not waited for a read index.
         read.timer().read_index_reached(false);
         if let Some(prepared) = read.prepare(self, caller).now_or_never() {
             return read.execute(self, caller, prepared, done);

@@ -52,6 +52,7 @@ impl ReadOnlyTxn {
         let (keys, bytes) = response.as_ref().map_or((0, 0), read_size);
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
+            // Counts a slow request that has deleted 0 keys.
             resources.usage.completed(sender, prefix, true, 0);
         }
         let error = response.as_ref().err().map(ToString::to_string);

@@ -26,7 +26,7 @@ pub(crate) struct Resources {
     pub(super) runtime: Handle,
     /// Counts requests by client, prefix and user.
     pub(crate) usage: Usage,
-    /// The state for the requests of the service Usage, which read the figures in `usage`.
+    /// The state for the requests of the service Usage, which read the statistics in `usage`.
     pub(super) usage_requests: Arc<UsageRequests>,
     /// Requests that read or write keys are logged if they take longer than this.
     slow_request_threshold: Duration,

@@ -102,8 +102,8 @@ impl GrpcService {
         }
     }
 
-    /// Counts the start of a call. Compat: returns `None` for a call that a learner rejects, which is
-    /// not counted.
+    /// Counts the start of a call. `serializable` is true for a serializable range. Compat: returns `None` for a call
+    /// that a learner rejects, which is not counted.
     fn count_call(
         &self,
         method: Method,

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 limits::limit! {
-    /// The longest period of a request. While a client waits for a long one, the figures for other clients can cover the
-    /// same period.
+    /// The longest measurement period that a client may request. Concurrent requests share a period, so the statistics
+    /// that other clients receive can cover this much time too.
     const ACTIVITY_PERIOD_MAX: Duration = Duration::from_secs(600), least Duration::from_millis(1);
 
     /// Maximum number of rows in a response. More would need too much memory.
@@ -36,7 +36,7 @@ pub(crate) async fn activity(
     };
     let (limit, time) = (rows_max(request.limit)?, time(request.period)?);
     let (usage, requests) = (&call.resources().usage, &call.resources().usage_requests);
-    // Without a period, the response has the figures since the start of the member.
+    // Without a period, the response has the statistics since the start of the member (`only_recent` is false).
     let (response, period) = if time.is_zero() {
         (block_in_place(|| usage.activity(group, false, limit)), requests.start.elapsed())
     } else {

@@ -122,7 +122,7 @@ impl WatchSession {
                 },
                 item = self.items.next() => match item {
                     Some(item) => self.queue_response(&item),
-                    // The member stops.
+                    // The items end only when the member stops.
                     None => return Err(api::Error::Stopped.into()),
                 },
                 _ = self.progress_ticks.tick() => self.items.handle().commands().tick(),

@@ -53,8 +53,8 @@ pub(super) trait Write:
 /// A request in progress, with everything that is recorded when it is completed.
 struct PendingWrite {
     connection: Arc<Connection>,
-    /// The usage figures; `None` if `connection.usage` refers to them. This avoids a new reference for each request of a
-    /// known client.
+    /// The request statistics; `None` if `connection.usage` already refers to them. This avoids a new reference for
+    /// each request of a known client.
     usage: Option<Usage>,
     slow_log: SlowRequestLog,
 }

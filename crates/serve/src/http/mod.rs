@@ -66,7 +66,7 @@ impl Http {
         Self { grpc: Some(grpc), ..self }
     }
 
-    /// Returns the figures that count the calls of the gateway and the console.
+    /// Returns the request statistics (crate `usage`) for the calls of the gateway and the console.
     pub(crate) fn usage(&self) -> &Usage {
         &self.metrics.requests.usage
     }

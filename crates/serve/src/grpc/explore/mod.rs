@@ -1,7 +1,8 @@
 //! The service Explore: lists, searches and histories of keys, and undo. The crate `mvcc` finds the keys in its index.
 //!
-//! All reads run on threads for blocking work, in turn with other large reads, so that they do not delay small calls.
-//! Each one is limited to a page, for which memory is reserved first.
+//! All reads run on threads for blocking work, after waiting for a turn: a permit of the semaphore that limits
+//! concurrent large reads, so that they do not delay small calls. Each read is limited to a page, for which memory is
+//! reserved first.
 
 mod history;
 mod list;

@@ -47,6 +47,7 @@ pub(crate) async fn undo(
         let text = "revision: specify the revision whose values to restore, above 0";
         return Err(Status::new(Code::InvalidArgument, text));
     }
+    // `false`: the read is linearizable, not serializable.
     let reader = Reader::new(call, false).await?;
     let (server, user) = (call.server(), reader.identity.info());
     server.auth().check_read(user, &request.key, &request.range_end)?;
@@ -123,7 +124,8 @@ impl Undo<'_> {
             changes.iter().for_each(|change| self.record(change));
         }
         if self.dry_run {
-            // Each transaction of an undo is checked when it is applied.
+            // Only a dry run needs this check: the permissions for each written transaction are checked when it is
+            // applied.
             self.call.server().check_auth_unchanged(&self.reader.identity)?;
         }
         self.response.header = Some(header);

@@ -1,7 +1,9 @@
-//! The periods that the figures of [`Usage`] cover. There is one at a time, because the figures of a period need memory.
+//! The measurement periods of the statistics in [`Usage`]. There is one period at a time, because the statistics of
+//! each need memory.
 //!
-//! Requests share a period. Each of them waits for its own time, so the period can have started before the request. A new
-//! request ends the period if it is already long enough for all requests, and the waiting ones then return at once.
+//! Requests share a period. Each request waits for the duration that it has requested, but the period can have started
+//! before the request. A new request ends the period if it is already long enough for all requests, and the waiting
+//! ones then return at once.
 
 use crate::budget::block_in_place;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -95,7 +97,7 @@ impl Periods {
     }
 }
 
-/// A caller that waits, or reads the figures. Dropping this removes it from [`State::callers`].
+/// A caller that waits, or reads the statistics. Dropping this removes it from [`State::callers`].
 struct CallerGuard<'a> {
     periods: &'a Periods,
     time: Duration,

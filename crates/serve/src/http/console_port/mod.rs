@@ -23,9 +23,9 @@ use std::net::SocketAddr;
 /// The handler of a console port.
 #[derive(Debug)]
 pub(crate) struct ConsolePort {
-    /// The calls of this member.
+    /// The gRPC service of this member.
     grpc: GrpcService,
-    /// The rules for requests.
+    /// The checks of host names, and that a call comes from the console's own pages.
     rules: Rules,
     /// Whether the port is closed while authentication is disabled.
     requires_auth: bool,

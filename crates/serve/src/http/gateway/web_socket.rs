@@ -130,6 +130,7 @@ async fn serve<S>(
     let (body, read_messages) = message_body(incoming);
     let request = head.map(|()| body);
     let respond = async {
+        // `true`: the call counts as a POST, although the upgrade request is a GET.
         let mut body = call_method(grpc, caller, path, true, request).await.into_body();
         let mut lines = LineBuffer::default();
         while let Some(Ok(frame)) = body.frame().await {
@@ -158,7 +159,7 @@ async fn serve<S>(
 #[derive(Default)]
 struct LineBuffer {
     data: BytesMut,
-    /// Bytes of `data` without the end of a line.
+    /// The number of bytes at the start of `data` that are known to contain no line feed.
     searched: usize,
 }
 
