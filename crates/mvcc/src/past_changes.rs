@@ -77,7 +77,8 @@ impl View {
     }
 
     /// Returns the changes of the keys in `range` from revision `from` to `to`, both inclusive. If there are more than
-    /// about `limit` changes, returns only those of the first transactions ([`PastChanges::next`]).
+    /// about `limit` changes, returns only those of the first transactions ([`PastChanges::next`]). A `limit` of 0
+    /// means no limit.
     ///
     /// This visits all keys that changed since `from`, regardless of the limit, but only about `limit` changes of each.
     /// It needs memory for three times the limit.

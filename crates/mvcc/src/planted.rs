@@ -9,7 +9,8 @@ failpoint::planted_bugs! {
         CompactionDropsNewest,
         /// A compaction removes a deletion that has the compact revision (etcd issue 18089).
         CompactionDropsDeletion,
-        /// A start removes such a deletion, because it is the only revision of its key (etcd issue 19179).
+        /// A start removes a deletion that has the compact revision, because it is the only revision of its key (etcd
+        /// issue 19179).
         StartDropsDeletion,
         /// A compaction removes such a deletion, and the next start uses the last remaining change as the current
         /// revision (etcd issue 17780).

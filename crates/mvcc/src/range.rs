@@ -75,9 +75,9 @@ impl RangeQuery {
         KeyRange::new(&self.key, &self.range_end)
     }
 
-    /// Returns true if the limit applies in the order of the keys, so that only the first keys must be visited. Compat:
-    /// without a sort direction, this is also the case for other sort targets; the records are then sorted after the
-    /// limit was applied.
+    /// Returns true if the limit applies in the order of the keys, so that, without filters, only the first keys must
+    /// be visited. Compat: without a sort direction, this is also the case for other sort targets; the records are then
+    /// sorted after the limit was applied.
     fn is_in_key_order(&self) -> bool {
         self.sort_order == SortOrder::None
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)

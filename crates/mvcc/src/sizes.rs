@@ -17,7 +17,7 @@ limits::limit! {
 pub struct SizeQuery {
     /// Only keys with this prefix.
     pub prefix: Bytes,
-    /// The number of slashes after `prefix` at which keys are separated.
+    /// Keys form one row if they are equal up to this number of slashes after `prefix`. With 0, each key is a row.
     pub depth: usize,
     /// Maximum number of rows, at least 1.
     pub rows: usize,
@@ -30,11 +30,11 @@ pub struct KeySizes {
     pub name: Vec<u8>,
     /// Existing keys.
     pub keys: u64,
-    /// Bytes of their keys and values, with those of the revisions in their records.
+    /// Bytes of their newest records. A record contains the key, the value, and numbers such as the revisions.
     pub bytes: u64,
     /// Older revisions and deletions.
     pub old_revisions: u64,
-    /// Bytes of their keys and values.
+    /// Bytes of the records of the older revisions and deletions.
     pub old_bytes: u64,
 }
 
@@ -95,7 +95,7 @@ impl View {
     }
 }
 
-/// Returns the part of a key up to the last slash that separates rows, or `None` if the key has fewer slashes.
+/// Returns the part of a key up to slash number `query.depth` after the prefix, or `None` if the key has fewer slashes.
 fn folder<'a>(key: &'a [u8], query: &SizeQuery) -> Option<&'a [u8]> {
     let mut slashes =
         key.iter().enumerate().skip(query.prefix.len()).filter(|(_, byte)| **byte == b'/');

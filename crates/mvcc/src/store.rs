@@ -1,9 +1,9 @@
 //! [`Mvcc`], the part that writes. The state machine of `crates/apply` owns it, so it needs no locks. The same log
 //! entries lead to the same state on every member.
 //!
-//! A change is immediately in the writer's index and in the open frame of the store. Readers see it after two more
-//! steps: the caller commits the frame, and calls [`Mvcc::publish`]. So the order for each batch of log entries is:
-//! transactions and compactions, `Store::commit`, `publish`.
+//! A change is immediately in the writer's index and in the open frame of the store, which collects the writes until
+//! the next commit. Readers see it after two more steps: the caller commits the frame, and calls [`Mvcc::publish`]. So
+//! the order for each batch of log entries is: transactions and compactions, `Store::commit`, `publish`.
 
 use crate::compact::{Budget, Compaction, Progress, Target};
 use crate::index::Index;
@@ -26,8 +26,8 @@ pub struct Mvcc {
     /// The revision of the last transaction.
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// The raft index from which on the store contains the last compaction that has removed revisions from the index.
-    /// If the store is synced up to this index, no crash can restore a state that needs these revisions.
+    /// The raft index at which the store recorded the last compaction that has removed revisions from `index`. If the
+    /// store is synced up to this raft index, no crash can restore a state that needs these revisions.
     pub(crate) pruned_raft_index: u64,
     /// The revision of the last finished compaction. The index contains no revisions that it made unused.
     pub(crate) pruned_revision: i64,

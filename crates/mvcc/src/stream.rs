@@ -75,6 +75,7 @@ impl RangeStream {
     #[must_use]
     pub fn next_bytes(&self) -> u64 {
         let query = RangeQuery { limit: self.chunk_records, ..self.query.clone() };
+        // With a memory limit of 0, the read only reports the memory that it needs.
         match self.view.range_within(&query, 0) {
             Ok(RangeOutcome::NeedsMemory(needs)) if !self.is_done => needs.complete_bytes,
             _ => 0,

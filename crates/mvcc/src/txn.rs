@@ -48,6 +48,7 @@ impl Txn<'_> {
             lease,
         };
         let record = Bytes::from(record.encode());
+        // `false`: the record is not a tombstone.
         let location = self.store.put(revision, false, &record);
         self.mvcc.index.push(&key, Item::put(revision, create, version, location));
         self.changes.push(Change {

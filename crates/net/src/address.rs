@@ -26,9 +26,9 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns true if a listener on this endpoint uses all addresses of the machine. Open it after endpoints with a
-    /// single IPv6 address on the same port: it then uses only IPv4. In the other order, the second listener cannot be
-    /// opened.
+    /// Returns true if a listener on this endpoint uses all addresses of the machine. Open such a listener after those
+    /// with a single IPv6 address on the same port, so that it falls back to IPv4 only. In the other order, the second
+    /// listener cannot be opened.
     #[must_use]
     pub fn is_unspecified(&self) -> bool {
         let Endpoint::Tcp(authority) = self else { return false };

@@ -20,8 +20,9 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Time for a reply from a name server during a handshake. With three servers and two attempts, the total is
-    /// less than the handshake timeout, so that a rejected client can receive the reason.
+    /// Time for a reply from a name server during a TLS handshake, when the client's address is compared with the names
+    /// in its certificate. With three servers and two attempts, the total is less than the handshake timeout, so that a
+    /// rejected client can receive the reason.
     const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), least Duration::from_millis(1);
 }
 

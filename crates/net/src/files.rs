@@ -142,7 +142,7 @@ fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
 
 impl ResolvesServerCert for KeyPairFiles {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Compat: etcd uses this word in the log for both kinds of port.
+        // Compat: etcd logs "peer certificate" for both kinds of port.
         self.current("peer")
     }
 }

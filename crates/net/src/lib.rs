@@ -5,8 +5,8 @@
 //! settings of the user, from which a [`Listener`] or a [`Dialer`] is created.
 //!
 //! rustls performs the handshake. `verify.rs` and `chain.rs` verify certificates as Go does, so that certificates that
-//! work with etcd are accepted. The files with certificates, keys and revocation lists are read again for every
-//! handshake, so that renewed files are used without a restart.
+//! work with etcd are accepted. The process's own certificates and keys, and the revocation lists, are read again for
+//! every handshake, so that renewed files are used without a restart. The trusted CA certificates are read only once.
 //!
 //! Start reading at [`Incoming::open`].
 

@@ -41,7 +41,7 @@ pub struct TlsOptions {
     pub min_version: Version,
     /// The highest permitted version, or `None` for the latest one.
     pub max_version: Option<Version>,
-    /// Whether the certificates are self-signed, so that a client accepts any server certificate.
+    /// Whether a client accepts any server certificate, as is necessary with self-signed certificates.
     pub insecure_skip_verify: bool,
 }
 
@@ -208,7 +208,7 @@ pub fn supported_suites() -> Vec<&'static str> {
     TLS12_SUITES.iter().map(|(name, _)| *name).collect()
 }
 
-/// Compat: the two names without a hash function at the end are etcd's own.
+/// Compat: etcd also accepts the two names that end in `POLY1305`, as aliases of those with `_SHA256`.
 const TLS12_SUITES: [(&str, SupportedCipherSuite); 8] = {
     use cipher_suite as has;
     [

@@ -134,6 +134,7 @@ fn decode(body: &str) -> Option<Vec<u8>> {
 
 /// Returns true if a file is a single DER element from start to end.
 fn is_der(file: &[u8]) -> bool {
+    // 0x30 is the tag of a SEQUENCE.
     file.first() == Some(&0x30) && element(file).is_some_and(|(_, rest)| rest.is_empty())
 }
 

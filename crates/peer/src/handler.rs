@@ -223,7 +223,8 @@ impl Transport {
         }
     }
 
-    /// Adds the sender of a request as a remote, with the URLs in the headers.
+    /// Adds the sender of a request as a remote (a member that is not a peer, but can receive responses), with the URLs
+    /// in the headers.
     fn learn_remote(&self, id: u64, headers: &HeaderMap) {
         let urls = headers.get(PEER_URLS).and_then(|urls| urls.to_str().ok()).unwrap_or_default();
         let urls: Result<Vec<_>, _> = urls.split(',').map(PeerUrl::parse).collect();

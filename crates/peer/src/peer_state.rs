@@ -111,6 +111,7 @@ impl PeerState {
     }
 
     /// Same as [`Self::drop_message`], for several messages. `count` is 0 if it is unknown whether messages were lost.
+    /// `with_snapshot` is true if one of them was a snapshot.
     pub(crate) fn drop_messages(&self, count: u64, with_snapshot: bool) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
         if count > 0 {

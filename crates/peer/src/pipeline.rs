@@ -104,6 +104,7 @@ pub(crate) async fn check_response<B: Body<Data = Bytes> + Unpin>(
 where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
+    // The body is at most a short error text. One of more than 1024 bytes is treated as empty.
     let body = Limited::new(body, 1024).collect().await;
     let body = body.map(|body| body.to_bytes()).unwrap_or_default();
     let text = String::from_utf8_lossy(&body);

@@ -92,8 +92,8 @@ impl Transport {
         Transport { shared: Arc::new(shared) }
     }
 
-    /// Queues messages for their receivers. Messages to id 0, to a storage thread or to an unknown member are dropped.
-    /// Messages that do not fit into a queue are dropped and reported.
+    /// Queues messages for their receivers. Messages to id 0, to one of raft's local storage threads, or to an unknown
+    /// member are dropped. Messages that do not fit into a queue are dropped and reported.
     pub fn send(&self, messages: Vec<Message>) {
         let connections = lock(&self.shared.connections);
         for message in messages {

@@ -79,6 +79,7 @@ impl Member {
     fn of_endpoint(text: &str) -> Result<Member, Exit> {
         // The gateway forwards TLS without decrypting it.
         let address = Address { secure: false, ..parse_endpoint(text, false)? };
+        // All members from `--endpoints` have priority 0 and weight 0, so they take turns.
         Ok(Member::new(address, 0, 0))
     }
 

@@ -18,7 +18,7 @@ failpoint::planted_bugs! {
         StaleReadConfirmed,
         /// A new leader serves reads before it has committed an entry in its term.
         ReadBeforeCommit,
-        /// A removed leader treats the only remaining voter as itself.
+        /// A removed leader serves reads without a quorum if one voter remains, as if it were that voter.
         ReadByRemovedLeader,
         /// A follower accepts an append without comparing the preceding entry.
         AppendBlindlyAccepted,

@@ -10,7 +10,7 @@ use crate::view::View;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// The byte after the slash. It starts the first key after a folder.
+/// The byte after the slash. With it in place of the last slash, the name of a folder sorts after all its keys.
 const AFTER_SLASH: u8 = b'/' + 1;
 
 /// A request for a page of the tree.

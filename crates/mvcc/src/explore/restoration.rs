@@ -146,7 +146,7 @@ impl Restoration {
     /// because keys whose value is the same as at the revision are omitted.
     ///
     /// A transaction with the changes, and a comparison for each key, has at most `bytes_max` bytes, unless it has a
-    /// single key. The records that are read have no more bytes either.
+    /// single key. The same limit applies to the records that are read for the part.
     ///
     /// # Errors
     /// Errors of the store.

@@ -19,7 +19,8 @@ limits::limit! {
 /// The time for a key in addition to that for the bytes of its name, expressed in bytes.
 const KEY_COST: usize = 32;
 
-/// Names that are skipped together cost this many times less than names that are searched.
+/// A leaf of the index is skipped if its joined names cannot match. Its bytes then cost this many times less than those
+/// of names that are searched one by one.
 const SKIP_DISCOUNT: usize = 4;
 
 /// The texts that a name must contain.

@@ -6,7 +6,7 @@ use super::node::{Child, Inner, NODE_CHILDREN_MAX, separator};
 use super::{Index, Node};
 
 /// Returns the number of keys or children that a new node has at first. An eighth of `max` stays free for keys that are
-/// added later.
+/// added later. The result is not below `least`.
 fn initial_len(max: usize, least: usize) -> usize {
     (max * 7 / 8).max(least)
 }

@@ -135,8 +135,8 @@ impl Index {
         }
     }
 
-    /// Passes the keys in `range` to `take` in order, until it breaks. Skips subtrees in which all keys are older than
-    /// `since`.
+    /// Passes the keys in `range` to `take` in order, until it breaks. Skips subtrees in which no key has changed at
+    /// revision `since` or later; 0 skips nothing.
     pub fn visit(
         &self,
         range: KeyRange<'_>,

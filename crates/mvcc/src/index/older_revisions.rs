@@ -64,7 +64,7 @@ impl OlderRevisions {
         }
     }
 
-    /// Returns the list if the key at `index` or a later one has older revisions.
+    /// Returns the list for changing it, or `None` if it ends before `index`.
     fn list_from(&mut self, index: usize) -> Option<&mut Vec<Option<Arc<RevisionChunks>>>> {
         self.0.as_mut().filter(|all| index < all.len()).map(Arc::make_mut)
     }

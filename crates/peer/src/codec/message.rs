@@ -15,5 +15,6 @@ pub fn encode(out: &mut BytesMut, message: &Message) {
 /// # Errors
 /// If the bytes are not a message.
 pub fn decode(input: &mut BytesMut) -> Result<Option<Message>, CodecError> {
+    // 0: no type byte precedes the length.
     take_frame(input, 0)?.map(decode_message).transpose()
 }

@@ -40,7 +40,7 @@ impl Position {
 pub struct Encoder(Position);
 
 impl Encoder {
-    /// Appends an append or a heartbeat of the connection to the buffer.
+    /// Writes a `MsgApp`, or a heartbeat of the connection, to the end of the buffer.
     pub fn encode(&mut self, out: &mut BytesMut, message: &Message) {
         if super::is_link_heartbeat(message) {
             out.put_u8(HEARTBEAT);

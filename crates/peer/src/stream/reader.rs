@@ -84,6 +84,7 @@ async fn dial(
             Err("this member was removed from the cluster".to_owned())
         }
         StatusCode::PRECONDITION_FAILED => {
+            // The body is a short error text. One of more than 1024 bytes is treated as empty.
             let body = Limited::new(exchange.response.body_mut(), 1024).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
             let why = String::from_utf8_lossy(&body).trim().to_owned();

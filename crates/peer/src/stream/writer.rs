@@ -89,7 +89,8 @@ impl Writer {
             self.attached.store(true, Ordering::Release);
             next = tokio::select! {
                 replaced = connections.recv() => {
-                    // The last messages on the previous connection may be lost.
+                    // The last messages on the previous connection may be lost. Their number is unknown (0), and
+                    // streams carry no snapshots (`false`).
                     self.peer.drop_messages(0, false);
                     replaced
                 }

@@ -1,8 +1,9 @@
 //! Calls about keys that the proxy does not forward. It executes them with its own client, through the views that its
 //! flags select: `--namespace` adds a prefix to the keys, `--experimental-leasing-prefix` caches them, and
-//! `--experimental-serializable-ordering` repeats reads of old data.
+//! `--experimental-serializable-ordering` repeats a read whose revision is lower than that of an earlier response.
 //!
-//! Compat: as in etcd, the leasing view is below the namespace view, so its owner keys are in the namespace.
+//! Compat: as in etcd, the leasing view is below the namespace view, so the keys that record which proxy caches a key
+//! are in the namespace.
 
 use super::messages::{self, Messages};
 use api::schema::Method;
@@ -44,8 +45,8 @@ impl KeyViews {
             || (is_time_to_live && !self.namespace.is_empty())
     }
 
-    /// Returns true if clients may access the members' keys only through this view, because they are
-    /// restricted to a namespace, or because the proxy must see all changes.
+    /// Returns true if clients may access the members' keys only through these views, because they are restricted to a
+    /// namespace, or because the proxy must see all changes.
     pub(super) fn is_exclusive(&self) -> bool {
         !self.namespace.is_empty() || self.leasing.is_some()
     }

@@ -150,9 +150,9 @@ impl Members {
                 }
             }
             if let Some((member, opened)) = closing {
-                // The connection is lost, or the member has announced its end. In the second case, it can remain open
-                // for hours, until its last call ends, so another connection replaces it. The pause is for members that
-                // announce the end of each new connection.
+                // The connection is lost, or the member has announced that it will close it. In the second case, it can
+                // remain open for hours, until its last call ends, so another connection replaces it. The pause
+                // prevents a busy loop if a member announces the end (GOAWAY) of each new connection.
                 tokio::select! {
                     _ = changed.changed() => {}
                     () = sleep_until(*opened + PROXY_CONNECT_RETRY_DELAY.get()) => member.discard(&opened),

@@ -60,7 +60,7 @@ impl LaggingWatches {
 #[derive(Debug)]
 pub(super) struct ProgressRequest {
     lagging_watches: LaggingWatches,
-    /// The number of lagging watches at the time of the request.
+    /// The value of the counter `lagging_watches` at the time of the request.
     lagging_before: u64,
     /// The lowest revision that a group has reported, or `i64::MAX` before the first report. If it is 0, the client
     /// gets no response.
@@ -108,8 +108,8 @@ impl ClientWatch {
         }
     }
 
-    /// Notifies the client that the watch has started, and reports the events after `revision`. Returns false if the
-    /// queue is full.
+    /// Notifies the client that the watch has started, with `revision` in the header of the response. Returns false if
+    /// the queue is full.
     pub(super) fn confirm(&mut self, revision: i64) -> bool {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         let response = WatchResponse { header, created: true, ..WatchResponse::default() };

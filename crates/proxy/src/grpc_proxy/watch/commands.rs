@@ -11,12 +11,13 @@ pub(super) enum Command {
     Join(ClientWatch),
     /// A watcher returns after its separate watch has reported all events that are older than the group's history.
     Return(ClientWatch),
+    /// Removes the watcher with this `ClientWatch::number`.
     Leave(u64),
     Progress(Arc<ProgressRequest>),
 }
 
-/// The queue of commands for a group. It has at most one command for each watch of a client, and a second one when the
-/// watch ends.
+/// The queue of commands for a group. It has no size limit. A watch of a client has at most one `Join` or `Return` in
+/// it, and a `Leave` when it ends. Each progress request adds a `Progress` for each watch of the client.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Commands(Arc<Inner>);
 

@@ -251,7 +251,8 @@ impl Group {
         self.keep(watches, range, watch, has_space);
     }
 
-    /// Keeps a watcher in the group, or starts a separate watch for it if `has_space` is false.
+    /// Keeps a watcher in the group, or starts a separate watch for it if `has_space` is false: the client's queue is
+    /// full, or the watcher needs events that are older than `history`.
     fn keep(
         &mut self,
         watches: &Arc<Watches>,
@@ -270,7 +271,8 @@ impl Group {
         } else {
             let (number, sender) = (watch.number, watch.sender.clone());
             watch.lagging_watches.add();
-            // A slow watcher returns after it has received further events, if `history` contains all later ones.
+            // The watcher returns to the group at the revision `from`: when it has advanced by at least one revision,
+            // and has reached the start of `history`.
             let from = self.history_start.max(watch.next_revision + 1);
             let (watches, range) = (Arc::clone(watches), range.clone());
             let (commands, failure) = (self.commands.clone(), self.failure.subscribe());
@@ -349,7 +351,8 @@ fn cancel_in_background(watch: ClientWatch, error: Error) {
     tokio::spawn(boxed(async move { watch.cancel(&error).await }));
 }
 
-/// Runs a separate watch for a slow watcher. It returns to the group when the group has all further events.
+/// Runs a separate watch for a slow watcher. The watcher returns to the group after it has received the events before
+/// the revision `from`.
 async fn catch_up(
     watches: Arc<Watches>,
     range: WatchRange,

@@ -108,6 +108,7 @@ impl StreamWatches {
                 self.next_id - 1
             }
             id if self.memberships.contains_key(&id) => {
+                // Compat: -1 is etcd's id for a response that belongs to no watch.
                 return self.respond(-1, |response| {
                     (response.created, response.canceled) = (true, true);
                     response.cancel_reason =
