@@ -14,7 +14,7 @@ use apply::Op;
 use server::metrics::{Counter, Histogram, Metrics, OutcomeHistograms, OutcomesByRequest};
 use server::{Config, Server};
 
-/// Returns etcd's feature gates with their state. Most of them have no setting here.
+/// Returns etcd's feature gates with their stage and state. Gates without a field in `Config` have their default.
 fn features(config: &Config) -> [(&'static str, &'static str, bool); 11] {
     [
         ("AllAlpha", "ALPHA", false),
@@ -22,10 +22,10 @@ fn features(config: &Config) -> [(&'static str, &'static str, bool); 11] {
         ("CompactHashCheck", "ALPHA", config.check_compactions),
         ("FastLeaseKeepAlive", "BETA", true),
         ("InitialCorruptCheck", "ALPHA", config.check_at_start),
-        ("LeaseCheckpoint", "ALPHA", false),
+        ("LeaseCheckpoint", "ALPHA", config.lease_checkpoints),
         ("LeaseCheckpointPersist", "ALPHA", false),
         ("PriorityRequest", "ALPHA", false),
-        ("SetMemberLocalAddr", "ALPHA", false),
+        ("SetMemberLocalAddr", "ALPHA", config.local_address.is_some()),
         ("StopGRPCServiceOnDefrag", "ALPHA", false),
         ("TxnModeWriteWithSharedBuffer", "BETA", true),
     ]
@@ -333,5 +333,15 @@ mod tests {
         assert!(!text.contains("etcd_cluster_version{"), "{text}");
         assert!(text.contains("\netcd_server_has_leader 0\n"), "{text}");
         server.stop().await;
+    }
+
+    #[test]
+    fn features_that_are_in_effect_are_reported_as_enabled() {
+        let local_address = Some([127, 0, 0, 1].into());
+        let config = Config { lease_checkpoints: true, local_address, ..Config::default() };
+        for name in ["LeaseCheckpoint", "SetMemberLocalAddr"] {
+            assert!(features(&config).contains(&(name, "ALPHA", true)), "{name}");
+            assert!(features(&Config::default()).contains(&(name, "ALPHA", false)), "{name}");
+        }
     }
 }
