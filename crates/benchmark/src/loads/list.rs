@@ -1,7 +1,8 @@
 //! `list`: lists all keys with a prefix repeatedly.
 //!
 //! The first response must have the expected number of keys. If it is large, all other responses must have the same
-//! length, which costs less CPU time than parsing them. Otherwise, the field `count` of each response is checked.
+//! length except for their headers, which costs less CPU time than parsing them. Otherwise, the field `count` of each
+//! response is checked.
 
 use crate::args::{Consistency, List, Put};
 use crate::bench::Bench;
@@ -83,6 +84,10 @@ const FILLERS: usize = 16;
 /// The length above which responses are only counted, and not kept.
 const LARGE_BYTES: usize = 64 << 10;
 
+/// The number of bytes by which the headers of two responses can differ, because the member id, the revision and the
+/// term are varints. A key takes at least 11 bytes in a response.
+const HEADER_DIFFERENCE_BYTES: u64 = 5;
+
 /// A field number of RangeResponse.
 const COUNT: u64 = 4;
 
@@ -111,11 +116,45 @@ impl Load for Lists {
     }
 
     fn counted_response(&mut self, _: usize, bytes: u64) -> Step {
-        let has_same_length = bytes == self.bytes;
+        let has_same_length = bytes.abs_diff(self.bytes) <= HEADER_DIFFERENCE_BYTES;
         if has_same_length {
             Step::Done
         } else {
             Step::Failed("the size of a list differs from the size of the first list")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::etcdserverpb::{RangeResponse, ResponseHeader};
+    use api::mvccpb::KeyValue;
+
+    /// Returns the length of a member's response with `keys` keys of the smallest size.
+    fn response_bytes(member_id: u64, keys: usize) -> u64 {
+        let kv = KeyValue {
+            key: "k".into(),
+            create_revision: 2,
+            mod_revision: 2,
+            version: 1,
+            ..KeyValue::default()
+        };
+        let header = Some(ResponseHeader { member_id, ..ResponseHeader::default() });
+        let response = RangeResponse { header, kvs: vec![kv; keys], ..RangeResponse::default() };
+        response.encoded_len() as u64
+    }
+
+    #[test]
+    fn large_lists_can_come_from_members_with_ids_of_different_lengths() {
+        let bytes = response_bytes(1 << 62, 3);
+        let mut lists = Lists { request: Vec::new(), keys: 3, bytes, is_large: true };
+
+        let from_other_member = response_bytes(1 << 63, 3);
+        assert_ne!(from_other_member, bytes);
+        assert!(matches!(lists.counted_response(0, from_other_member), Step::Done));
+
+        let without_one_key = response_bytes(1 << 62, 2);
+        assert!(matches!(lists.counted_response(0, without_one_key), Step::Failed(_)));
     }
 }
