@@ -65,8 +65,26 @@ impl Load for KeepAlives {
     }
 
     fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
-        // For an unknown lease, the response has a time to live of 0.
-        let is_renewed = scan::number(response, TTL) == self.ttl;
+        // For an unknown lease, the response has a time to live of 0. A renewed lease has more than the requested time
+        // if that is below the server's minimum.
+        let is_renewed = scan::number(response, TTL) >= self.ttl;
         if is_renewed { Step::Done } else { Step::Failed("a lease was not renewed") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::etcdserverpb::LeaseKeepAliveResponse;
+
+    #[test]
+    fn renewal_with_the_minimum_ttl_of_the_server_succeeds() {
+        let mut load = KeepAlives { ttl: 1, ids: vec![7], next: 0, kind: CallKind::Once };
+        let mut renew = |ttl| {
+            let response = LeaseKeepAliveResponse { header: None, id: 7, ttl }.encode_to_vec();
+            load.response(0, &response, &mut Vec::new())
+        };
+        assert!(matches!(renew(2), Step::Done));
+        assert!(matches!(renew(0), Step::Failed(_)));
     }
 }
