@@ -119,7 +119,8 @@ async fn bind(
 }
 
 /// Starts a member. Until it runs, connections to its peer ports are accepted and closed
-/// immediately. If the member has no data and looks for its cluster, `empty` responds first.
+/// immediately. If the member has no data and looks for its cluster, `empty` responds to the request on each connection
+/// before it is closed.
 ///
 /// During its start, each member of a new cluster checks which other members already run. If the
 /// connections stayed open without a response, members that start together would wait for each

@@ -57,6 +57,7 @@ impl Member {
 
     /// Returns a call that has passed the checks.
     pub(crate) async fn call<'a>(&'a self, caller: &'a Caller, method: Method) -> Call<'a> {
+        // `false`: the request is not serializable.
         let call = Call::admit(self.resources(), caller, method, false).await;
         call.expect("the caller may call all methods")
     }
@@ -79,7 +80,7 @@ impl Member {
         root
     }
 
-    /// Waits until the member has `count` keys with this prefix, which must end with `/`.
+    /// Waits until the member has `count` keys with this prefix, which must end with its only `/`.
     pub(crate) async fn wait_for_keys(&self, prefix: &str, count: i64) {
         let key = Bytes::copy_from_slice(prefix.as_bytes());
         let range_end = Bytes::from(prefix.replace('/', "0"));

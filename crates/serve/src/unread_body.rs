@@ -76,7 +76,7 @@ impl UnreadBody {
                 dropped_bytes += frame.data_ref().map_or(0, Bytes::len);
             }
         };
-        // The response is sent in any case, even if the client is too slow to receive it.
+        // The response is sent in any case, even if the client is too slow to send the rest of its request.
         let _ = timeout(UNREAD_BODY_TIMEOUT.get(), receive).await;
     }
 }

@@ -17,7 +17,8 @@ pub(crate) enum Priority {
     Idle,
 }
 
-/// The default, for long copies. While other threads need the processor, a copy gets a tenth of its time.
+/// The default, for long copies. While other threads need the processor, a copy gets about a tenth of the processor's
+/// time.
 const COPY: Priority = Priority::Nice(10);
 
 /// Runs `work` on a new thread and returns a receiver for its result. The receiver is closed if the work panics.

@@ -91,7 +91,8 @@ impl Compactor {
     fn due_revision(&self, now: Duration, revision: i64) -> Option<i64> {
         match self.keep {
             AutoCompaction::Periodic(period) => {
-                // Compat: only the first compaction waits for a whole period above an hour.
+                // Compat: if the period is longer than an hour, only the first compaction waits for the whole period.
+                // Later compactions run every hour.
                 let wait = if self.first_period_passed { period.min(HOUR) } else { period };
                 let oldest = *self.revisions.front()?;
                 let is_due =

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! InitialCheck          a restarted member compares itself with all others, and does not start if it differs
-//! compare_unchecked     a member whose store an early version wrote does the same before it serves clients
+//! compare_unchecked     a member whose store Quorate's first version wrote does the same before it serves clients
 //! monitor_current_keys  the leader compares all members at its current revision, and marks at most one as corrupt
 //! monitor_compactions   the leader compares the hashes that all members computed during each compaction
 //! compare_history       the leader compares the latest changes on members that run Quorate, and marks none
@@ -176,8 +176,8 @@ impl CompactionHashes {
     }
 
     /// Compares the leader's hash of a compaction with those of the other members. Returns the members to mark as
-    /// corrupt, or 0 for the whole cluster if they cannot be identified. Returns `None` if some members reported no
-    /// hash: the caller then continues with the next older hash.
+    /// corrupt, or the single id 0, which means the whole cluster, if they cannot be identified. Returns `None` if the
+    /// comparable hashes are equal, but some members reported none: the caller then continues with the next older hash.
     pub(crate) fn compare(
         &mut self,
         id: u64,
@@ -245,8 +245,8 @@ fn comparable_hash(local: KeyHash, other: &PeerHash) -> Result<u32, String> {
     ))
 }
 
-/// Returns the members whose hash differs from that of a quorum; the leader can be one of them. Returns 0 if no quorum
-/// has the same hash.
+/// Returns the members whose hash differs from that of a quorum; the leader can be one of them. Returns the single id
+/// 0, which means the whole cluster, if no quorum has the same hash.
 fn corrupt_members(
     id: u64,
     local: KeyHash,

@@ -15,8 +15,8 @@ use go::format_duration;
 use prost::Message as _;
 use std::time::Duration;
 
-/// Logs that a request took longer than expected. Compat: text and fields are etcd's. `prefix`
-/// distinguishes reads from entries.
+/// Logs that a request took longer than expected. Compat: text and fields are etcd's. `prefix` is the value of the
+/// field `prefix`: the kind of a read, or empty for an entry of the log.
 pub fn took_too_long(
     took: Duration,
     expected: Duration,

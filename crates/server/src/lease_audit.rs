@@ -1,5 +1,5 @@
-//! The keys of revoked leases, and the users who created these leases, for an audit log. The results of requests do not
-//! contain them.
+//! The keys of revoked leases, and the users who created these leases, for an audit log. The results of requests
+//! contain neither these keys nor these users.
 //!
 //! Only members with [`crate::Config::audit_leases`] record them, in memory. After a restart, the creators of older
 //! leases are unknown. The stored leases do not contain the user, because members of etcd would drop the field, and the
@@ -120,7 +120,7 @@ impl LeaseAudit {
         Revocation { audit: Arc::clone(self), id }
     }
 
-    /// Removes requests that revoke a lease. The last one removes the record.
+    /// Subtracts `requests` from the number of requests that revoke lease `id`. Removes the record if none remain.
     fn release(&self, state: &mut State, id: i64, requests: usize) {
         self.pending.fetch_sub(requests, Ordering::Release);
         let record = state.revocations.entry(id).or_default();
@@ -175,7 +175,7 @@ impl LeaseAudit {
         }
     }
 
-    /// Reports an expired lease. Without authentication, it has no creator.
+    /// Reports an expired lease. Without authentication, an unknown creator is reported as an empty name.
     fn report(
         &self,
         id: i64,

@@ -100,7 +100,7 @@ pub(crate) struct LastSnapshot {
 /// The source of a member's time.
 #[derive(Debug, Clone)]
 pub(crate) enum Clock {
-    /// The machine's clock, as the time since the start of the process.
+    /// The machine's clock, as the time since the start of the member.
     Since(Instant),
     /// Milliseconds that a simulation sets.
     #[cfg(any(test, feature = "stages"))]

@@ -320,8 +320,8 @@ impl Member {
             Stage::Watch => {
                 self.parts.hub.take(None);
             }
-            // The hub reads the latest view, which can include changes that it has not received
-            // yet.
+            // The hub, which is the stage of the watches, reads the latest view, which can include changes that it has
+            // not received yet.
             Stage::CatchUp => {
                 self.parts.hub.catch_up();
             }

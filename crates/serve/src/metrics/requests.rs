@@ -1,9 +1,9 @@
 //! Metrics of gRPC calls: counts by method and code, messages, bytes, durations.
 //!
-//! Fast calls are counted separately for each connection (`connection_counter.rs`). For all other
-//! calls, `counted_call.rs` and `grpc/service.rs` call [`RequestMetrics::started`],
-//! [`RequestMetrics::received`], [`RequestMetrics::sent`] and [`RequestMetrics::finished`]. The
-//! metrics page contains the sum.
+//! Fast calls, those that `fast_calls` handles, are counted separately for each connection (`connection_counter.rs`).
+//! For all other calls, `counted_call.rs` and `grpc/service.rs` call [`RequestMetrics::started`],
+//! [`RequestMetrics::received`], [`RequestMetrics::sent`] and [`RequestMetrics::finished`]. The metrics page contains
+//! the sum.
 //!
 //! Invariants: counting a request needs no lock and no allocation, and clients cannot add metrics
 //! without limit.
@@ -49,7 +49,7 @@ const CODES: [(Code, &str); 17] = [
 ];
 
 limits::limit! {
-    /// Maximum number of versions of clients that have their own metrics, with `unknown`, which counts all further
+    /// Maximum number of client versions that have their own metrics, including `unknown`, which counts all further
     /// versions. A client can send any text as its version.
     const CLIENT_VERSIONS_MAX: usize = 64, least 1;
 }

@@ -66,7 +66,7 @@ pub(crate) fn has_log(dirs: &Dirs) -> Result<bool, Fatal> {
 /// has specified the wrong directory, the start fails before this member sends requests to others. A member of a new
 /// cluster can continue from its store without a log, so [`boot`] makes this check after it has opened the store.
 ///
-/// If the member was removed, and killed before it had set its data aside, this completes that.
+/// If a removed member was killed while it renamed its directories (`removed_data.rs`), completes the renaming.
 pub(crate) fn check_for_log(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
     let has_log = has_log(dirs)?;
     if !has_log {
@@ -262,8 +262,8 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
         drop(restored);
         return restart(config, disk);
     }
-    // The term that the log has for the store's last entry. If the log starts after this entry, its snapshot has the
-    // term.
+    // The term that the log has for the store's last entry. If the log starts directly after this entry, the log's
+    // snapshot has the term.
     let last_applied = contents.entries.iter().rfind(|entry| entry.index() == applied);
     let log_term = last_applied.map_or(start.term(), Entry::term);
     recover::check_same_history(&disk.dirs, &restored.machine, log_term)?;
@@ -352,7 +352,7 @@ struct OpenedFiles {
 
 /// Opens the log after the snapshot `start`, and then the store. If etcd has used the directory, and its database has
 /// more entries than the store, imports the database. If a crash has interrupted the replacement of the store by the
-/// leader's snapshot, completes it. `members` are those of the snapshot `start`.
+/// leader's snapshot, completes it. `members` is the list of members in the snapshot `start`.
 fn open_log_and_store(
     config: &Config,
     disk: &Disk,

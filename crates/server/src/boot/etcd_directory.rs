@@ -154,8 +154,8 @@ pub(crate) fn fill_new_store(dirs: &Dirs, database: &EtcdDatabase) -> Result<Ope
     Ok(new)
 }
 
-/// Renames etcd's database if the log and the store have all of its entries, the last of which is
-/// `last_index`. Earlier releases left the file in place, so every start calls this.
+/// Renames etcd's database unless it has entries after `last_index`, the last entry that this member has. Earlier
+/// releases of Quorate left the file in place, so every start calls this.
 ///
 /// A failure is only logged: the member itself does not need the file.
 pub(crate) fn rename_imported(dirs: &Dirs, last_index: u64) {

@@ -1,5 +1,5 @@
-//! Sets the data of a removed member aside when it stops, if it can add itself (`auto_join`). At its next start it has
-//! no data, and joins the cluster again.
+//! Sets the data of a removed member aside when it stops, if the member can join a cluster by itself (`auto_join`). At
+//! its next start it has no data, and joins the cluster again.
 //!
 //! In Kubernetes, this is the case after a cluster was scaled down and up again: the pod returns with its old volume.
 //!
@@ -12,8 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use vfs::{Fs, Operation, Result};
 
-/// Renames the directories with the data of a removed member. Removes those of an earlier removal. If a separate directory
-/// of the log cannot be renamed, for example because it is a mount point, the data stays complete.
+/// Renames the directories with the data of a removed member. Deletes the directories that an earlier removal has
+/// renamed. If a separate directory of the log cannot be renamed, for example because it is a mount point, the data
+/// stays complete.
 pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
     let log = config.wal_dir.as_deref();
     let renamed = log.map_or(Ok(()), |log| rename(fs, log, &temporary_path(log)));

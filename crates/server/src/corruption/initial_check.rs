@@ -47,6 +47,7 @@ impl InitialCheck {
         let (local_member_id, timeout) = (format_id(self.id), format_duration(self.timeout));
         tracing::info!(local_member_id, timeout, "starting initial corruption check");
         let keys = self.keys.clone();
+        // Revision 0 means the current one.
         let own = tokio::task::spawn_blocking(move || keys.hash_by_revision(0)).await;
         let own = own.map_err(Fatal::ended("start"))??;
         let others = self.request_hashes(own.hash_revision).await;

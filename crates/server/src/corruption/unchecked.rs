@@ -23,7 +23,8 @@ limits::limit! {
     const UNCHECKED_RETRY_PERIOD: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 }
 
-/// Compares the keys of a member whose store is unchecked. Repeats this until the result is certain.
+/// Compares this member's keys with those of the others, if its store may contain writes that they rejected. Repeats
+/// this until the result is certain.
 ///
 /// # Errors
 /// [`Fatal::Lost`] if the keys differ from those of the other members.
@@ -76,7 +77,8 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
             Some(false) => return Ok(Some(false)),
             None if peer_hash.reply == Err(HashError::FutureRev) => {
                 // The other member lags behind, or this one has applied more writes. Up to the last
-                // revision of the other member, the keys must be the same.
+                // revision of the other member, the keys must be the same. A request for revision 0 returns the hash at
+                // that revision.
                 let Some(member) = cluster.member(peer_hash.id) else { continue };
                 let peer_hash = request_hash(server, member, 0).await;
                 let Ok(peer) = peer_hash.reply else { continue };

@@ -79,13 +79,13 @@ pub struct Metrics {
     pub snapshot_saves: Histogram,
     /// Time to receive and save the database of a snapshot.
     pub database_saves: Histogram,
-    /// Time to write an image of the store, for a backup or a follower.
+    /// Time to write an image of the store (its content in the format of etcd's database), for a backup or a follower.
     pub images: Histogram,
     /// Number of images that are being written.
     pub images_open: Gauge,
     /// Time to hash all keys at a revision.
     pub hashes: Histogram,
-    /// Time to hash the whole store, including small buckets.
+    /// Time to hash the whole store: the keys, and the other buckets, such as those of leases and users.
     pub whole_hashes: Histogram,
     /// Number of times that a comparison found different recent changes on this member and on another one.
     pub histories_differ: Counter,

@@ -33,9 +33,9 @@ const BATCHES: usize = 1024;
 pub(crate) struct StageClock {
     /// The duration in nanoseconds above which a write is slow.
     threshold: AtomicU64,
-    /// The last request that each batch of proposals contained, and the time when raft received it.
+    /// For each batch of proposals, the id of its last request, and the time when raft received the batch.
     proposals: Batches,
-    /// The last index that each write to the log contained, and its duration.
+    /// For each write to the log, the index of its last entry, and the duration of the write.
     log: Batches,
     /// The first index of the last applied batch. The apply stage completes the requests of a batch before it applies
     /// the next one, so this is the batch of the write whose times are requested.
@@ -111,8 +111,8 @@ impl StageClock {
     }
 }
 
-/// The last batches of a stage, each with the last number in it and a time in nanoseconds. Only one thread adds batches
-/// at a time.
+/// The last batches of a stage, each with its last number (a request id or a log index) and a time in nanoseconds. Only
+/// one thread adds batches at a time.
 #[derive(Debug)]
 struct Batches {
     /// Number of batches so far. The next one replaces the oldest.
@@ -136,7 +136,7 @@ impl Batches {
         self.next.store(next.wrapping_add(1), Ordering::Release);
     }
 
-    /// Returns the time of the batch that contains a number, or `None` if it was replaced.
+    /// Returns the time of the batch that contains a number, or `None` if the record of that batch was overwritten.
     fn find(&self, number: u64) -> Option<u64> {
         let mut batches = self.oldest_first();
         // It is unknown where the oldest batch starts, so only later batches can contain the number with certainty.

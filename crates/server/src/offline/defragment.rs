@@ -42,7 +42,7 @@ fn defragment_store(
     let usage = reader.usage();
     let total = usage.file_bytes;
     if machine.mvcc().is_compacting() {
-        // A crash interrupted the compaction.
+        // Complete the compaction that a stop or a crash has interrupted.
         let (mvcc, store) = machine.mvcc_and_store();
         while mvcc.is_compacting() {
             mvcc.compaction_step(store, Budget::default())?;
@@ -54,6 +54,7 @@ fn defragment_store(
     // the next one, for example on a full disk, create it now.
     let lacks_next_file = usage.unsealed_bytes == 0 && usage.live_bytes < usage.file_bytes;
     let (_, store) = machine.mvcc_and_store();
+    // The last file ends if at least 1 byte and `THOROUGH_PERCENT` percent of it are unused.
     if store.end_segment(1, THOROUGH_PERCENT) || lacks_next_file {
         machine.commit_local_changes();
     }

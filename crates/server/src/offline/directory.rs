@@ -213,7 +213,8 @@ pub fn replace_database(
     let new = path.with_file_name("db.tmp.new");
     let _unfinished = Unfinished::new(vec![new.clone()]);
     let old = std::fs::OpenOptions::new().read(true).write(true).open(path);
-    // Some file systems always report zero links, so `invalidate` could not recognise a backup there.
+    // Some file systems always report zero links, so `invalidate` could not recognise that the old file still has a
+    // hard link, for example in a backup.
     let has_link = |old: &std::fs::File| old.metadata().is_ok_and(|metadata| metadata.nlink() > 0);
     let reports_links = old.as_ref().is_ok_and(has_link);
     let written = write_database(&fs, &new, source, bytes, report_progress)

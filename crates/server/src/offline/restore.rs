@@ -40,8 +40,8 @@ pub struct Restore<'a> {
     pub initial_advertise_peer_urls: &'a str,
     /// Whether to accept a file without a hash, or with a wrong one.
     pub skip_hash_check: bool,
-    /// Number by which the revision increases. The previous revision is then compacted, so that clients with watches
-    /// read all keys again. With 0, neither happens.
+    /// Number by which the revision increases. The history before the new revision is then compacted, so that clients
+    /// with watches read all keys again. With 0, neither happens.
     pub bump_revision: u64,
 }
 
@@ -249,6 +249,7 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
                 bolt::Error::source(reason)
             })?;
             last = Revision { main, sub: 0 };
+            // An empty record, not a tombstone (`false`), makes the new revision the last one in the database.
             emit(RevisionKey::new(last, false).as_bytes(), b"")?;
         }
         self.last = last;

@@ -18,7 +18,8 @@ pub struct StoppedMember {
 }
 
 impl StoppedMember {
-    /// Opens the data of the member in `data_dir`. `wal_dir` is the directory of its log, if it is another one.
+    /// Opens the data of the member in `data_dir`. `wal_dir` is the directory of its log, if that is not `member/wal`
+    /// in `data_dir`.
     ///
     /// # Errors
     /// [`Fatal`] if the data is damaged, or a server uses it.

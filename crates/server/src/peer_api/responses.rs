@@ -86,8 +86,8 @@ fn get_only(
 fn members(server: &Server) -> Response<ResponseBody> {
     let cluster = server.cluster();
     if cluster.members().len() == 0 {
-        // The requesting member is also joining the cluster. After this error, it tries the next
-        // member. After an empty list, its start would fail.
+        // This member is still joining the cluster, like the requesting member. After this error, the requesting member
+        // tries the next member. After an empty list, its start would fail.
         return http_error(
             StatusCode::SERVICE_UNAVAILABLE,
             "this member joins and has no data yet",

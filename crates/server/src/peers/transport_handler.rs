@@ -31,7 +31,7 @@ impl RaftHandler {
 }
 
 limits::limit! {
-    /// Maximum number of parts of a received snapshot that wait to be written. If there are as many, the sender of the
+    /// Maximum number of parts of a received snapshot that wait to be written. At this limit, the sender of the
     /// snapshot waits, because more parts would only use memory.
     const RECEIVED_PARTS_MAX: usize = 16, least 1;
 }

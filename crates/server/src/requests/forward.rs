@@ -2,8 +2,8 @@
 //! learners.
 //!
 //! If there is no leader, a request waits for one. Until the request times out, it is repeated if the leader does not
-//! reply, if the reply is not usable, or if the leader changes. The paths and status codes are etcd's, because members
-//! can run either program.
+//! reply, or if the reply is not usable. Each attempt goes to the current leader. The paths and status codes are
+//! etcd's, because members can run either program.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`, `waitLeader`),
 //! `cluster_util.go` (`promoteMemberHTTP`), `server/lease/leasehttp/http.go`.

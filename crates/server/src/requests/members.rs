@@ -31,7 +31,7 @@ const DISCONNECT_PERIOD: Duration = Duration::from_millis(10);
 
 limits::limit! {
     /// Time for which a member must have been connected to count as healthy, if its connection was ever interrupted, as
-    /// in etcd. Membership changes wait for it.
+    /// in etcd. A membership change waits at most this long for enough healthy members.
     const HEALTHY_TIME: Duration = Duration::from_secs(5), least Duration::from_millis(1);
     /// Time that a promotion waits for a learner that was started just now. A member that forwards the request waits
     /// longer for the reply.
@@ -214,7 +214,7 @@ impl Server {
         let transferred = lead.wait_for(|lead| *lead == to);
         let timeout = self.shared.config.request_timeout();
         if tokio::time::timeout(timeout, transferred).await.is_err() {
-            // Compat: the table of errors does not contain this one.
+            // Compat: etcd has no gRPC code for this error, so clients receive the code Unknown.
             return Err(Error::Other(TRANSFER_TIMEOUT.to_owned()));
         }
         log_transferred(self.shared.id, to, began);
@@ -361,7 +361,7 @@ pub(crate) fn check_remove(
     Ok(())
 }
 
-/// Checks whether a learner has enough of the log to become a voter: nine tenths, as in etcd.
+/// Checks whether a learner has enough of the log to become a voter: nine tenths of the leader's, as in etcd.
 pub(crate) fn check_promotion(positions: LogPositions) -> Result<(), api::Error> {
     let (matched, own) = positions.ok_or(api::Error::NotLeader)?;
     let matched = matched.ok_or(api::Error::MemberNotFound)?;

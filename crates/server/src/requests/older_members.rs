@@ -84,7 +84,8 @@ impl Server {
     }
 }
 
-/// Returns true if all members have reported their versions.
+/// Returns true if the cluster's version is based on the versions of all members. Until all have reported theirs, a new
+/// cluster has the version `member::MIN_VERSION`.
 pub(crate) fn is_decided(cluster_version: &Version) -> bool {
     *cluster_version > member::MIN_VERSION
 }

@@ -116,8 +116,8 @@ impl Shared {
         id
     }
 
-    /// Compat: a request that arrives without a leader waits for one, and has another error than `Timeout` if there is
-    /// none until its timeout. It was never proposed.
+    /// Compat: a request that arrives without a leader waits for one, and fails with `DeadlineExceeded` instead of
+    /// `Timeout` if no leader is elected in time. Such a request was never proposed.
     fn with_leaderless_error(&self, waiter: Waiter) -> Waiter {
         if *self.lead.borrow() != raft::NONE {
             return waiter;

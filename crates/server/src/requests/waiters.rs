@@ -86,8 +86,8 @@ struct State {
 }
 
 impl State {
-    /// Removes the deadlines of completed requests if the queue is full. It then has space for as many as remain, so
-    /// that this costs little for each request.
+    /// Removes the deadlines of completed requests if the queue is full. Then reserves space for as many new deadlines
+    /// as remain in the queue, so that the amortized cost for each request is small.
     fn remove_completed(&mut self) {
         let Self { by_id, deadlines, .. } = self;
         if deadlines.len() == deadlines.capacity() {
@@ -108,8 +108,8 @@ impl Waiters {
         Self { state: Mutex::default(), metrics }
     }
 
-    /// Registers a waiter that receives a timeout `timeout` after `now`. If the member stops, the waiter receives an
-    /// error at once, and the method returns false.
+    /// Registers a waiter, which receives a timeout error if there is no result until `now + timeout`. If the member
+    /// stops, the waiter receives an error at once, and the method returns false.
     pub(crate) fn register(
         &self,
         id: u64,

@@ -192,6 +192,7 @@ impl Member {
         let strict = self.shared().config.strict_reconfig_check;
         match change {
             Change::Add(member) if strict => members::check_add(&cluster, member, connected),
+            // `true`: the member to remove is assumed to run.
             Change::Remove(id) if strict => members::check_remove(&cluster, *id, true, connected),
             Change::Add(_) | Change::Remove(_) => Ok(()),
             Change::Promote(id) => {

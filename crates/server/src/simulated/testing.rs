@@ -208,6 +208,7 @@ pub(crate) fn parts<P: Peers>(config: Config, fs: &MemFs, peers: P) -> Parts<P> 
 
 /// Returns the hash of a password, as requests contain it.
 pub(crate) fn hashed(password: &str) -> String {
+    // 4 is the lowest cost of bcrypt.
     STANDARD.encode(auth::hash_password(password, 4).expect("it is short"))
 }
 

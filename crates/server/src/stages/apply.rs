@@ -3,8 +3,9 @@
 //!
 //! Invariants:
 //! - a result is visible to readers before its client receives it, and before raft counts the entry as applied;
-//! - the entries that the driver sends together are one batch: one frame of the store, published at once. Raft receives
-//!   the membership changes of a batch before it counts the batch as applied;
+//! - the entries that the driver sends together are one batch: the store writes their changes atomically, as one frame,
+//!   and readers see them at once. Raft receives the membership changes of a batch before it counts the batch as
+//!   applied;
 //! - requests for state that only this stage owns are processed between two batches.
 
 mod compaction;
@@ -166,7 +167,7 @@ impl<O: EventHandler> ApplyStage<O> {
 
     /// Wakes the store's thread if it is idle.
     fn notify_store(&self) {
-        // The channel is full if the thread already writes at intervals.
+        // If the channel is full, the thread has already been notified, or is awake and writes at intervals.
         let _ = self.store_nudge.try_send(());
     }
 
@@ -504,7 +505,8 @@ impl<O: EventHandler> ApplyStage<O> {
                 self.waiting_defragmentations.push(reply);
             }
             ApplyRequest::Defragment { reply } => {
-                // End the present segment, because the store only rewrites segments that have ended.
+                // End the present segment if at least 1 byte and `THOROUGH_PERCENT` percent of it are unused, because
+                // the store only rewrites segments that have ended.
                 self.end_segment(1, THOROUGH_PERCENT);
                 self.store.defragment(reply);
             }

@@ -58,8 +58,8 @@ limits::limit! {
     /// Maximum number of bytes of entries before a snapshot that stay in memory for followers that lag. Followers that
     /// need older entries receive a snapshot.
     const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, least 1;
-    /// The same maximum for entries that all members have. If a follower is disconnected for a moment, it needs some of
-    /// them again.
+    /// Like `COMPACTED_LOG_BYTES_MAX`, for entries that all members have. If a follower is disconnected for a moment,
+    /// it needs some of them again.
     const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, least 1;
     /// Maximum number of appends that the log has not completed; further ones wait in the driver. While a slow disk
     /// syncs, each request can cause an append, because the other members continue to commit entries.
@@ -107,8 +107,8 @@ pub(crate) struct Driver {
     peer_activity: PeerActivity,
     outstanding_applies: usize,
     /// Index of the snapshot that the apply stage installs, and the responses to later appends that are complete. Raft
-    /// must receive them after the response to the snapshot: otherwise it would assume that its log ends with the
-    /// snapshot.
+    /// must receive these responses after the response to the snapshot: otherwise it would assume that its log ends
+    /// with the snapshot.
     installing: Option<(u64, Vec<Message>)>,
     log_retention: LogRetention,
     lead: u64,
@@ -311,7 +311,7 @@ impl Driver {
         }
     }
 
-    /// Returns the tick after which the client of a request that arrives now has received a timeout.
+    /// Returns the tick at which a request that arrives now times out.
     fn deadline_tick(&self) -> u64 {
         self.ticks + u64::from(self.request_ticks)
     }

@@ -240,7 +240,8 @@ fn requests(page: &mut Page, metrics: &Metrics) {
     );
 }
 
-/// Writes a histogram for each kind of request, which is the value of `label`, and outcome, if it has observations.
+/// Writes a histogram for each kind of request and each outcome, if it has observations. `label` is the name of the
+/// label with the kind, and `version` the value of the label `version`, if there is one.
 fn by_op(family: &mut Family, label: &str, all: &OutcomesByRequest, version: Option<&str>) {
     for op in Op::ALL {
         write_outcomes(all.of(*op), |success, histogram| {

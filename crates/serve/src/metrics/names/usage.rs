@@ -3,12 +3,12 @@
 use crate::metrics::text::Page;
 use usage::Usage;
 
-/// Maximum number of prefixes that have a sample because of their written bytes since the start. As many can have one
-/// because of their recently written bytes. More would need much space in Prometheus.
+/// Length of each of the two lists of prefixes that have a sample: those with the most written bytes since the start,
+/// and those with the most recently written bytes. More would need much space in Prometheus.
 const PREFIXES_MAX: usize = 10;
 
-/// The label for keys without a slash, and for prefixes that are rarely used. All other labels except for [`ALL`] end with
-/// a slash.
+/// The label for keys without a slash, and for prefixes that are rarely used. All other labels except for [`ALL`] end
+/// with a slash.
 const OTHERS: &str = "(other)";
 
 /// The label for the sum of all prefixes.

@@ -36,7 +36,7 @@ pub(super) enum Refusal {
 /// The reply to a request for admission.
 enum Reply {
     Members(Vec<Member>),
-    /// The member does not lead. With the id of the leader.
+    /// The member does not lead. Contains the id of the leader, if the member knows one.
     Leader(Option<u64>),
     /// The member runs etcd, which has no such request.
     Unsupported,
@@ -166,7 +166,7 @@ impl Server {
         new: &Member,
     ) -> Result<bool, Error> {
         // A member with client URLs publishes them at its first start. So its entry shows whether it has started, and
-        // the version is not considered.
+        // the cluster's version, which `was_active` otherwise uses as a sign of a start, is not considered.
         let version = cluster.version().filter(|_| new.client_urls.is_empty());
         if was_active(old, version) {
             return Ok(true);

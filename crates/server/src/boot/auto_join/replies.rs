@@ -20,7 +20,7 @@ const ID_BYTES_MAX: usize = 64;
 /// The state of another initial member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// It has no data. With the id of the cluster that it would create.
+    /// The member has no data. Contains the id of the cluster that it would create, if its flags list it.
     Empty(Option<u64>),
     Cluster(KnownCluster),
     /// There is no reply, for this reason.

@@ -34,7 +34,7 @@ impl Search<'_> {
     /// Returns true if this member has run before, and has lost its data. `own` is its entry in the list of members.
     pub(super) fn was_active(&self, own: &Member, version: Option<Version>) -> bool {
         // A member with client URLs publishes them at its first start. So its entry shows whether it has started, and
-        // the version is not considered.
+        // the cluster's version, which `join::was_active` otherwise uses as a sign of a start, is not considered.
         was_active(own, version.filter(|_| self.config.advertise_client_urls.is_empty()))
     }
 }

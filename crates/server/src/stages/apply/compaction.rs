@@ -11,8 +11,8 @@ limits::limit! {
     /// Maximum number of steps of a compaction between two pauses. They take about a millisecond, in which requests
     /// wait, and are enough to compact a small store.
     pub(super) const COMPACTION_STEPS_MAX: usize = 4, least 1;
-    /// Minimum number of unused bytes in the store's present file with which a compaction starts a new file, so that
-    /// the space can be reclaimed. Most files end when they are full.
+    /// Minimum number of unused bytes in the store's present file (segment) with which a compaction starts a new file,
+    /// so that the space can be reclaimed. Most files end when they are full.
     pub(super) const UNUSED_BYTES_MIN: u64 = 1 << 20, least 1;
 }
 
