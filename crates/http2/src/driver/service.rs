@@ -120,7 +120,7 @@ where
     }
 }
 
-/// Returns the request without its body; none if a field is invalid.
+/// Returns the request without its body; none if a field is invalid, or if there are too many field names.
 fn request(fields: &Fields) -> Option<Request<()>> {
     let value = |name| fields.value(name).unwrap_or_default();
     let method = Method::from_bytes(value(Name::METHOD)).ok()?;
@@ -147,14 +147,42 @@ fn request(fields: &Fields) -> Option<Request<()>> {
     Some(request)
 }
 
-/// Returns all fields except for the pseudo-header fields.
+/// Returns all fields except for the pseudo-header fields; none if one is invalid, or if there are too many names.
 fn headers(fields: &Fields) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     for (name, text, value) in fields.iter() {
         if !name.is_pseudo() {
             let text = HeaderName::from_bytes(text).ok()?;
             headers.append(text, HeaderValue::from_bytes(value).ok()?);
+            if headers.keys_len() > FIELD_NAMES_MAX {
+                return None;
+            }
         }
     }
     Some(headers)
+}
+
+/// Maximum number of different field names in a header block for the service. A `HeaderMap` panics if it cannot grow
+/// further: at 24,576 names, or from 6,554 names on if their hashes collide. The service can add some names.
+const FIELD_NAMES_MAX: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::{FIELD_NAMES_MAX, Fields, headers};
+    use crate::hpack::decode::Decoder;
+    use crate::options::Options;
+    use crate::support::block;
+
+    #[test]
+    fn too_many_field_names_are_rejected() {
+        let max = FIELD_NAMES_MAX;
+        for (count, is_accepted) in [(max, true), (max + 1, false), (25_000, false)] {
+            let names: Vec<String> = (0..count).map(|number| format!("{number:x}")).collect();
+            let list: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
+            let mut fields = Fields::new(Options::default().header_list_bytes_max);
+            Decoder::new(&[]).decode(&block(&list), &mut fields).expect("the block is valid");
+            assert!(!fields.is_too_large());
+            assert_eq!(headers(&fields).is_some(), is_accepted, "{count} names");
+        }
+    }
 }
