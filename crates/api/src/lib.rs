@@ -1,8 +1,8 @@
 //! etcd's client API: messages, services, errors, versions and limits, as of v3.7.4. [`quoratepb`] has Quorate's own
 //! services.
 //!
-//! Layer F1. `cargo xtask codegen` generates the messages and services
-//! from `proto/`; the generated files are in git. [`Error`] contains all errors that clients receive.
+//! The crate is in layer F1 of `ARCHITECTURE.md`. `cargo xtask codegen` generates the messages and services from
+//! `proto/`; the generated files are in git. [`Error`] contains all errors that clients receive.
 //!
 //! Invariants:
 //! - Field numbers and types are the same as in etcd. If prost would generate an unusual field name, `proto/` has

@@ -20,7 +20,7 @@ use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 use vfs::COPY_SYNC_BYTES;
 
-/// Key of the index that a database has applied. Quorate's store has this index in every frame instead.
+/// Key of the index that a database has applied. Quorate's store records this index with every commit instead.
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 
 /// Key of the term that belongs to [`CONSISTENT_INDEX`].
@@ -41,10 +41,10 @@ const LOCAL_KEYS: [&[u8]; 3] = [CONSISTENT_INDEX, TERM, STORAGE_VERSION];
 const KEY_BUCKET: &[u8] = b"key";
 
 limits::limit! {
-    /// Keys and values of an imported database between two log lines with the progress.
+    /// Bytes of keys and values that the import of a database copies between two log lines with its progress.
     const IMPORT_REPORT_BYTES: u64 = 256 << 20, least 1;
-    /// Keys and values of a database that the start of a member reads before it writes them. Two such parts are in
-    /// memory at a time.
+    /// Bytes of keys and values that a starting member reads from an imported database before it writes them. Two such
+    /// parts are in memory at a time.
     const IMPORT_PART_BYTES: usize = 8 << 20, least 1;
 }
 
@@ -129,6 +129,7 @@ pub fn import_at_start<R: ReadAt>(
         // If the writer has stopped, it has failed.
         let mut write_part =
             || if part_sender.send(()).is_ok() { Ok(()) } else { result_of(writer.take()) };
+        // With a minimum index and term of 0, the store gets those of the database.
         copy_database(database, store, (0, 0), (IMPORT_PART_BYTES.get(), &mut write_part))?;
         drop(part_sender);
         result_of(writer)?;
@@ -234,6 +235,7 @@ fn import_keys<R: ReadAt>(
         into.put(revision, tombstone, value);
         unwritten += value.len() + key.len();
         if unwritten >= part_bytes {
+            // Index and term stay 0 until the last commit of the import.
             into.commit(0, 0);
             write_part()?;
             copied += unwritten as u64;

@@ -18,8 +18,8 @@ use std::time::Duration;
 /// Key of the storage version. Databases of etcd 3.6 and later have it, and contain the correct members.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-/// Replaces the members of an imported database, and syncs the store. The members come from `dump`, the content of the
-/// snapshot at the start of the log, if there is one, and from the log entries after it.
+/// Replaces the members of an imported database, and syncs the store. The members come from `dump` and from the log
+/// entries after it. `dump` is etcd's v2 store in the `.snap` file at the start of the log, if there is one.
 ///
 /// # Errors
 /// [`ImageError::Members`]; the store must then be discarded.

@@ -28,7 +28,8 @@ impl StateMachine {
         Ok(LeaseGrantResponse { header, id: request.id, ttl, error: String::new() })
     }
 
-    /// Deletes a lease and its attached keys, in the order of the keys' bytes. All changes are in one frame.
+    /// Deletes a lease and its attached keys, in the order of the keys' bytes. All changes are in one commit of the
+    /// store.
     pub(crate) fn lease_revoke(
         &mut self,
         request: &LeaseRevokeRequest,
@@ -47,8 +48,9 @@ impl StateMachine {
     }
 
     pub(crate) fn lease_checkpoint(&mut self, request: &LeaseCheckpointRequest) {
-        // Compat: members store checkpoints since version 3.6 of the cluster. The removal of a checkpoint is always
-        // stored: it restores the record of the grant, which is also the record of members that store no checkpoints.
+        // Compat: members store checkpoints since version 3.6 of the cluster. The removal of a checkpoint (a remaining
+        // time of 0) is always stored: it restores the record of the grant, which is also the record of members that
+        // store no checkpoints.
         let stores_checkpoints = self.cluster.version().is_none_or(|version| version >= V3_6);
         let persist = self.settings.persist_checkpoints && stores_checkpoints;
         for checkpoint in &request.checkpoints {

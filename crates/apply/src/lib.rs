@@ -1,15 +1,16 @@
 //! The replicated state machine: applies log entries to the store, and returns replies and changes.
 //!
 //! This is the only crate that changes several stores: keys (`mvcc`), leases (`lease`), members (`member`), users
-//! (`auth`) and alarms share one [`backend::Store`], so that all changes of a batch are written in one frame, together
-//! with its index. The apply stage (`crates/server/src/stages/apply.rs`) owns the [`StateMachine`]. Start reading at
-//! [`StateMachine::apply`].
+//! (`auth`) and alarms share one [`backend::Store`], so that all changes of a batch are written in one commit of the
+//! store, together with the index of its last entry. The apply stage (`crates/server/src/stages/apply.rs`) owns the
+//! [`StateMachine`]. Start reading at [`StateMachine::apply`].
 //!
 //! Invariants:
 //! - The same entries produce the same stored bytes on every member: there is no clock, randomness, unordered map or
 //!   lock. Local settings, such as the quota, only affect replies.
 //! - An entry at or below the consistent index changes nothing.
-//! - A rejected request changes nothing.
+//! - A rejected request changes nothing. The exception is a write that exceeds the local quota: it is applied, although
+//!   the client receives `NoSpace`.
 //!
 //! Source: etcd server/etcdserver/apply and server/etcdserver/txn.
 

@@ -257,7 +257,7 @@ impl StateMachine {
         Ok(Some(AppliedRequest { id, op: Op::of(&request), reply }))
     }
 
-    /// Ends a batch: adds its changes to the store as one frame, and makes them visible to readers.
+    /// Ends a batch: commits its changes to the store atomically, and makes them visible to readers.
     pub fn commit(&mut self, index: u64, term: u64) {
         if index > self.store.consistent_index() {
             if planted::is(Bug::IndexInSeparateFrame) {

@@ -148,6 +148,7 @@ limits::limit! {
 /// Returns the approximate size in bytes of a range's response, or 0 if the query would fail.
 #[must_use]
 pub fn range_bytes(view: &View, query: &RangeQuery) -> u64 {
+    // With a memory limit of 0 bytes, the view returns the size of the records instead of reading them.
     match view.range_within(query, 0) {
         Ok(RangeOutcome::NeedsMemory(needs)) => needs.complete_bytes,
         Ok(RangeOutcome::Complete(_)) | Err(_) => 0,
@@ -236,7 +237,8 @@ fn compare_succeeds_for(compare: &Compare, kv: &KeyValue<'_>) -> bool {
     }
 }
 
-/// Checks the selected branches on the state before the transaction. Without `puts`, puts are not checked.
+/// Checks the selected branches on the state before the transaction. `puts` is the state that the check of a put needs;
+/// it is `None` for a read-only transaction.
 fn check(
     txn: &impl Read,
     puts: Option<(&Txn<'_>, &Lessor)>,

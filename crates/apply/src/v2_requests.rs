@@ -17,7 +17,7 @@ const METHODS: [&[u8]; 5] = [b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC"];
 
 const VERSION_PATH: &[u8] = b"/0/version";
 
-/// The required fields of a v2 request.
+/// The fields of a v2 request that this module reads.
 #[derive(Clone, PartialEq, Message)]
 struct V2Request {
     #[prost(bytes = "vec", tag = "2")]
@@ -43,7 +43,7 @@ pub(crate) fn apply_v2_request(cluster: &mut Cluster, store: &mut Store, data: &
     let path = String::from_utf8_lossy(&request.path);
     tracing::debug!(%path, "an entry of etcd 3.5 or before");
     if request.method == b"PUT" {
-        // Invalid values are ignored, because every member ignores them.
+        // An invalid version or invalid attributes change nothing, on every member alike.
         set_cluster_version(cluster, store, &request);
         set_member_attributes(cluster, store, &path, &request.value);
     }

@@ -1,9 +1,9 @@
 //! Names that are not valid UTF-8.
 //!
-//! etcd before 3.7 accepts any bytes as the name of a user or role, such as Latin-1 text from an old
-//! terminal. A `String` cannot contain them. So each byte that is not part of valid UTF-8 becomes one
-//! character at the end of the last private area: the byte 0xF6 becomes U+10FFF6. Logs, stores and
-//! other members get the original bytes.
+//! etcd before 3.7 accepts any bytes as the name of a user or role, such as Latin-1 text from an old terminal. A
+//! `String` cannot contain them. So each byte that is not part of valid UTF-8 becomes one character at the end of
+//! Unicode's last private use area: the byte 0xF6 becomes U+10FFF6. Logs, stores and other members get the original
+//! bytes.
 //!
 //! Invariant: different bytes become different names, and each name converts back to its original bytes.
 
@@ -19,8 +19,8 @@ pub const NAME_BYTES_MAX: usize = 32_768;
 
 /// Maximum length of a name in an applied entry, in bytes: the longest key of the store.
 ///
-/// Compat: members of earlier releases propose and store names of up to this length. During an upgrade, an entry must
-/// have the same result on all members, because their auth revisions would differ otherwise.
+/// Compat: members of earlier Quorate releases propose and store names of up to this length. During an upgrade, an
+/// entry must have the same result on all members, because their auth revisions would differ otherwise.
 const APPLIED_NAME_BYTES_MAX: usize = u16::MAX as usize;
 
 /// The first of the characters that represent bytes. It represents the byte 0x80.

@@ -45,7 +45,7 @@ pub fn verify_password(password: &str, hash: &[u8]) -> bool {
 /// ignores everything after the hash, such as the newline that `htpasswd` prints, and unused bits of
 /// the salt.
 fn canonical_hash(stored: &[u8]) -> Option<String> {
-    // "$2a$10$", a salt of 22 characters and a hash of 31. The letter is optional.
+    // "$2a$10$", a salt of 22 characters and a hash of 31. The letter after the version digit is optional.
     let version_and_rest = stored.strip_prefix(b"$")?;
     let rest = match version_and_rest {
         [b'0'..=b'2', b'$', rest @ ..] | [b'0'..=b'2', _, b'$', rest @ ..] => rest,

@@ -56,14 +56,14 @@ impl From<vfs::Error> for Failure {
 type Attempt<T> = std::result::Result<T, Failure>;
 
 limits::limit! {
-    /// Bytes of copied records after which a compaction writes them. More would need more memory.
+    /// Bytes of copied records after which the rewrite of a store file writes them. More would need more memory.
     const COPIED_FRAME_BYTES: usize = 512 << 10, least 1;
-    /// Steps that a compaction skips after its new file could not be written: a few seconds. With fewer, a full disk is
-    /// tried too often.
+    /// Steps that the compactor skips after its new file could not be written: a few seconds. With fewer, a full disk
+    /// is tried too often.
     const COMPACTION_REST_STEPS: u32 = 200, least 1;
     /// The share of the store that kept deletions must have before all files are rewritten to remove them, in percent.
     const SWEEP_PERCENT: u64 = 10, least 1;
-    /// The share of a file that must be waste for a rewrite if space is short, in percent.
+    /// The share of a file that must be unused for a thorough rewrite, such as in a defragmentation, in percent.
     const THOROUGH_REWRITE_PERCENT: u64 = 5, least 1;
 }
 
@@ -194,7 +194,7 @@ impl Compactor {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if an old segment is damaged; it is not changed. Disk errors, except those of the new file.
-    /// All errors are final for this stage.
+    /// After an error, every later call returns the same error.
     pub fn step(&mut self, liveness: &impl Liveness, bytes: u64) -> Result<Step> {
         if let Some(error) = &self.failure {
             return Err(error.clone());

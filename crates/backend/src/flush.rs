@@ -28,7 +28,7 @@ limits::limit! {
     const STORE_SYNC_BYTES: u64 = 16 << 20, least 1;
     /// The longest time that a frame in memory waits for others, to be written with them.
     const STORE_WRITE_PERIOD: Duration = Duration::from_millis(50), least Duration::from_millis(1);
-    /// Bytes in memory that the store writes without waiting for more.
+    /// Bytes of unwritten frames at which the store writes them without waiting for more.
     const STORE_WRITE_BYTES: u64 = 256 << 10, least 1;
     /// Bytes of frames after which a single write of the store ends. More would keep them in memory for longer.
     const STORE_GROUP_BYTES: usize = 1 << 20, least 1;
@@ -64,8 +64,8 @@ pub struct Flusher {
     write_bytes: u64,
     /// The last written commit continues in the next segment.
     within_commit: bool,
-    /// Whether the last step has written because of the size. Then the next one follows soon, so that the writes stay
-    /// small.
+    /// Whether the last step found at least `write_bytes` of unwritten frames. Then the next step is due at once, so
+    /// that the writes stay small.
     is_busy: bool,
     /// The first failure. All later calls return it, because the state of the files is unknown.
     failure: Option<Error>,

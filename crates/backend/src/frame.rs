@@ -61,7 +61,7 @@ pub(crate) enum FrameKind {
     Checkpoint = 1,
     /// Live revisions that a rewrite copied.
     Copied = 2,
-    /// The start of a commit that continues in the next segment.
+    /// A part of a commit that continues in the next segment.
     Part = 3,
 }
 

@@ -4,9 +4,10 @@
 //! Of sealed segments, only the footers are read. The last segment is read completely, because it contains the latest
 //! state of the small buckets, and can end with an incomplete frame.
 //!
-//! A very large commit has frames in several segments. If its last frame is missing, the other ones are removed, with
-//! all segments that start within the commit. Parts that can be read are removed without a copy, because the log has the
-//! commit. Otherwise, copies could fill the disk if the process exits each time it repeats a very large commit.
+//! A very large commit has frames in several segments. If its last frame is missing, its earlier frames (the parts) are
+//! removed, with all segments that start within the commit. Parts that can be read are removed without a copy, because
+//! the log has the commit. Otherwise, copies could fill the disk if the process exits each time it repeats a very large
+//! commit.
 //!
 //! An incomplete frame is usually a write that a power failure interrupted. It is removed, and a copy is kept as
 //! `<segment>.broken`, because a disk that has lost synced frames can look the same. If a later frame declares that the
@@ -81,8 +82,8 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
         let segment = Arc::new(tail.segment);
         let number = segment.name.first;
         resume.last_revision = resume.last_revision.max(tail.footer.last_revision);
-        // If an unsealed segment does not continue, the flusher seals it before it creates the next
-        // one.
+        // New frames are appended to the last segment only if it is unsealed and has the current format. The flusher
+        // seals an unsealed segment of an older format before it creates the next segment.
         let continues = !tail.sealed && !tail.is_older;
         resume.segment = segment.name.last + u32::from(!continues);
         resume.offset = if continues { offset_of(tail.footer.frames_end) } else { 0 };

@@ -18,7 +18,7 @@ limits::limit! {
     /// Bytes after which a commit continues in the next segment of the store, such as the deletion of many millions of
     /// keys. With more, the offsets in a segment could exceed 32 bits.
     pub(crate) const STORE_COMMIT_PART_BYTES: u32 = 512 << 20, least 256 << 10;
-    /// The share of a sealed segment that must be waste before it is rewritten, in percent. With less, compactions copy
+    /// The share of a sealed segment that must be unused before it is rewritten, in percent. With less, rewrites copy
     /// more; with more, the store takes more space.
     pub(crate) const REWRITE_PERCENT: u64 = 50, least 1;
 }

@@ -73,6 +73,7 @@ impl Reader {
                 bytes
             }
         };
+        // Bytes 8 and 9 of the head of a record contain the length of its key (`record.rs`).
         let key_len = usize::from(u16::from_le_bytes([bytes[8], bytes[9]]));
         Ok(Record { bytes, key_len })
     }

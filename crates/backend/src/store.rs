@@ -95,7 +95,7 @@ impl Store {
     /// Sets an entry of a small bucket.
     ///
     /// # Panics
-    /// If the key is longer than 65,535 bytes. Compat: etcd allows half of that.
+    /// If the key is longer than 65,535 bytes. Compat: etcd allows only 32,768 bytes.
     pub fn set(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) {
         self.begin_record(key, value);
         self.frame.push(Kind::Set(bucket), key, value);

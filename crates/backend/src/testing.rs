@@ -40,6 +40,7 @@ impl TestStore {
         };
         let value = (bytes.saturating_sub(45)..bytes)
             .map(value)
+            // A record has a head of 12 bytes and a key of 17 bytes.
             .find(|value| 12 + 17 + value.len() == bytes)
             .unwrap();
         let location = self.opened.store.put(Revision { main, sub: 0 }, false, &value);
@@ -75,7 +76,7 @@ impl TestStore {
     }
 }
 
-/// Reports these main revisions as unused to a compaction.
+/// Reports these main revisions as unused to the compactor.
 pub(crate) struct UnusedRevisions<'a>(pub &'a BTreeSet<i64>);
 
 impl Liveness for UnusedRevisions<'_> {

@@ -52,7 +52,7 @@ pub(crate) trait Load {
 /// The sender of a request, and the time when the request is due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestContext {
-    /// The number of the client's slot within the group. It has no other request in flight.
+    /// The number of the client's slot within the group. The slot has no other request in flight.
     pub(crate) slot: usize,
     /// The number of the request within the group.
     pub(crate) number: u64,
@@ -98,7 +98,7 @@ pub(crate) enum CallKind {
     Call,
     /// Like `Call`, but the response messages are only counted and not kept.
     Counted,
-    /// A stream for this request only, which is cancelled after the first response.
+    /// A stream for this request only. The client cancels the stream after the first response.
     Once,
     /// A stream of the slot, which stays open for its next requests.
     Stream,
@@ -162,7 +162,8 @@ pub(crate) struct Outcome {
     pub(crate) connection_error: Option<Failure>,
 }
 
-/// The first token of streams that loads have opened themselves. Their messages belong to the load of group 0.
+/// The first token of streams that loads have opened themselves. A token is the number that identifies a call in the
+/// events of the pool; lower tokens belong to slots. The load of group 0 receives the messages of these streams.
 pub(crate) const FIRST_STREAM_TOKEN: u32 = 1 << 31;
 
 limits::limit! {
@@ -254,7 +255,8 @@ struct Run<'a, 'b> {
     groups: &'a mut [Group<'b>],
     recorders: &'a mut [Recorder],
     states: Vec<GroupState>,
-    /// The slots of all groups. The index of a slot is its token, which identifies its calls in [`Events`].
+    /// The slots of all groups. The index of a slot in this list is its token, which identifies its calls in
+    /// [`Events`].
     slots: Vec<Slot>,
     /// The number of busy slots.
     in_flight: usize,

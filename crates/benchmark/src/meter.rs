@@ -20,7 +20,7 @@ pub(crate) struct Meter {
     anon_max: u64,
 }
 
-/// The resource usage up to one moment: CPU times in nanoseconds, and the other figures in bytes.
+/// The resource usage up to one moment: CPU times in nanoseconds, and memory and written data in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading {
     pub(crate) at: Instant,

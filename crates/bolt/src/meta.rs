@@ -5,9 +5,9 @@
 //! page header | magic u32 | version u32 | page size u32 | flags u32 | root u64 | sequence u64
 //!             | freelist u64 | mark u64 | txid u64 | checksum u64
 //! ```
-//! The checksum is the FNV-1a hash of all fields before it. It alone determines whether a meta page is valid. The page
-//! header is ignored, because the checksum does not cover it. If the newer meta page were rejected because of its
-//! header, the reader would use an older state.
+//! The checksum is the FNV-1a hash of all fields before it. Only the checksum and these fields determine whether a
+//! meta page is valid. The page header is ignored, because the checksum does not cover it. If the newer meta page were
+//! rejected because of its header, the reader would use an older state.
 
 use crate::page::{FIRST_ID, HEADER_BYTES, Header, META_FLAG, Position, u32_at, u64_at, write_at};
 use crate::read_at::ReadAt;

@@ -9,7 +9,7 @@
 //! The file can come from an untrusted source. Everything in it is checked before it is used, and each failure is an
 //! [`Error`]. The following is true for any content:
 //! - Reading stops, because no page is read twice, and no tree is deeper than `DATABASE_DEPTH_MAX`.
-//! - Memory usage is limited. A [`Cursor`] contains at most one copy of each page, no page above
+//! - Memory usage is limited. A [`Cursor`] contains at most one copy of each page, no page larger than
 //!   [`Limits::page_bytes_max`], and one bit for each page of the file.
 //! - Keys are ascending in the whole bucket. Each page is checked on its own, and against the keys of the branches
 //!   above it.

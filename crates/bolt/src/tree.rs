@@ -12,7 +12,8 @@
 //! - A page gets its id and is written when it is *cut*, which means that no further elements are added to it. So pages
 //!   are written in the order of their ids, children before their parents.
 //! - Memory contains the open leaf, and two branches for each level. At the end, the last branch of a level can have a
-//!   single child. It then gets another one from the previous branch, which must therefore not be written before.
+//!   single child. That branch then gets a second child from the previous branch, which must therefore not be written
+//!   yet.
 //! - The key of a child in a branch is the child's first key. bbolt relies on this when it changes the child later.
 //! - Pages are filled to 90 %, as bbolt does for appends. Large items would leave much of a page unused: a leaf for
 //!   each value of 4 KiB would double the size of the file. Instead, several large items share a leaf with overflow.
@@ -28,8 +29,8 @@ use crate::page::{
 const UNUSED_PART_MAX: usize = 8;
 
 limits::limit! {
-    /// Maximum number of pages that items of a database share. bbolt writes all of them when it changes one of the
-    /// items.
+    /// Maximum number of pages of a database leaf that contains several large items. bbolt writes all of these pages
+    /// when it changes one of the items.
     pub(crate) const SHARED_PAGES_MAX: usize = 16, least 1;
 }
 

@@ -1,6 +1,6 @@
 //! Tests the permission checks with the requests of a user who has few permissions. For each check, also tests that at
-//! least one result is wrong without it. Etcd lacked some of these checks; the list of requests contains the
-//! advisories.
+//! least one result is wrong without it. etcd lacked some of these checks; comments in the list of requests name its
+//! security advisories (GHSA).
 
 use super::planted::{Bug, plant};
 use super::tests::{add_user, apply, permit, put, request, with_guest};

@@ -2,8 +2,8 @@
 //!
 //! An update is one transaction: it puts the object if it still has the revision that the API server knows, and reads
 //! it otherwise. A list reads the objects of one type in pages of 500 at one revision. A watch for each type receives
-//! every change. Events have leases. The requests have the same fields and sizes as those of
-//! `apiserver/pkg/storage/etcd3`; flags set the percentages of the operations.
+//! every change. Kubernetes events, which are objects too, are put with leases. The requests have the same fields and
+//! sizes as those of `apiserver/pkg/storage/etcd3`; flags set the percentages of the operations.
 
 use crate::args;
 use crate::bench::Bench;
@@ -210,6 +210,7 @@ impl K8s {
         let (mut found, mut last) = (found, None);
         for kv in scan::all_bytes(response, KVS) {
             found += 1;
+            // Field 1 of KeyValue is the key.
             last = scan::bytes(kv, 1);
         }
         let objects = (self.flags.objects + self.flags.kinds - 1 - kind) / self.flags.kinds;

@@ -88,8 +88,8 @@ impl Load for Puts {
             self.next().encode(message).expect("writing to a vector succeeds");
             return Call::new(Method::Put, 0);
         }
-        // With a warmup or a duration, there are more requests than the total needs. The additional
-        // ones have the same sizes again.
+        // With a warmup or a duration, there are more requests than the total needs. The additional requests repeat the
+        // same sequence of batch sizes.
         let requests = self.flags.total.div_ceil(self.flags.batch).max(1);
         let sent = context.number % requests * self.flags.batch;
         let left = self.flags.total.saturating_sub(sent);
@@ -152,6 +152,7 @@ fn hash_kv(bench: &mut Bench) -> Result<()> {
     let hash = HashKvRequest { revision: 0 }.encode_to_vec();
     let hash = bench.pool.call(0, Method::HashKv, &hash)?;
     let status = bench.pool.call(0, Method::Status, &StatusRequest {}.encode_to_vec())?;
+    // Field 2 of HashKVResponse is the hash.
     let hash = scan::number(&hash, 2);
     println!("HashKV Summary:");
     println!("\tHashKV: {hash}");

@@ -108,6 +108,7 @@ impl Load for Ranges {
     }
 
     fn response(&mut self, slot: usize, response: &[u8], message: &mut Vec<u8>) -> Step {
+        // Field 1 of RangeStreamResponse is the RangeResponse.
         let response =
             if self.flags.stream { scan::bytes(response, 1).unwrap_or(response) } else { response };
         let keys = scan::all_bytes(response, KVS);
@@ -125,6 +126,7 @@ impl Load for Ranges {
         if self.page_revisions[slot] == 0 {
             self.page_revisions[slot] = scan::revision(response);
         }
+        // Field 1 of KeyValue is the key.
         let Some(last) = keys.last().and_then(|kv| scan::bytes(kv, 1)) else {
             return Step::Failed("a page has no keys");
         };

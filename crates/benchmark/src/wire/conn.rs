@@ -108,7 +108,7 @@ const FRAME_HEAD: usize = 9;
 const DEFAULT_WINDOW: u32 = 65_535;
 const DEFAULT_FRAME_MAX: usize = 16_384;
 
-/// The receive window of a stream. Clients that adapt it to the bandwidth reach this size, such as Go's.
+/// The receive window of a stream. Clients that adapt the window to the bandwidth, such as Go's, reach this size.
 const RECEIVE_WINDOW: u32 = 16 << 20;
 /// The receive window of the connection, so that a slow stream does not block the others.
 const CONNECTION_RECEIVE_WINDOW: u32 = 256 << 20;
@@ -138,6 +138,7 @@ impl Conn {
             lost: None,
             closed: false,
         };
+        // Two settings of 6 bytes each, without flags, on stream 0.
         conn.frame(12, SETTINGS, 0, 0);
         for (setting, value) in [(ENABLE_PUSH, 0), (INITIAL_WINDOW_SIZE, RECEIVE_WINDOW)] {
             conn.out.extend(setting.to_be_bytes());

@@ -2,7 +2,8 @@
 //!
 //! The load generator often shares a machine with the servers, so that its CPU time would slow them down. A call costs
 //! a few hundred nanoseconds in addition to the system calls. No code is shared with `crates/http2`, the server side,
-//! because an error in common code would remain unnoticed. Nothing here uses threads, and only [`Pool::wait`] blocks.
+//! because an error in common code would remain unnoticed. Nothing here uses threads. During a run, only [`Pool::wait`]
+//! blocks.
 
 mod conn;
 mod event;
@@ -35,7 +36,7 @@ pub(crate) struct Pool {
     needs_flush: Vec<bool>,
     /// Connections whose socket buffer was full at the last write.
     full: Vec<bool>,
-    /// Ended calls that are reported with the next events.
+    /// Tokens and errors of calls that failed outside of `receive`. The next call of `receive` reports them.
     ended: Vec<(u32, Failure)>,
 }
 
