@@ -44,7 +44,10 @@ impl<K: Kv> Barrier<K> {
                 return Ok(());
             }
             let next = revision_of(&found) + 1;
-            wait_for_event(&self.store, &self.key, false, next, EventType::Delete).await?;
+            // The deletion ends the wait even if a client has closed the barrier again since then.
+            if wait_for_event(&self.store, &self.key, false, next, EventType::Delete).await? {
+                return Ok(());
+            }
         }
     }
 }

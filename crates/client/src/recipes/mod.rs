@@ -96,14 +96,15 @@ async fn wait_for_first<K: Kv>(store: &K, prefix: &[u8], target: SortTarget) -> 
     }
 }
 
-/// Waits for an event of this kind from a revision on, for a key or for all keys with a prefix.
+/// Waits for an event of this kind from a revision on, for a key or for all keys with a prefix. Returns true
+/// after the event, and false if the events were compacted.
 async fn wait_for_event<K: Kv>(
     store: &K,
     key: &[u8],
     is_prefix: bool,
     start_revision: i64,
     kind: EventType,
-) -> Result<()> {
+) -> Result<bool> {
     let range_end = if is_prefix { prefix_end(key) } else { Bytes::new() };
     let key = Bytes::copy_from_slice(key);
     let request =
@@ -112,11 +113,11 @@ async fn wait_for_event<K: Kv>(
     loop {
         match watcher.next().await {
             Ok(response) if response.events.iter().any(|event| event.r#type() == kind) => {
-                return Ok(());
+                return Ok(true);
             }
             Ok(_) => {}
             // It is unknown whether the event has occurred, so the caller reads the keys again.
-            Err(error) if error.is_compacted() => return Ok(()),
+            Err(error) if error.is_compacted() => return Ok(false),
             Err(error) => return Err(error),
         }
     }

@@ -157,6 +157,19 @@ async fn only_the_end_of_a_barrier_or_an_error_ends_the_wait() {
     waited.expect("the watch has ended").expect_err("the client may not read the key any more");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_release_ends_the_wait_even_if_the_barrier_is_closed_again_at_once() {
+    let server = FakeServer::default();
+    let barrier = Barrier::new(connect(&server), "b");
+    assert!(barrier.hold().await.expect("the server responds"));
+    let (waited, ()) = tokio::join!(timeout(millis(1000), barrier.wait()), async {
+        sleep(millis(10)).await;
+        server.delete("b");
+        server.put("b", "");
+    });
+    waited.expect("the barrier was released").expect("the server responds");
+}
+
 /// Two clients can choose the same name for an item, because it contains only the time.
 #[tokio::test]
 async fn an_item_gets_another_name_if_its_first_one_exists() {
