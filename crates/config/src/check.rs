@@ -163,11 +163,17 @@ fn audit(raw: &RawSettings) -> Result<Option<AuditSettings>, ConfigError> {
         }
         return Ok(None);
     }
+    // A value from a configuration file was not checked yet.
+    let rejects_on_error = match &*raw.get(Flag::AuditLogOnError).to_ascii_lowercase() {
+        "continue" | "" => false,
+        "reject" => true,
+        _ => return Err(value_error(Flag::AuditLogOnError, "must be continue or reject")),
+    };
     let rotation = Rotation::parse(raw.get(Flag::LogRotationConfigJson));
     Ok(Some(AuditSettings {
         path: path.into(),
         rules: raw.get(Flag::AuditLogRules).to_owned(),
-        rejects_on_error: raw.get(Flag::AuditLogOnError) == "reject",
+        rejects_on_error,
         rotation: rotation.map_err(|text| value_error(Flag::LogRotationConfigJson, &text))?,
     }))
 }

@@ -91,6 +91,19 @@ fn the_audit_log_is_off_by_default() {
 }
 
 #[test]
+fn audit_log_on_error_is_checked_in_a_configuration_file() {
+    let rejects_on_error = |value: &str| {
+        let text = format!("audit-log: a.log\naudit-log-on-error: {value}\n");
+        let settings = crate::file::parse(&text, "a.yaml").expect("valid YAML");
+        let settings = check(&settings).map_err(|error| error.flag);
+        settings.map(|settings| settings.audit.expect("it is on").rejects_on_error)
+    };
+    assert_eq!(rejects_on_error("continue"), Ok(false));
+    assert_eq!(rejects_on_error("Reject"), Ok(true));
+    assert_eq!(rejects_on_error("refuse"), Err(Flag::AuditLogOnError));
+}
+
+#[test]
 fn timeouts_between_members_are_never_below_the_default() {
     let config = checked("--raft-read-timeout=-1s --raft-write-timeout=7s").expect("both").config;
     assert_eq!(config.raft_read_timeout, Duration::from_secs(5));
