@@ -145,8 +145,8 @@ impl Client {
     pub fn with_token(&self, token: impl Into<String>) -> Result<Client> {
         let config = Config { user: None, token: Some(token.into()), ..self.0.config.clone() };
         let caller = self.0.caller.with_login(&config)?;
-        // If this function has created `self` too, the new client keeps the first client instead. Otherwise, the chain of
-        // clients would grow with each new token.
+        // The new client refers to the client whose task updates the endpoints, which need not be `self`. If it always
+        // referred to `self`, the chain of clients would grow with each new token.
         let first = self.0.endpoint_updater.as_ref().unwrap_or(self);
         let endpoint_updater = config.sync_interval.is_some().then(|| first.clone());
         Ok(Client::with(config, caller, endpoint_updater))

@@ -49,7 +49,7 @@ impl Client {
         self.caller().unary(REMOVE, &pb::MemberRemoveRequest { id }).await
     }
 
-    /// Changes the URLs at which the other members connect to this member.
+    /// Changes the URLs at which the other members connect to the member `id`.
     ///
     /// # Errors
     /// [`Error::Refused`](crate::Error::Refused), if there is no such member.

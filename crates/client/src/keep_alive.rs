@@ -40,7 +40,8 @@ limits::limit! {
 /// The state of a lease.
 #[derive(Debug, Clone)]
 enum LeaseState {
-    /// The time to live in seconds from the last renewal, and the time at which the lease expires.
+    /// The time to live in seconds from the last renewal (0 before the first one), and the time at which the lease
+    /// expires.
     Alive(i64, Instant),
     Lost(Error),
 }
@@ -140,7 +141,8 @@ impl Renewals {
     /// start of the call.
     pub(crate) fn add_grant(&self, response: &LeaseGrantResponse, sent_at: Instant) {
         let time_to_live = Duration::from_secs(u64::try_from(response.ttl).unwrap_or_default());
-        // If the request was repeated for long, the lease is much younger than the call.
+        // After a long call with retries, the lease may be much younger than `sent_at`, and the computed expiry would
+        // be too early. It is then not recorded.
         if sent_at.elapsed() < time_to_live / 3 {
             let mut grants = self.grants();
             grants.truncate(GRANTS_MAX - 1);

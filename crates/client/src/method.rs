@@ -5,13 +5,13 @@
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Method {
     pub(crate) path: &'static str,
-    /// Whether the method can be executed twice: it changes nothing, or the second execution has no further effect.
+    /// Whether the method can be executed twice: it changes nothing, or the second execution does no harm.
     pub(crate) repeatable: bool,
 }
 
 impl Method {
-    /// A method that can be repeated after any failure. This includes changes such as the revocation of a lease, whose
-    /// second execution has no further effect.
+    /// A method that is repeated if a member is unavailable, even if it may have processed the request. This includes
+    /// changes such as the revocation of a lease, whose second execution has no further effect.
     pub(crate) const fn repeatable(path: &'static str) -> Method {
         Method { path, repeatable: true }
     }

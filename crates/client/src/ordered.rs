@@ -34,7 +34,7 @@ limits::limit! {
 }
 
 impl<K: Kv> Ordered<K> {
-    /// Returns a view without any responses so far.
+    /// Returns a view of `store` that has not recorded a revision yet.
     pub fn new(store: K) -> Ordered<K> {
         Ordered { store, max_revision: Arc::default() }
     }

@@ -152,7 +152,8 @@ fn profiles(raw: &RawSettings) -> Result<bool, ConfigError> {
     Ok(are_built && (raw.is_on(Flag::EnablePprof) || raw.get(Flag::LogLevel) == "debug"))
 }
 
-/// Returns the settings of the audit log. The client API checks its rules, because it knows the methods.
+/// Returns the settings of the audit log. The rules remain text: `crates/serve` checks them, because it knows the gRPC
+/// methods.
 fn audit(raw: &RawSettings) -> Result<Option<AuditSettings>, ConfigError> {
     let path = raw.get(Flag::AuditLog);
     if path.is_empty() {

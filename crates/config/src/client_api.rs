@@ -38,7 +38,7 @@ pub struct AuditSettings {
     pub rules: String,
     /// Whether changes are rejected while the file cannot be written.
     pub rejects_on_error: bool,
-    /// The rules for full files.
+    /// The size limit of the file, and the rules for rotated files.
     pub rotation: Rotation,
 }
 
@@ -51,6 +51,6 @@ pub struct Tracing {
     pub service: String,
     /// The name of this member in spans; empty for none.
     pub instance: String,
-    /// The number of traced calls per million, among calls for which no client has decided.
+    /// The number of traced calls per million, among calls whose client has sent no sampling decision.
     pub per_million: u32,
 }

@@ -321,7 +321,7 @@ fn flag_of_key(path: &str) -> Option<AnyFlag> {
     flag.or_else(|| old().map(|(name, successor)| AnyFlag::Old(name, successor)))
 }
 
-/// Returns true if a key without a present meaning has its default value, and can be ignored without a note.
+/// Returns true if the key of a removed flag has its default value, and can be ignored without a note.
 fn is_default(path: &str, value: &Value) -> bool {
     match (Successor::find(path), value) {
         (Some(_), Value::Null) => true,
@@ -380,7 +380,7 @@ fn read_value(
         },
         Kind::Urls if text.is_empty() => Ok(None),
         Kind::Urls => kind.parse(default, &text).map(Some).map_err(|reason| {
-            // Compat: etcd confuses two names here.
+            // Compat: etcd's error for `advertise-client-urls` names `advertise-peer-urls` instead.
             let key = match flag.name() {
                 "advertise-client-urls" => "advertise-peer-urls",
                 name => name,

@@ -23,7 +23,7 @@ struct Gate {
     stage: Stage,
     /// The default of etcd, which is also the default behaviour of this server.
     default: bool,
-    /// The effect of the other value.
+    /// The effect of the value that is not the default.
     effect: Effect,
 }
 

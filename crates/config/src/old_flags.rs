@@ -2,8 +2,8 @@
 //!
 //! etcd 3.7 exits with an error if one is set. Quorate accepts them, so that it can replace a member of these versions
 //! with the same command line. A flag with a successor is read as the successor, also as an environment variable or as
-//! a key in a file. A flag without one is ignored if the member behaves in the same way without it, and otherwise
-//! rejected with an error that names it.
+//! a key in a file. Other flags are ignored, with a line in the log. Only `--discovery` and `--proxy` are rejected
+//! unless they have their defaults, because the member would start differently without them.
 
 use super::table::Flag;
 

@@ -41,8 +41,8 @@ pub(super) struct Row {
 pub(super) enum Effect {
     /// The setting is applied.
     Applied,
-    /// The setting has no effect. Contains the value that equals the server's actual behaviour, for which the log needs
-    /// no line, and the reason for all other values.
+    /// The setting has no effect. The first field is the value that describes the server's actual behaviour, for which
+    /// the log needs no line. The second one is the reason that is logged for all other values.
     Ignored(&'static str, &'static str),
 }
 

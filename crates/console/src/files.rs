@@ -17,7 +17,7 @@ struct File {
     encoded: OnceLock<Encoded>,
 }
 
-/// The data of responses with a file, which the first request creates.
+/// The ETag and the gzip form of a file. The first request for the file computes them.
 struct Encoded {
     /// A hash of the text, in quotes.
     tag: HeaderValue,

@@ -119,7 +119,7 @@ fn host_name(authority: &str) -> &str {
     authority.split_once(':').map_or(authority, |(name, _)| name)
 }
 
-/// Returns the value of a field. A request with several values is ambiguous, and has none.
+/// Returns the value of a header field. Returns `None` if the field has several values, because that is ambiguous.
 fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut values = headers.get_all(name).into_iter();
     let value = values.next()?;

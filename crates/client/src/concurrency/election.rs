@@ -17,7 +17,7 @@ use std::future::Future;
 use std::pin::pin;
 
 /// Waits until the candidate is the leader. If the lease has a key in this election already, its value is replaced.
-/// Returns the position in the queue, and the header of the response that created or found the key.
+/// Returns the entry in the queue, and the header of the response that created or found the key.
 ///
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///

@@ -63,7 +63,8 @@ async fn wait_until_first<S: Store>(
 }
 
 impl Session {
-    /// Waits for the lock with this name. Dropping the future ends the wait.
+    /// Waits for the lock with this name. Dropping the future ends the wait. The lock excludes only other sessions: a
+    /// second call with the same session returns the same lock.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.

@@ -26,8 +26,8 @@ pub(super) async fn lock_as<S: Store>(
 }
 
 impl Session {
-    /// Waits for shared access to the read-write lock with this name. Writers that have waited for longer go first.
-    /// Read-write locks are independent of the locks of [`lock`](Session::lock).
+    /// Waits for shared access to the read-write lock with this name. Writers that have waited for longer go first. Do
+    /// not use the same name with [`lock`](Session::lock): both kinds of locks create keys with the prefix `<name>/`.
     ///
     /// # Errors
     /// The errors of [`lock`](Session::lock).

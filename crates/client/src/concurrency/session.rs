@@ -54,7 +54,7 @@ impl Session {
         &self.0.client
     }
 
-    /// Returns a store for requests that must not fail while the session lives.
+    /// Returns a store that repeats requests after temporary errors, without a time limit.
     pub(super) fn store(&self) -> RetryingStore {
         RetryingStore(self.0.client.clone())
     }

@@ -175,7 +175,7 @@ impl Leasing {
         result.map(|(response, _)| response)
     }
 
-    /// Starts a task that releases a key on request, unless the key has one or the lease was replaced.
+    /// Starts a task that releases a key on request, unless such a task runs already or the lease was replaced.
     fn start_release_task(&self, state: &mut State, key: &Bytes, lease: i64) {
         if state.keep_alive.lease() == lease && state.owned_keys.start_watch(key) {
             tokio::spawn(boxed(self.clone().release_on_request(key.clone(), lease)));
@@ -202,8 +202,8 @@ impl Leasing {
         }
     }
 
-    /// Starts a task that releases the key each time the owner key of this client exists without one. Returns only
-    /// errors.
+    /// Watches the owner key of `key`. Whenever it exists with `lease`, starts the task that releases the key on
+    /// request, unless that task runs already. Returns only errors.
     async fn find_owner_key(&self, key: &Bytes, lease: i64) -> Result<Infallible> {
         let owner_key = self.owner_key(key);
         // The watch starts before the first read, so that no change between them is missed.
@@ -334,8 +334,8 @@ impl Leasing {
     }
 
     /// Revokes these owner keys, and waits until they are deleted. The owner keys of this client remain, unless another
-    /// client has requested them. They are recorded, because after an uncertain error, this client does not know which
-    /// keys it owns.
+    /// client has requested them. The remaining ones are recorded in `owned_keys`, because after an uncertain error,
+    /// this client does not know which keys it owns.
     async fn revoke(&self, owner_keys: Vec<KeyValue>, lease: i64) -> Result<()> {
         for owner_key in owner_keys {
             if owner_key.lease == lease && owner_key.value != REVOKE {
@@ -375,7 +375,8 @@ impl Leasing {
     }
 
     /// Executes a change of `ranges`, and updates the cache: if `compute_value` returns the new value of the first key,
-    /// this value is cached. If the caller is dropped, the change ends too: later, it could replace a newer value.
+    /// this value is cached. If the caller is dropped, the change is canceled too: if it were sent later, it could
+    /// replace a newer value.
     async fn run(
         &self,
         ranges: Vec<KeyRange>,

@@ -1,4 +1,5 @@
-//! A double barrier: each participant creates a key. The last one creates another key, for which the others wait.
+//! A double barrier: each participant creates a key. The last participant to enter also creates the key `<name>/ready`,
+//! for which the others wait.
 
 use super::{revision_of, unique_key, wait_for_event};
 use crate::concurrency::Session;

@@ -77,8 +77,7 @@ async fn take_first<K: Kv>(
         let first = store.get(prefix).prefix().sort(target, SortOrder::Ascend);
         let found = first.limit(QUEUE_CANDIDATES.get()).await?;
         let item = claim(store, &found.kvs).await?;
-        // Otherwise, other clients have removed all of these items, and the loop reads the next
-        // ones.
+        // If other clients have removed all items in `found`, the loop reads the next items.
         if item.is_some() || found.kvs.is_empty() {
             return Ok((item, revision_of(&found)));
         }

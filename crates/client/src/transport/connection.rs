@@ -22,8 +22,8 @@ limits::limit! {
     /// responses would wait for round trips.
     const CLIENT_STREAM_WINDOW_BYTES: u32 = 4 << 20, least 65_535;
 
-    /// The same for all responses of a connection together. The least value is the initial one of HTTP/2, which a client
-    /// can only raise.
+    /// HTTP/2 window of all responses of a connection together. The least value is the initial one of HTTP/2, which a
+    /// client can only raise.
     const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, least 65_535;
 }
 

@@ -122,8 +122,8 @@ pub async fn unresponsive(
         loop {
             match timeout(limit, &mut reply).await {
                 Ok(Ok(_)) => break,
-                // On a slow connection, all data that the member has sent before arrives first. If the connection was
-                // closed, a watch or a download could start again for ever.
+                // On a slow connection, the reply arrives after all earlier data, so the wait continues while data
+                // arrives. If the client closed such a connection, a watch or a download might never finish.
                 Err(_) if has_received.swap(false, Ordering::Relaxed) => {}
                 _ => return,
             }

@@ -4,7 +4,7 @@
 //! - The request of a watch starts at the first revision that is not in the queue of its reader yet. The watch can
 //!   therefore continue at any member at any time ([`Entry::request`]).
 //! - A reader receives only complete revisions. The hub joins their fragments first.
-//! - The watches in [`Watches::ids`] exist, and have this id.
+//! - Each watch in [`Watches::ids`] is in `entries`, and its `server_id` is its key in `ids`.
 //!
 //! The task runs while the client has watches.
 

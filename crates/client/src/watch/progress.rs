@@ -61,8 +61,8 @@ impl ProgressFilter {
         self.start_revision = revision;
     }
 
-    /// Called after an event or another response for this watch alone. All responses to earlier progress requests
-    /// arrived before it.
+    /// Stops ignoring progress responses. Called after a response that is newer than the start of the watch, such as an
+    /// event: the responses to all earlier progress requests have arrived by then.
     pub(super) fn clear(&mut self) {
         self.pending = 0;
     }

@@ -155,7 +155,7 @@ fn gates(raw: &RawSettings) -> Result<Gates, ConfigError> {
     gates.map_err(|text| verification_error(Flag::FeatureGates, &text))
 }
 
-/// Returns the first of the member's addresses that other machines can reach (etcd `InferLocalAddr`).
+/// Returns the first IP address in `urls` that is neither a loopback address nor unspecified (etcd `InferLocalAddr`).
 fn find_local_address(urls: &[String]) -> Option<IpAddr> {
     let address = |url: &String| {
         let host = Address::parse(url).ok()?.host().to_owned();

@@ -39,11 +39,11 @@ impl Discovery {
     }
 
     /// Like [`Discovery::cluster`], but repeats a lookup of SRV records after any error, until they contain this
-    /// member. DNS can lack its records for some time after the start of a machine or a pod.
+    /// member. DNS can lack the records of this member for some time after the start of a machine or a pod.
     ///
     /// # Errors
-    /// Those of a discovery service. It is also requested again after a failure, but invalid settings and a full cluster
-    /// are errors.
+    /// Only with a discovery service: if its settings are invalid, or the cluster is full. Failed requests to the
+    /// service are repeated.
     pub fn wait_for_cluster<'a>(
         &'a self,
         name: &'a str,

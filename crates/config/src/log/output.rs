@@ -45,7 +45,7 @@ pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     static ORDER: Mutex<()> = Mutex::new(());
     let now = Local::now().fixed_offset();
     let texts: Vec<Option<String>> = outputs.iter().map(|output| output.text(line, &now)).collect();
-    // Nothing in this section can panic: the panic handler also writes a line.
+    // Nothing must panic while this lock is held: the panic handler also writes a line, and would wait for it.
     let _order = ORDER.lock().unwrap_or_else(PoisonError::into_inner);
     for (output, text) in outputs.iter().zip(texts) {
         match (&output.sink, text) {

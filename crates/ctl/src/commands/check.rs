@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns the entry of `levels` for the value of `--load`.
+/// Returns the entry of `levels` for the value of `--load`, in the order `s`, `m`, `l`, `xl`.
 fn level_for_load<T: Copy>(call: &Call, levels: [T; 4]) -> Result<T, Exit> {
     let at = match call.text("load") {
         "s" | "small" => 0,
@@ -73,6 +73,7 @@ async fn compact_and_defragment(
 
 pub(crate) async fn perf(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "check perf command accepts no arguments")?;
+    // Puts per second and concurrent writers, for each value of `--load`. The check writes for 60 seconds.
     let (rate, writers) =
         level_for_load(call, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)])?;
     check_rate(call, rate, u64::from(rate) * 60, writers).await
@@ -156,6 +157,7 @@ fn errors(outcome: &Outcome) -> String {
 
 pub(crate) async fn datascale(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "check datascale command accepts no arguments")?;
+    // Keys and concurrent writers, for each value of `--load`.
     let levels = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)];
     let (count, writers) = level_for_load(call, levels)?;
     check_memory(call, count, writers).await

@@ -54,10 +54,10 @@ pub(crate) async fn health(call: &mut Call) -> Result<(), Exit> {
     if unhealthy.is_empty() { Ok(()) } else { Err(Exit::error("unhealthy cluster")) }
 }
 
-/// Returns an error if the member cannot commit a request, or has an alarm.
+/// Returns an error if the member cannot serve a linearizable read, or the cluster has an alarm.
 async fn check_health(client: &Client) -> Result<(), String> {
     match client.get("health").await {
-        // A rejected permission also proves that a quorum has responded.
+        // The error `PermissionDenied` also proves that a quorum has responded.
         Ok(_) | Err(client::Error::Refused(EtcdError::PermissionDenied)) => {}
         Err(error) => return Err(error_text(&error)),
     }

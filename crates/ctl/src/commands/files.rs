@@ -20,8 +20,8 @@ limits::limit! {
     const EXPORT_PAGE_KEYS: i64 = 1000, least 1;
 }
 
-/// Reads all keys with a prefix in several requests, and passes the keys of each to `page`. All keys are read at the
-/// same revision, which is the latest one if `revision` is 0.
+/// Reads all keys with a prefix in several requests, and passes the keys of each response to `page`. All keys are read
+/// at the same revision, which is the latest one if `revision` is 0.
 pub(super) async fn read_pages(
     client: &Client,
     prefix: &str,

@@ -100,7 +100,7 @@ type Pair = Result<(Vec<u8>, Vec<u8>), String>;
 
 /// Parses the input on a separate thread. Returns the last line of each JSON value, and the keys in it.
 fn parse(input: Box<dyn BufRead + Send>) -> mpsc::Receiver<(usize, Vec<Pair>)> {
-    // While a transaction is applied, there is space for the values of the next one.
+    // The capacity is one batch, so that the thread can parse the next batch while a transaction is applied.
     let (sender, receiver) = mpsc::channel(KEYS_MAX);
     tokio::task::spawn_blocking(move || {
         let line = Cell::new(1);

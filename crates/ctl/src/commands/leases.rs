@@ -47,6 +47,7 @@ pub(crate) async fn time_to_live(call: &mut Call) -> Result<(), Exit> {
     let keys = call.switch("keys");
     let client = call.connect().await?;
     let response = client.time_to_live(parse_lease_id(&id)?, keys).await;
+    // Compat: exit code 2 is etcdctl's code for a failed connection, which these lease commands use for any error.
     let response = response.map_err(|error| Exit::from(error).with_code(2))?;
     call.show(&TimeToLive { response, keys })
 }

@@ -37,6 +37,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let from = call.prepare_config()?;
     let user = call.credentials("dest-user", "dest-password", "Destination Password: ")?;
     let files = ["dest-cert", "dest-key", "dest-cacert"].map(|flag| call.text(flag));
+    // The certificate of the destination is always verified (`false`), and no token (`""`) is sent to it.
     let tls = tls(files, call.switch("dest-insecure-transport"), false)?;
     let to = call.cluster_config(vec![destination], tls, user, "")?;
     let (to, from) = (call.connect_with(to).await?, call.connect_with(from).await?);

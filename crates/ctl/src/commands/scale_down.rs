@@ -28,7 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two checks whether a member has stopped.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The time limit without `--command-timeout`. It is longer than Kubernetes waits for a pod to stop.
+/// The time limit for the surplus members to stop, if `--command-timeout` is not set. It is longer than Kubernetes
+/// waits for a pod to stop.
 const STOP_TIMEOUT: Duration = Duration::from_mins(2);
 
 limits::limit! {

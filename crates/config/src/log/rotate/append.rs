@@ -62,7 +62,8 @@ impl RotatingFile {
         self.ends_with_line
     }
 
-    /// Returns the last `count` bytes of the newest file that has any, or `None` if there is none.
+    /// Returns the last `count` bytes of this file or, if it is empty, of the newest rotated file. A compressed file is
+    /// not decompressed. Returns `None` if this file is empty and there is no rotated file.
     ///
     /// # Errors
     /// If the file cannot be read.

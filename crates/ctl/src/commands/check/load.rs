@@ -34,7 +34,7 @@ pub(super) struct Load {
 /// The results of the writers.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The duration of each put, in seconds.
+    /// The duration of each successful put, in seconds.
     pub(super) durations: Vec<f64>,
     /// The number of failed puts for each error message.
     pub(super) errors: BTreeMap<String, u64>,
@@ -43,7 +43,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// Returns the puts per second.
+    /// Returns the successful puts per second.
     pub(super) fn rate(&self) -> f64 {
         count(&self.durations) / self.total.as_secs_f64()
     }
