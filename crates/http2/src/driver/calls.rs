@@ -140,7 +140,7 @@ where
         }
         let is_paused = fast.state.is_paused();
         if is_paused {
-            if fast.withheld == 0 {
+            if fast.withheld == 0 && len > 0 {
                 self.paused_streams.push(key);
             }
             fast.withheld += len;

@@ -269,6 +269,25 @@ async fn a_paused_stream_keeps_its_window_closed() {
     assert_eq!((update.id, update.number(0)), (1, 30));
 }
 
+#[tokio::test]
+async fn a_paused_stream_is_listed_once_after_empty_frames() {
+    let events: Arc<HandlerEvents> = Arc::default();
+    let handler = TestHandler { events: Arc::clone(&events) };
+    let input = [
+        preface(),
+        frame(HEADERS, END_HEADERS, 1, &call("/t.T/Never")),
+        frame(DATA, 0, 1, &message(b"x")),
+    ];
+    let stream = RecordingTransport { input: input.into(), ..RecordingTransport::default() };
+    let mut driver = Driver::new(stream, BytesMut::new(), Arc::default(), handler, service);
+    poll_once(&mut driver).await;
+    let responder = events.responders.lock().expect("no test fails in it").pop().expect("a call");
+    let _pause = responder.pause();
+    driver.stream.input.extend([frame(DATA, 0, 1, b"").repeat(3), frame(DATA, 0, 1, b"x")]);
+    poll_once(&mut driver).await;
+    assert_eq!(driver.paused_streams.len(), 1);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
     let _limit = RESPONSE_BYTES_PER_SECOND_MIN.set(2);
