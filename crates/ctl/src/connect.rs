@@ -32,8 +32,8 @@ impl Call {
     }
 
     /// Returns the flags whose variables are ignored, because the command line sets the same flag or one that replaces
-    /// it. Compat: this does not apply under the name `etcdctl`. etcdctl rejects a flag together with its own variable,
-    /// and reads the variables of all other flags.
+    /// it. Compat: the caller does not use this function under the name `etcdctl`. etcdctl rejects a flag together with
+    /// its own variable, and reads the variables of all other flags.
     fn overridden(&self, shared: &[&'static Flag]) -> Vec<&'static str> {
         let names = shared.iter().map(|flag| flag.name);
         let mut overridden: Vec<&str> = names.filter(|name| self.flags.is_set(name)).collect();

@@ -138,8 +138,9 @@ impl Io {
     }
 }
 
-/// The settings of the terminal before a prompt, until they are restored. All prompts share them, because a signal can
-/// end the process after the cleanup of an earlier prompt, which must then restore the settings for the present one.
+/// The settings of the terminal before a prompt, until they are restored. All prompts share this variable: each prompt
+/// leaves a task that waits for a signal, and the task of an earlier prompt can be the one that ends the process during
+/// the present prompt.
 static SETTINGS_BEFORE_PROMPT: Mutex<Option<Termios>> = Mutex::new(None);
 
 fn settings_before_prompt() -> MutexGuard<'static, Option<Termios>> {

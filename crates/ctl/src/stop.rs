@@ -18,8 +18,8 @@ impl Stop {
     /// Installs the signal handlers. After that, the signals do not end the process: the command must handle them.
     pub(crate) fn new() -> Result<Stop, Exit> {
         let stop = Stop::install()?;
-        // In the opposite order, a signal between the two steps would be lost after a password prompt: the task of the
-        // prompt would leave it to the command, which does not receive it yet.
+        // In the opposite order, a signal between the two steps would be lost after a password prompt: the task of
+        // `clean_up_before_end` would leave the signal to the command, whose handlers are not installed yet.
         IS_HANDLED.store(true, Ordering::Relaxed);
         Ok(stop)
     }

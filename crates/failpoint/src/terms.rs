@@ -1,5 +1,5 @@
-//! The terms that describe the actions of a failpoint, such as `50%sleep("200ms")->2*panic`: sleep
-//! with a probability of 50 %, otherwise panic, at most twice.
+//! The terms that describe the actions of a failpoint, such as `50%sleep("200ms")->2*panic`: sleep with a probability
+//! of 50 %, otherwise panic. The panic happens at most twice.
 //!
 //! Source: gofail `runtime/terms.go`.
 

@@ -47,7 +47,8 @@ pub(crate) struct Stream<T> {
     pub(crate) request_ended: bool,
     /// The HEADERS of the response were sent.
     pub(crate) head_sent: bool,
-    /// The stream is in one of the connection's lists `sendable` and `unproduced`.
+    /// The stream is in one of the connection's lists `sendable` (streams with data to send) and `unproduced` (streams
+    /// that need the next part of a message).
     pub(crate) is_scheduled: bool,
     pub(crate) send_window: SendWindow,
     pub(crate) receive_window: ReceiveWindow,

@@ -11,10 +11,10 @@
 //! (`benches/expiry.rs`), it has no problem with times to live from 2 seconds to 285 years, and it returns the leases
 //! in the order of their deadlines.
 //!
-//! A leader also records the remaining time of idle leases for its successor (`term_checkpoint.rs`). A lease that was
-//! not renewed since the start of the term is recorded after 0.5, 1, 2, 4 seconds and so on. Any other lease is
-//! recorded if half of its time has passed without a renewal. So clients that renew in time cause no such records,
-//! except after a change of leader.
+//! A leader also records the remaining time of idle leases for its successor, in term checkpoints
+//! (`term_checkpoint.rs`). A lease that was not renewed since the start of the term is recorded after 0.5, 1, 2, 4
+//! seconds and so on. Any other lease is recorded if half of its time has passed without a renewal. So clients that
+//! renew in time cause no such records, except after a change of leader.
 //!
 //! [`Expiry::due`] returns expired leases, and the caller revokes them through the log. A lease that is not revoked is
 //! returned again some time later. Source: etcd `server/lease/lessor.go`.
@@ -135,7 +135,8 @@ limits::limit! {
     const SPREAD_FROM: usize = 1000, least 1;
     /// Maximum number of leases that a new leader lets expire in the same second, as etcd does.
     const EXPIRING_PER_SECOND_MAX: u32 = 750, least 1;
-    /// Timers that one pass sets again. More would block grants and renewals for longer than a few milliseconds.
+    /// Maximum number of timers of renewed leases that one search for due leases or checkpoints sets again. More would
+    /// block grants and renewals for longer than a few milliseconds.
     const RENEWED_BATCH: usize = 10_000, least 1;
     /// Time after which a failed revocation of a lease, or a failed checkpoint of a long lease, is repeated.
     const REVOKE_RETRY: Duration = Duration::from_secs(3), least Duration::from_millis(1);

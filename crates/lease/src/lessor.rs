@@ -224,8 +224,9 @@ impl Lessor {
 /// term of the last entry in the database.
 ///
 /// A backup contains the checkpoints of the cluster in which it was made. Clients may have renewed their leases in that
-/// cluster since then. A cluster that is restored from a backup starts with term 1, in which there is no leader.
-/// Without this removal, its leaders would sooner or later reach the term of a checkpoint, and their successor would
+/// cluster since then. A cluster that is restored from a backup starts with term 1, in which there is no leader. So all
+/// checkpoints are foreign if `term` is at most 1; otherwise, only those of later terms are. Without this removal, the
+/// leaders of the restored cluster would sooner or later reach the term of a checkpoint, and their successor would
 /// shorten the lease.
 pub fn remove_foreign_checkpoints(store: &mut Store, term: u64) {
     let leases = store.buckets().bucket(Bucket::Lease).values();

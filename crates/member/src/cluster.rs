@@ -333,7 +333,8 @@ impl Cluster {
         started + 1 >= quorum(voters + 1)
     }
 
-    /// Returns the number of voters, and how many of them have ever started. `without` is not counted.
+    /// Returns the number of voters, and how many of them count as started, because they have a name. `without` is not
+    /// counted.
     fn count_voters(&self, without: Option<u64>) -> (usize, usize) {
         let counted = self.voters().filter(|member| Some(member.id) != without);
         counted.fold((0, 0), |(voters, started), member| {

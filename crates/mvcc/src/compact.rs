@@ -1,8 +1,9 @@
 //! Compaction in small steps, which the apply thread runs between its batches ([`crate::Mvcc::compaction_step`]).
 //!
-//! The first steps compute the hash of the compact revision from a pinned store. The following steps visit all keys,
-//! remove unused revisions from the index, and count their records as unused, so that the compactor of `backend` finds
-//! the segments to rewrite. Readers are not affected, because they use older roots of the index.
+//! The first steps compute the hash of the compact revision from a pinned store: a view whose records stay readable.
+//! The following steps visit all keys, remove unused revisions from the index, and count their records as unused, so
+//! that the compactor of `backend` finds the segments to rewrite. Readers are not affected, because they use older
+//! roots of the index.
 //!
 //! The bucket `meta` records when a compaction is requested and when it is finished. If a crash interrupts it, the next
 //! start leaves all its unused revisions out of the index. The only remaining step is then to record that it is
@@ -44,8 +45,8 @@ pub enum Progress {
     Idle,
     /// The compaction continues in the next step, or starts after the next [`crate::Mvcc::publish`].
     Working,
-    /// The compaction to `revision` is finished. The open frame of the store contains this fact, so the caller must
-    /// commit and publish.
+    /// The compaction to `revision` is finished. Only the uncommitted writes of the store contain this fact, so the
+    /// caller must commit and publish.
     Finished {
         /// The compact revision.
         revision: i64,
@@ -166,6 +167,7 @@ fn find_dead(
     revisions: usize,
 ) -> (Vec<UnusedRevisions>, Option<Vec<u8>>) {
     let (mut unused, mut next, mut remaining) = (Vec::new(), None, revisions.max(1));
+    // With `since` 0, the index skips no keys because of their age.
     let _ = index.visit(KeyRange::From(from), 0, |key, history| {
         if remaining == 0 {
             next = Some(key.to_vec());

@@ -1,5 +1,6 @@
-//! `snapshot save`: saves a member's data to a file. The data is first written to a file with the
-//! suffix `.part`, which is renamed when it is complete.
+//! `snapshot save`: saves a member's data to a file. The data is first written to a file with the suffix `.part`, which
+//! is renamed when it is complete. An image is the content of such a file: the database, followed by its hash. A failed
+//! connection or download has the exit code 5, like `Exit::interrupted`.
 //!
 //! `snapshot rotate` ([`rotate`]) saves to a new file in a folder, and deletes old ones.
 

@@ -17,7 +17,8 @@ fn cells(row: &Storage, name: String) -> Vec<String> {
 }
 
 impl StorageList {
-    /// Returns the cells of all rows, with those of the rows above the limit and of the total at the end.
+    /// Returns the cells of all rows. At the end, "(other)" sums up the rows that the limit omits, and "(total)" all
+    /// rows.
     fn cells(&self) -> Vec<Vec<String>> {
         let rows = self.0.rows.iter().map(|row| cells(row, key_text(&row.prefix)));
         let mut all: Vec<Vec<String>> = rows.collect();

@@ -1,7 +1,7 @@
 //! Counts the frames and cancellations of a client that cause work without a result.
 //!
-//! - Idle frames are those that neither start nor continue a request: SETTINGS, PING, empty DATA,
-//!   and WINDOW_UPDATE while nothing is sent. A frame of a request or a response resets this count.
+//! - Idle frames are those that neither start nor continue a request: SETTINGS, PING, empty DATA, WINDOW_UPDATE, and
+//!   all other control frames. A frame of a request or a response resets this count.
 //! - Cancelled requests are those that the client cancels right after it sent them, before a part
 //!   of the response was sent, and invalid requests that the server resets. Each finished call
 //!   reduces this count by one. Requests that were cancelled later or timed out do not count,

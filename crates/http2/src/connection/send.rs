@@ -208,7 +208,8 @@ impl<T: StreamData> Connection<T> {
         }
     }
 
-    /// Adds a stream to the list `sendable` or `unproduced` if it belongs there.
+    /// Adds a stream to the list `sendable` if it has queued data and an open window, or to the list `unproduced` if
+    /// its queue is empty and a message has further parts.
     pub(super) fn schedule(&mut self, key: Key) {
         let stream = self.streams.get_mut(key).expect("the caller has found it");
         let streams = match stream.queued {

@@ -29,7 +29,7 @@ pub(super) struct Timeouts {
     response_sent: bool,
 }
 
-/// The client missed a deadline for this action.
+/// The client missed a deadline. The field names the expected action, such as "to answer a ping".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MissedDeadline(pub(crate) &'static str);
 

@@ -1,4 +1,5 @@
-//! Fast calls: passes the requests and messages that the [`Driver`] receives to the [`Handler`].
+//! Fast calls, which are gRPC calls without a task of their own: passes the requests and messages that the [`Driver`]
+//! receives to the [`Handler`].
 
 use super::{Call, Driver, Service};
 use crate::connection::Connection;
@@ -213,7 +214,7 @@ where
                 call.has_deadline = false;
                 self.connection.reset(key, Reason::CANCEL);
             }
-            // The call ended earlier, and `remove_closed` has already removed its deadline.
+            // The call ended earlier, and `remove_closed` has already reported this to `deadlines`.
             _ => return,
         }
         self.deadlines.call_ended(|key| self.connection.stream(key).is_some());

@@ -78,11 +78,12 @@ where
         else {
             return self.connection.reset(key, Reason::INTERNAL_ERROR);
         };
-        // The `Responder` has added the uncompressed length.
+        // The `Responder` has counted the uncompressed length as queued. Replace it with the compressed length.
         let state = &fast_call(&mut self.connection, key).state;
         state.add_queued(compressed.len());
         state.remove_queued(len);
         self.connection.send_data(key, PREFIX_LEN + compressed.len(), |out| {
+            // The flag 1 marks the message as compressed.
             out.put_slice(&[1]);
             out.put_slice(&len_bytes);
             out.put(compressed);

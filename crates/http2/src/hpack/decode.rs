@@ -36,7 +36,7 @@ impl Decoder {
                 0x80.. => {
                     let index = integer::decode(first, 7, &mut block)?;
                     let row = self.table.get(index)?;
-                    // The static table is constant, and contains no identifiers of `listed` names.
+                    // The static table is constant, so it has `Name::OTHER` even for a name in `listed`.
                     let is_static = index <= STATIC_LEN;
                     let name = if is_static {
                         self.resolve_listed(row.name, row.name_text)

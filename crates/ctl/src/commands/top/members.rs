@@ -11,12 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 limits::limit! {
-    /// Maximum number of rows that `top` requests from each member. More would lengthen the responses, and have little
-    /// load.
+    /// Maximum number of rows that `top` requests from each member. Further rows would lengthen the responses, and
+    /// describe only a small part of the load.
     pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000, least 1;
 
-    /// Maximum time to wait for the response of a member. A longer time would delay the output of `top --once` if a
-    /// member has failed.
+    /// Maximum time to wait for the response of a member, in addition to the measured period. A longer time would delay
+    /// the output of `top --once` if a member has failed.
     pub(super) const ACTIVITY_DELAY_MAX: Duration = Duration::from_secs(2), least Duration::from_millis(1);
 }
 
@@ -79,8 +79,8 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Starts the requests. The first replies cover only `first`, so that the user does not wait for a long interval.
-    /// A failed request is repeated after the same time.
+    /// Starts the requests. The first replies cover only the period `first`, so that the user does not wait for a long
+    /// `interval`. A failed request is repeated after a pause of `first`.
     pub(super) fn start(
         members: &[(String, Client)],
         group: Group,

@@ -1,4 +1,5 @@
-//! `top`: shows which clients, prefixes and users cause the load of the members.
+//! `top`: shows which clients, prefixes and users cause the load of the members. The load estimates their work: a put
+//! of a small value counts as 1. A figure is a rate per second, such as the load or the number of reads.
 //!
 //! `members` requests the figures, `rows` adds them up, `prefixes` selects the prefixes, `table` formats the result, and
 //! `live` updates it on a terminal.

@@ -58,7 +58,7 @@ pub(super) fn roll_up(mut sums: BTreeMap<Bytes, Sum>, figure: usize) -> Vec<(Byt
         _ => least,
     };
     let mut selected = Vec::new();
-    // A parent is less than its children, so it is visited after them.
+    // A parent sorts before its children, so `pop_last` returns it after them.
     while let Some((prefix, sum)) = sums.pop_last() {
         if prefix.is_empty() || sum.rates[figure] >= least_of(&prefix) {
             selected.push((prefix, sum));

@@ -24,7 +24,7 @@ pub(super) struct Table<'a> {
     pub(super) width: Option<usize>,
 }
 
-/// The names of [`Printable::rows`]: [`FIGURES`] and [`NAMES`].
+/// The headings of [`Printable::rows`]: [`FIGURES`] and [`NAMES`].
 const HEAD: [&str; FIGURES.len() + NAMES.len()] = {
     let mut head = [""; FIGURES.len() + NAMES.len()];
     let mut at = 0;
