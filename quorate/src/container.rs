@@ -59,8 +59,8 @@ pub fn run() -> Option<ExitCode> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let data = data_dir(Path::new(DATA).join("member").exists(), &mounts);
     let is_set = |variable: &str| env::var_os(variable).is_some_and(|value| !value.is_empty());
-    // A command line with flags does not come from a compose file for Bitnami's image, so the variable is ignored. It is
-    // also ignored if the data directory has data, because this contains the password.
+    // A command line with flags does not come from a compose file for Bitnami's image, so `ETCD_ROOT_PASSWORD` is
+    // ignored. It is also ignored if the data directory has data, which already contains the password.
     let configured = env::var_os("ETCD_DATA_DIR").filter(|value| !value.is_empty());
     let folder = configured.as_deref().or(data.map(OsStr::new)).map(Path::new);
     let is_new = folder.is_some_and(|folder| !folder.join("member").exists());

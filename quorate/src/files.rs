@@ -129,7 +129,7 @@ Data, if the package starts the server.
 fn program_page(program: Program) -> Result<String> {
     let mut page = head(program.name, 1, program.root.about);
     page += &section("USAGE", &output(program, program.name, &["--help"])?);
-    // Each command with the names of its parents and its own. The last one is next.
+    // A stack of the commands that still need a section, each with the words that invoke it.
     let mut remaining: Vec<(Vec<&str>, &Command)> = vec![(Vec::new(), program.root)];
     while let Some((path, command)) = remaining.pop() {
         if !path.is_empty() {
@@ -144,6 +144,7 @@ fn program_page(program: Program) -> Result<String> {
     Ok(page)
 }
 
+/// Returns the start of a manual page. `part` is the section of the manual: 1 for user commands, 8 for servers.
 fn head(name: &str, part: u8, about: &str) -> String {
     let version = api::version::QUORATE_VERSION;
     let title = name.to_uppercase();

@@ -72,7 +72,7 @@ pub fn log_invalid_flags(args: &[String], error: &str, hint: Option<String>) {
     tracing::warn!(error, hint, "failed to verify flags");
 }
 
-/// Prints on a terminal why a new member of a cluster is not ready yet.
+/// Prints on a terminal that the member waits for a majority, if `--initial-cluster` lists several members.
 pub fn print_waiting(config: &server::Config) {
     if config.initial_cluster.urls.len() > 1 {
         let names: Vec<&str> = config.initial_cluster.urls.keys().map(String::as_str).collect();

@@ -189,7 +189,8 @@ fn log_failed_compaction(keep: AutoCompaction, revision: i64, pause: Duration, e
     }
 }
 
-/// Revokes expired leases while this member leads, and records the remaining time of others for the next leader.
+/// Revokes expired leases while this member leads, and records the remaining time of the other leases for the next
+/// leader.
 /// `terms` receives a notification when a leader's term starts.
 pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>) {
     let shared = &server.shared;
@@ -221,7 +222,8 @@ pub(crate) fn start_term(shared: &Shared) {
     let extension = shared.config.election_timeout();
     let (leads, now, mut expiry) = (shared.leads(), shared.now(), shared.expiry());
     // The first entry of the present term must be applied: until then, checkpoints of earlier leaders can be missing.
-    // Its application sets `terms`, and then sends the notification for this call.
+    // When the apply stage applies that entry, it updates `expiry.terms()`, and then sends the notification for this
+    // call.
     if leads && !expiry.is_primary() && expiry.terms().current == shared.term() {
         expiry.promote(extension, now);
     }

@@ -208,6 +208,7 @@ impl<'a> Reader<'a> {
         out: &mut Vec<u8>,
         depth: usize,
     ) -> Result<(), String> {
+        // `wire` is the wire type of protobuf: 0 for a varint, 1 for 8 bytes, 2 for bytes with a length.
         let tag = |wire: u64| u64::from(field.number) << 3 | wire;
         if let Kind::Message(index) = field.kind {
             let mut inner = Vec::new();

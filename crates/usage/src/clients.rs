@@ -17,7 +17,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of addresses of clients whose connections are closed. The figures of further ones are joined.
+    /// Maximum number of addresses of clients whose connections are closed. With more, the figures of those with the
+    /// least load are merged into one row.
     pub(crate) const CLOSED_CLIENTS_MAX: usize = 896, least 2;
 }
 

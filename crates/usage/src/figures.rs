@@ -54,13 +54,13 @@ pub(crate) struct Counters([u64; COUNTERS]);
 pub(crate) type Work<const N: usize> = [(Counter, u64); N];
 
 impl Counter {
-    /// Returns true if each request increases exactly one of these counters.
+    /// Returns true if this counter counts requests. Each request increases exactly one such counter.
     const fn is_of_requests(self) -> bool {
         matches!(self, Self::Reads | Self::Writes | Self::Deletes | Self::Watches)
     }
 }
 
-/// Returns the votes of the requests in this work: as many as there are requests.
+/// Returns the number of requests in this work. Each of them is one vote in a `Vote`.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
 fn votes<const N: usize>(work: Work<N>) -> u32 {
@@ -123,10 +123,10 @@ impl Vote {
         }
     }
 
-    /// Returns the id with the majority of `requests`. If it has less than a quarter of them for certain, there may be
-    /// no majority.
+    /// Returns the id that probably has the majority of `requests`. Returns `None` if its remaining votes are less than
+    /// a quarter of `requests`, because there may then be no majority.
     fn majority(self, requests: u64) -> Option<u32> {
-        // The number of votes is limited in the same way.
+        // `votes` also saturates at `u32::MAX`.
         let requests = requests.min(u32::MAX.into());
         (self.votes > 0 && u64::from(self.votes) * 4 >= requests).then_some(self.id)
     }

@@ -1,6 +1,7 @@
 //! Counts the requests of a member by key prefix, client and user, to find out which of them cause its load.
 //!
-//! Layer F2. `crates/serve` calls [`Usage`] for each request and each batch of events, and serves the figures.
+//! Layer F2 of `ARCHITECTURE.md`. `crates/serve` calls [`Usage`] for each request and each batch of events, and serves
+//! the figures.
 //!
 //! Invariants:
 //! - Counting a request takes about 180 instructions, and 260 if the one before it on the same connection had another

@@ -32,6 +32,7 @@ impl Selection {
         Self { rows: Vec::new(), limit, total: Figures::default() }
     }
 
+    /// Adds a row with its figures of the current period if `only_recent` is true, and otherwise with all its figures.
     fn add(&mut self, row: &Row, only_recent: bool, weight: impl Fn(&Figures) -> f64) {
         let figures = row.figures(only_recent);
         if figures.is_empty() {

@@ -156,7 +156,7 @@ fn is_inaccessible(error: &(dyn Error + 'static)) -> bool {
 const RETRY_PERIOD: Duration = Duration::from_millis(50);
 
 /// Repeats an operation on a data directory of Quorate until no server uses the directory, at most for the time in
-/// `--timeout`. Returns the result of the last attempt.
+/// `--timeout`; zero means no limit. Returns the result of the last attempt.
 pub(crate) fn wait_for_server<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, Fatal>,
@@ -226,8 +226,8 @@ fn wait_for_lock(file: File, path: &Path, timeout: Duration, to_write: bool) -> 
     Err(Exit::error(format!("timeout: {}: {why}", path.display())))
 }
 
-/// Opens a database file of etcd, and waits until no server uses it. Errors contain the name of the file, but no
-/// remedy.
+/// Opens a database file of etcd, and waits until no server uses it. `to_write` is true if the file will be replaced.
+/// Errors contain the name of the file, but no remedy.
 pub(crate) fn open_file(
     call: &Call,
     path: &Path,

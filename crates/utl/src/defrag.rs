@@ -34,6 +34,7 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
     let db = etcd_database_path(&data_dir);
     check_exists(&db)?;
     clean_up_on_signals().map_err(|error| error_exit(&error))?;
+    // `true` requests an exclusive lock, because the file will be replaced.
     let mut reader = open_file(call, &db, true).map_err(|error| with_remedy(&db, error))?;
     let before = std::fs::metadata(&db).map_or(0, |metadata| metadata.len());
     let used = reader.used_bytes();

@@ -58,7 +58,7 @@ fn hash(database: &mut Database, wanted: i64) -> Result<KeyHash, Exit> {
     let visited = database.visit(b"key", &mut |key, value| {
         let (revision, is_deletion) = revision(key)?;
         // The records that the last compaction removes. It may not have removed all of them yet, and the hash must not
-        // depend on this. Compat: if `kept` is empty, only the deletions are left out.
+        // depend on this. Compat: if `kept` is empty, only the deletions at the compact revision are left out.
         let is_left_out = revision.main <= compacted
             && ((!kept.is_empty() && !kept.contains(&revision))
                 || (is_deletion && revision.main == compacted));

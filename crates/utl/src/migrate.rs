@@ -32,6 +32,7 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
     }
     let db = etcd_database_path(&data_dir);
     check_exists(&db)?;
+    // `true` requests an exclusive lock, because the file may be replaced.
     let mut reader = open_file(call, &db, true).map_err(|error| with_remedy(&db, error))?;
     let current = stored_version(&mut reader);
     let current = current.map_err(|error| with_remedy(&db, database_error(&db, &error)))?;

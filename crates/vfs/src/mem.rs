@@ -109,7 +109,7 @@ impl MemFs {
     pub fn crash(&self, seed: u64) -> Self {
         let mut random = Random::new(seed);
         // Some crashes lose all pending changes, some lose none, and most lose a part. The extremes find different
-        // bugs.
+        // bugs. A change survives with the probability `odds` / 256.
         let odds = [0, 256, 128, 230, 26][random.below(5)];
         let disk = self.lock();
         let nodes = disk

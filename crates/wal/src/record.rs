@@ -156,8 +156,8 @@ impl Encoder {
 
     pub(crate) fn push_entry(&mut self, entry: &Entry) {
         // A configuration change v2 without a payload has the same bytes as a hard state with a
-        // flipped bit in its type. So the payload is written as present but empty, which every
-        // reader treats the same.
+        // flipped bit in its type. So the payload is written as present but empty (field 4, length 0), which every
+        // reader treats like an absent one.
         let needs_payload = entry.data.is_none() && entry.r#type() == EntryType::EntryConfChangeV2;
         let tail: &[u8] = if needs_payload { &[0x22, 0x00] } else { &[] };
         let size = prost::Message::encoded_len(entry) + tail.len();

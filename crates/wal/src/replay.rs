@@ -35,7 +35,8 @@ limits::limit! {
     /// Maximum number of bytes of applied entries that a start keeps in memory, for followers that lack them. Older
     /// ones lose their data, and a follower that needs those receives a snapshot.
     pub(crate) const REPLAYED_BYTES_MAX: u64 = 64 << 20, least 1;
-    /// Bytes of the largest entry that always keeps its data. Changes of members are smaller, and a start needs them.
+    /// Bytes of the largest entry that always keeps its data. Membership changes are smaller, and a start needs their
+    /// data.
     pub(crate) const REPLAYED_SMALL_BYTES: usize = 4096, least 2048;
 }
 

@@ -49,8 +49,8 @@ pub const SEGMENT_BYTES: u64 = LOG_SEGMENT_BYTES.in_release();
 limits::limit! {
     /// Bytes of a log segment, after which the next one starts. It is etcd's value; a start opens all segments at once.
     const LOG_SEGMENT_BYTES: u64 = 64_000_000, least 64 << 10;
-    /// After a failure to create the next log segment, the log tries again when one part in this many of the present
-    /// one is written. More attempts would slow down writes on a full disk.
+    /// After a failure to create the next log segment, the log tries again once it has written the size of a segment
+    /// divided by this number. More attempts would slow down writes on a full disk.
     const SEGMENT_RETRY_PARTS: u64 = 16, least 1;
     /// Bytes after the end of the log that a start checks for the remains of writes. If there are any, it keeps a copy.
     const LOG_REMAINS_BYTES: usize = 256 << 10, least 1;
@@ -204,6 +204,7 @@ impl Wal {
         start: &Snapshot,
         options: Options,
     ) -> Result<(Self, Contents)> {
+        // With an applied index of 0, all entries keep their data.
         let (wal, contents, _) = Self::lock(fs, dir, start)?.read(options, 0)?;
         Ok((wal, contents))
     }

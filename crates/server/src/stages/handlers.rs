@@ -131,6 +131,7 @@ pub(crate) struct ApplyEventHandler<P> {
     pub shared: Arc<Shared>,
     pub peers: P,
     pub changes: watches::ChangesSender,
+    /// Notifies the task that expires leases when a leader's term starts.
     pub terms: mpsc::Sender<()>,
 }
 

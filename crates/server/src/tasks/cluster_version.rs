@@ -82,6 +82,8 @@ fn log_version(before: Option<Version>, decided: Version) {
     }
 }
 
+/// Proposes the cluster's version. `has_older_members` is true if a member runs etcd 3.4, which needs a request of the
+/// v2 API.
 async fn set_version(server: &Server, version: Version, has_older_members: bool) {
     let cluster_version_set = Some(ClusterVersionSetRequest { ver: version.to_string() });
     let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };

@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 limits::limit! {
-    /// Time until a member publishes its name and URLs again after a failure, unless it has applied an entry before.
+    /// Time until a member publishes its name and URLs again after a failure. It tries earlier if it applies an entry.
     const PUBLISH_RETRY_PERIOD: Duration = Duration::from_secs(1), least Duration::from_millis(1);
-    /// Time between two checks whether the cluster still has a member of etcd 3.4. The cluster's version changes as
-    /// seldom.
+    /// Time between two checks whether the cluster still has a member of etcd 3.4. The leader checks the cluster's
+    /// version at the same interval.
     const UPGRADE_CHECK_PERIOD: Duration = Duration::from_secs(4), least Duration::from_millis(1);
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
         // This cannot fail, because the sender lives as long as the member.
         let _ = applied.changed().await;
     }
-    // A member whose keys may be wrong serves no clients before they are compared.
+    // A member whose keys may be wrong serves no clients before it has compared its keys with those of other members.
     let _ = server.shared.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
     server.shared.published.send_replace(true);
     let config = &server.shared.config;
@@ -110,8 +110,8 @@ async fn propose_attributes(
     }
     older_members::propose_attributes(server)?;
     let shared = &server.shared;
-    // A request of the old API has no result. So wait for a read, which shows that the member has caught up, and then
-    // until the entry is applied.
+    // The form for etcd 3.4 is a request of the v2 API, which has no result. So wait for a read, which shows that the
+    // member has caught up, and then until the entry is applied.
     let published = async {
         server.linearizable().await?;
         // This cannot fail, because the sender lives as long as the member.
@@ -122,8 +122,8 @@ async fn propose_attributes(
     published.unwrap_or(Err(api::Error::Timeout.into()))
 }
 
-/// Proposes the name and client URLs of this member again, once no member runs etcd 3.4: members of etcd 3.7 ignore
-/// requests of the old API.
+/// Proposes the name and client URLs of this member again, once no member runs etcd 3.4: members of etcd 3.7 ignore the
+/// earlier request, which used the v2 API.
 async fn publish_again(server: &Server) {
     loop {
         sleep(UPGRADE_CHECK_PERIOD.get()).await;

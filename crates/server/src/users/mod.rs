@@ -89,6 +89,8 @@ impl Server {
         apply::check_new_name(request)?;
         let auth = self.auth();
         let is_latin_1 = |name: &str| *auth::name_to_bytes(name) != *name.as_bytes();
+        // The two encodings differ if the request has a name that is not UTF-8: `encode_request` restores its original
+        // bytes.
         if apply::encode_request(request) != request.encode_to_vec()
             && !auth.users().chain(auth.roles()).any(is_latin_1)
         {

@@ -389,6 +389,7 @@ impl<O: WatchOutbox> Hub<O> {
                 }
                 // Compat: the watcher is not removed, so its id remains in use until the client cancels it too, and
                 // receives a second response. Until then, the stream sends no progress notification for all watchers.
+                // A compact revision of 0 would mean that the client has canceled the watcher.
                 let compact_revision = compacted.max(1);
                 stream.send(WatchItem::Canceled { watch_id, revision: 0, compact_revision });
                 if !stream.waiting.is_empty() {

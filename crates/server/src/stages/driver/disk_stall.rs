@@ -13,7 +13,8 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct DiskStall {
     ticks: u32,
-    /// Number of ticks that count as one, so that a sync of normal length is no stall if ticks are short.
+    /// Number of ticks in `NORMAL_TICK`, rounded up. The limit is multiplied by it, so that a sync of normal length is
+    /// no stall if ticks are short.
     divisor: u32,
 }
 

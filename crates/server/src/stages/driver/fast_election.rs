@@ -27,7 +27,8 @@ impl FastElection {
         self.failed_leader.is_some()
     }
 
-    /// Records that the peer port of a member is closed. Returns true if this member was the leader.
+    /// Records that the peer port of member `id` is closed. Returns true if this member follows `id`, and no earlier
+    /// report about `id` in this term was wrong.
     pub(super) fn peer_exited(&mut self, id: u64, basic: &BasicStatus, now: u64) -> bool {
         let (state, term) = (basic.soft_state, basic.hard_state.term());
         let follows = state.lead == id && state.state == StateType::Follower;

@@ -12,7 +12,7 @@ use raftpb::Message;
 
 limits::limit! {
     /// Maximum number of proposals of this member's clients that wait for a leader; further ones are rejected. An
-    /// election takes a second, and a leader accepts as many at once.
+    /// election takes a second, and the new leader can accept this number of proposals at once.
     pub(super) const LEADERLESS_PROPOSALS_MAX: usize = 4096, least 1;
     /// Maximum number of messages with proposals of other members that wait for a leader; further ones are dropped, as
     /// etcd drops all.

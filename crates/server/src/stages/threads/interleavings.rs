@@ -299,7 +299,8 @@ impl Follower {
         let peers = LeaderConnection { disk: disk.clone(), first, acknowledged: Arc::new(acks) };
         let member = RunningMember::start(parts(config.clone(), &disk, peers));
         let (members, id) = (members.expect("the URLs differ"), member.shared.id);
-        // This leader needs the acknowledgement of this member last.
+        // Choose the leader whose id follows this member's id. This member is then the last in the order of
+        // `late_sync.rs`, so it delays its writes if the others are a majority.
         let others = members.iter().map(|other| other.id).filter(|other| *other != id);
         let leader = others.max_by_key(|other| id.wrapping_sub(*other));
         let leader = leader.expect("there are other members");
