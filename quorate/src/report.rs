@@ -158,6 +158,7 @@ impl SettingsLine {
         let number = |flag: Flag| json!(raw.get(flag).parse::<i64>().unwrap_or_default());
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let data_dir = config.data_dir.display().to_string();
+        let local_address = config.local_address.map(|address| address.to_string());
         let duration = |duration| json!(server::go_duration(duration));
         let kept = match config.auto_compaction {
             None => std::time::Duration::ZERO,
@@ -213,7 +214,7 @@ impl SettingsLine {
             ("advertise-client-urls", json!(config.advertise_client_urls)),
             ("listen-client-urls", texts(&checked.client_urls)),
             ("listen-metrics-urls", list(raw, Flag::ListenMetricsUrls)),
-            ("local-address", json!("")),
+            ("local-address", json!(local_address.unwrap_or_default())),
             ("cors", list(raw, Flag::Cors)),
             ("host-whitelist", list(raw, Flag::HostWhitelist)),
             ("initial-cluster", json!(initial_cluster)),
@@ -345,7 +346,7 @@ fn id_text(id: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{command_to_try, local_url};
+    use super::{SettingsLine, command_to_try, local_url};
     use serve::config::{Action, check, parse};
 
     #[test]
@@ -363,5 +364,17 @@ mod tests {
         assert!(!command_to_try("http://127.0.0.1:2379").contains("--endpoints"));
         let url = "http://127.0.0.1:1";
         assert!(command_to_try(url).contains(url));
+    }
+
+    #[test]
+    fn the_settings_line_has_the_local_address() {
+        let flags = vec!["--name=a".to_owned()];
+        let Ok(Action::Run(raw)) = parse(flags, []) else { panic!("the flags are valid") };
+        let mut settings = check(&raw).expect("the flags are valid");
+        for (address, text) in [(None, ""), (Some([10_u8, 0, 0, 1].into()), "10.0.0.1")] {
+            settings.config.local_address = address;
+            let line = SettingsLine::new(&raw, &settings, false);
+            assert!(line.fields.contains(&("local-address", serde_json::json!(text))), "{text}");
+        }
     }
 }
