@@ -270,6 +270,19 @@ async fn a_paused_stream_keeps_its_window_closed() {
 }
 
 #[tokio::test]
+async fn output_that_waits_in_the_buffer_of_the_transport_starts_the_stall_timeout() {
+    let handler = TestHandler { events: Arc::default() };
+    let input = [preface()].into();
+    let stream = RecordingTransport { input, is_blocked: true, ..RecordingTransport::default() };
+    let mut driver = Driver::new(stream, BytesMut::new(), Arc::default(), handler, service);
+    poll_once(&mut driver).await;
+    assert!(driver.blocked_since.is_some());
+    driver.stream.is_blocked = false;
+    poll_once(&mut driver).await;
+    assert!(driver.blocked_since.is_none());
+}
+
+#[tokio::test]
 async fn a_paused_stream_is_listed_once_after_empty_frames() {
     let events: Arc<HandlerEvents> = Arc::default();
     let handler = TestHandler { events: Arc::clone(&events) };

@@ -63,7 +63,15 @@ where
             self.connection.fill_output();
             self.remove_closed();
         }
-        Ok(Pin::new(&mut self.stream).poll_flush(cx)?)
+        // With TLS, the output can wait in the buffer of the transport.
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx)?;
+        if flushed.is_ready() {
+            self.blocked_since = None;
+        } else {
+            let now = self.connection.now();
+            self.blocked_since.get_or_insert(now);
+        }
+        Ok(flushed)
     }
 
     /// Frees memory that only a busy connection needs.
