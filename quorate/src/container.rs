@@ -7,11 +7,12 @@
 //! names. Compose files for Bitnami's image, which have no command either, keep their volume.
 
 use crate::print_to_stderr;
+use serve::config::{Action, Flag, parse};
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 const NAME: &str = "quorate-container";
@@ -61,14 +62,16 @@ pub fn run() -> Option<ExitCode> {
     let is_set = |variable: &str| env::var_os(variable).is_some_and(|value| !value.is_empty());
     // A command line with flags does not come from a compose file for Bitnami's image, so `ETCD_ROOT_PASSWORD` is
     // ignored. It is also ignored if the data directory has data, which already contains the password.
-    let configured = env::var_os("ETCD_DATA_DIR").filter(|value| !value.is_empty());
-    let folder = configured.as_deref().or(data.map(OsStr::new)).map(Path::new);
-    let is_new = folder.is_some_and(|folder| !folder.join("member").exists());
-    if args.is_empty() && is_new && is_set(ROOT_PASSWORD) {
+    let defaults = defaults(&args, is_set, data);
+    if args.is_empty()
+        && is_set(ROOT_PASSWORD)
+        && server_data_dir(env::vars_os(), &defaults)
+            .is_some_and(|dir| !dir.join("member").exists())
+    {
         print_to_stderr(PASSWORD_ERROR);
         return Some(ExitCode::from(INVALID));
     }
-    let error = Command::new(SERVER).args(&args).envs(defaults(&args, is_set, data)).exec();
+    let error = Command::new(SERVER).args(&args).envs(defaults).exec();
     Some(fail(SERVER.as_ref(), &error))
 }
 
@@ -97,6 +100,23 @@ fn data_dir(has_data: bool, mounts: &str) -> Option<&'static str> {
     } else {
         Some(DATA)
     }
+}
+
+/// Returns the data directory of a server that starts without flags, with `variables` and then `defaults` as its
+/// environment. Returns `None` for invalid settings, which the server reports itself.
+fn server_data_dir(
+    variables: impl Iterator<Item = (OsString, OsString)>,
+    defaults: &[(String, &str)],
+) -> Option<PathBuf> {
+    let defaults =
+        defaults.iter().map(|(name, value)| (OsString::from(name), OsString::from(*value)));
+    let Ok(Action::Run(raw)) = parse(Vec::<OsString>::new(), variables.chain(defaults)) else {
+        return None;
+    };
+    Some(match raw.get(Flag::DataDir) {
+        "" => PathBuf::from(format!("{}.etcd", raw.get(Flag::Name))),
+        dir => PathBuf::from(dir),
+    })
 }
 
 /// Returns the variables for settings that are neither among the flags nor in the environment.
@@ -157,5 +177,29 @@ mod tests {
         assert_eq!(data_dir(false, &mount("/bitnami/etcd")), Some(BITNAMI_DATA));
         assert_eq!(data_dir(false, &mount("/bitnami")), Some(BITNAMI_DATA));
         assert_eq!(data_dir(false, &mount("/bitnami/etcd/conf")), Some(DATA));
+    }
+
+    #[test]
+    fn the_password_check_uses_the_data_directory_of_the_server() {
+        let check = |variables: &[(&str, &str)], data: Option<&'static str>, expected: &str| {
+            let is_set =
+                |name: &str| variables.iter().any(|(set, value)| *set == name && !value.is_empty());
+            let defaults = defaults(&[], is_set, data);
+            let variables = variables
+                .iter()
+                .map(|&(name, value)| (OsString::from(name), OsString::from(value)));
+            assert_eq!(server_data_dir(variables, &defaults), Some(PathBuf::from(expected)));
+        };
+        check(&[], None, "default.etcd");
+        check(&[("ETCD_NAME", "a")], None, "a.etcd");
+        check(&[("ETCD_DATA_DIR", "")], Some(DATA), DATA);
+        check(&[("ETCD_DATA_DIR", "/x")], Some(DATA), "/x");
+        // A configuration file replaces all variables.
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let variables = [("ETCD_CONFIG_FILE", file.path().to_str().expect("UTF-8"))];
+        for (text, expected) in [("name: b\n", "b.etcd"), ("data-dir: /y\n", "/y")] {
+            std::fs::write(file.path(), text).expect("a file");
+            check(&variables, Some(DATA), expected);
+        }
     }
 }
