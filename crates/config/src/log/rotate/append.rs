@@ -1,8 +1,9 @@
 //! Appends many lines at once to a rotated file, for the audit log. Unlike [`RotatingFile::write`], it loses nothing if
 //! the disk is full, and notices that another program has renamed the file.
 
-use super::{RotatingFile, open_file, parts, rotated_files};
+use super::{RotatingFile, compressed_name, open_file, parts, rotated_files};
 use chrono::Local;
+use flate2::read::GzDecoder;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -63,7 +64,7 @@ impl RotatingFile {
     }
 
     /// Returns the last `count` bytes of this file or, if it is empty, of the newest rotated file. A compressed file is
-    /// not decompressed. Returns `None` if this file is empty and there is no rotated file.
+    /// decompressed. Returns `None` if this file is empty and there is no rotated file.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -72,7 +73,17 @@ impl RotatingFile {
             return last_bytes(&self.path, count).map(Some);
         }
         let Some(newest) = rotated_files(&self.path)?.pop_last() else { return Ok(None) };
-        last_bytes(&parts(&self.path).0.join(newest.name), count).map(Some)
+        // The compressed file can be incomplete while the original exists, so the original is read first.
+        let name = newest.name.strip_suffix(".gz").unwrap_or(&newest.name);
+        let original = parts(&self.path).0.join(name);
+        match last_bytes(&original, count) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let file = File::open(compressed_name(&original))?;
+                // A damaged file has no known end, and must not prevent the start of the server.
+                Ok(Some(last_decompressed_bytes(file, count).unwrap_or_default()))
+            }
+            end => end.map(Some),
+        }
     }
 
     /// Returns the length of the first lines in `lines` for which the file has space; 0 if it is full.
@@ -118,10 +129,20 @@ pub(super) fn last_bytes(path: &Path, count: usize) -> io::Result<Vec<u8>> {
     Ok(end)
 }
 
+/// Returns the last `count` bytes of the contents of a gzip file, without keeping all contents in memory.
+fn last_decompressed_bytes(file: File, count: usize) -> io::Result<Vec<u8>> {
+    let (mut decoder, mut end) = (GzDecoder::new(file), Vec::new());
+    while (&mut decoder).take(64 << 10).read_to_end(&mut end)? > 0 {
+        end.drain(..end.len().saturating_sub(count));
+    }
+    Ok(end)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::log::Rotation;
+    use crate::log::rotate::compress;
     use std::fs::{self, OpenOptions};
     use std::path::PathBuf;
     use testkit::Rng;
@@ -253,5 +274,20 @@ mod tests {
         fs::write(&path, "").expect("a file");
         assert_eq!(end().as_deref(), Some(&b"c\n"[..]));
         assert!(open().ends_with_line());
+    }
+
+    #[test]
+    fn the_end_of_the_log_can_be_in_a_compressed_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = RotatingFile::open(&folder.path().join("a.log"), rotation(4)).expect("a file");
+        let end = || file.last_bytes(5).expect("a readable file").expect("a rotated file");
+        let full = folder.path().join("a-2026-01-01T00-00-00.000.log");
+        fs::write(&full, "line\n".repeat(30_000) + "stop\n").expect("a file");
+        fs::write(compressed_name(&full), "half").expect("a file");
+        assert_eq!(end(), b"stop\n", "the compression is incomplete");
+        compress(&full).expect("free space");
+        assert_eq!(end(), b"stop\n");
+        fs::write(compressed_name(&full), "damaged").expect("a file");
+        assert_eq!(end(), b"");
     }
 }
