@@ -251,10 +251,15 @@ impl Decoder {
 
     fn decode(&mut self, data: &[u8]) -> Result<String, Exit> {
         let hex: String = data.iter().map(|byte| format!("{byte:02x}")).collect();
+        let (input, output) = (&mut self.input, &mut self.output);
         let mut reply = Vec::new();
         // If the program has exited, the write or the read fails, or the read returns no bytes.
-        let written = writeln!(self.input, "{hex}");
-        let read = written.and_then(|()| self.output.read_until(b'\n', &mut reply));
+        let read = std::thread::scope(|scope| {
+            // A program that writes while it reads blocks on a full pipe, so the write and the read are concurrent.
+            let writer = scope.spawn(move || writeln!(input, "{hex}"));
+            let read = output.read_until(b'\n', &mut reply);
+            writer.join().expect("a write does not panic").and(read)
+        });
         if !matches!(read, Ok(1..)) {
             return Err(Exit::error("the stream decoder exited before all entries were decoded"));
         }
@@ -277,5 +282,24 @@ impl Decoder {
             return Ok(());
         }
         Err(Exit::error(format!("the stream decoder failed: {ended}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::sync_channel;
+    use std::time::Duration;
+
+    #[test]
+    fn a_decoder_can_write_while_it_reads_a_large_entry() {
+        let (sender, receiver) = sync_channel(1);
+        std::thread::spawn(move || {
+            let mut decoder = Decoder::start("cat").expect("cat exists");
+            let decoded = decoder.decode(&vec![0xab; 1 << 20]);
+            let _ = sender.send(decoder.end().and(decoded));
+        });
+        let decoded = receiver.recv_timeout(Duration::from_secs(60)).expect("no deadlock");
+        assert!(decoded.expect("a reply").ends_with(&"ab".repeat(1 << 20)));
     }
 }
