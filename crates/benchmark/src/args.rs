@@ -3,7 +3,7 @@
 //! etcd's flags for TLS and users and its flag `--auto-sync-interval` are missing. So is its sub-command `mvcc`, which
 //! `cargo bench -p quorate-mvcc` replaces.
 
-use crate::values::{at_least_one, duration};
+use crate::values::{at_least_one, duration, rate};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -111,7 +111,7 @@ pub(crate) struct Put {
     #[arg(long, default_value_t = 8)]
     pub(crate) val_size: usize,
     /// Puts per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of put requests
     #[arg(long, default_value_t = 10_000)]
@@ -146,7 +146,7 @@ pub(crate) struct Range {
     /// The end of the range
     pub(crate) end: Option<String>,
     /// Requests per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of range requests
     #[arg(long, default_value_t = 10_000)]
@@ -193,7 +193,7 @@ pub(crate) struct TxnPut {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) txn_ops: u64,
     /// Txns per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of txn requests
     #[arg(long, default_value_t = 10_000)]
@@ -212,7 +212,7 @@ pub(crate) struct TxnMixed {
     #[arg(long, default_value_t = 8)]
     pub(crate) val_size: usize,
     /// Txns per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of txn requests
     #[arg(long, default_value_t = 10_000)]
@@ -259,7 +259,7 @@ pub(crate) struct Stm {
     #[arg(long, default_value_t = 8)]
     pub(crate) val_size: usize,
     /// Transactions per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
 }
 
@@ -278,7 +278,7 @@ pub(crate) struct LeaseKeepalive {
     #[arg(long)]
     pub(crate) stream: bool,
     /// Renewals per second, sent at fixed times (0: each client sends a request after each response) (not in etcd)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
 }
 
@@ -306,7 +306,7 @@ pub(crate) struct K8s {
     #[arg(long)]
     pub(crate) no_watch: bool,
     /// Operations per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of operations
     #[arg(long, default_value_t = 10_000)]
@@ -325,7 +325,7 @@ pub(crate) struct Watch {
     #[arg(long, default_value_t = 1)]
     pub(crate) watched_key_total: u64,
     /// Puts per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) put_rate: f64,
     /// Number of put requests
     #[arg(long, default_value_t = 1000)]
@@ -356,7 +356,7 @@ pub(crate) struct WatchLatency {
     #[arg(long, default_value_t = 1000)]
     pub(crate) put_total: u64,
     /// Puts per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 100.0)]
+    #[arg(long, default_value_t = 100.0, value_parser = rate)]
     pub(crate) put_rate: f64,
     /// Key size of watch response
     #[arg(long, default_value_t = 32)]
@@ -400,7 +400,7 @@ pub(crate) struct List {
     #[arg(long, value_enum, default_value_t = Consistency::L)]
     pub(crate) consistency: Consistency,
     /// Lists per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of lists
     #[arg(long, default_value_t = 100)]
@@ -435,7 +435,7 @@ pub(crate) struct WatchFanout {
     #[arg(long, default_value_t = 256)]
     pub(crate) val_size: usize,
     /// Puts per second, sent at fixed times (0: each client sends a request after each response)
-    #[arg(long, default_value_t = 0.0)]
+    #[arg(long, default_value_t = 0.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Total number of puts
     #[arg(long, default_value_t = 1000)]
@@ -445,7 +445,7 @@ pub(crate) struct WatchFanout {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReadUnderWrite {
     /// Reads per second, sent at fixed times; each client writes without a pause
-    #[arg(long, default_value_t = 100.0)]
+    #[arg(long, default_value_t = 100.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Size of each value
     #[arg(long, default_value_t = 256)]
@@ -458,7 +458,7 @@ pub(crate) struct ReadUnderWrite {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CompactUnderLoad {
     /// Puts per second, sent at fixed times
-    #[arg(long, default_value_t = 1000.0)]
+    #[arg(long, default_value_t = 1000.0, value_parser = rate)]
     pub(crate) rate: f64,
     /// Key size of the puts
     #[arg(long, default_value_t = 8)]
@@ -573,5 +573,21 @@ mod tests {
     fn clap_accepts_the_definitions_of_flags() {
         use clap::CommandFactory as _;
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn rates_out_of_range_are_rejected() {
+        for (load, flag) in [("put", "rate"), ("stm", "rate"), ("watch", "put-rate")] {
+            let is_accepted = |rate: &str| {
+                Cli::try_parse_from(["benchmark", load, format!("--{flag}={rate}").as_str()])
+                    .is_ok()
+            };
+            for rate in ["0", "0.001", "100", "1e7"] {
+                assert!(is_accepted(rate), "{load} {rate}");
+            }
+            for rate in ["1e-30", "1e30", "inf", "NaN", "-1"] {
+                assert!(!is_accepted(rate), "{load} {rate}");
+            }
+        }
     }
 }
