@@ -23,11 +23,9 @@ pub(crate) fn run(mut bench: Bench, flags: &List) -> Result<()> {
         fill(&mut bench, flags).context("putting the keys")?;
     }
     let range = RangeRequest {
-        key: flags.prefix.clone().into(),
-        range_end: prefix_end(flags.prefix.as_bytes()),
         limit: flags.limit,
         serializable: flags.consistency == Consistency::S,
-        ..RangeRequest::default()
+        ..prefix_range(&flags.prefix)
     };
     let request = range.encode_to_vec();
     let first = bench.pool.call(0, Method::Range, &request)?;
@@ -53,6 +51,17 @@ pub(crate) fn run(mut bench: Bench, flags: &List) -> Result<()> {
     bench.json.insert("mb_per_second".into(), rate.into());
     bench.show_cost(&outcome)?;
     bench.finish()
+}
+
+/// Returns a request for all keys with a prefix.
+fn prefix_range(prefix: &str) -> RangeRequest {
+    // The server rejects an empty key. `\0` is the first possible key.
+    let key = if prefix.is_empty() { "\0" } else { prefix };
+    RangeRequest {
+        key: key.to_owned().into(),
+        range_end: prefix_end(prefix.as_bytes()),
+        ..RangeRequest::default()
+    }
 }
 
 /// Keys per transaction. etcd accepts up to 128.
@@ -156,5 +165,13 @@ mod tests {
 
         let without_one_key = response_bytes(1 << 62, 2);
         assert!(matches!(lists.counted_response(0, without_one_key), Step::Failed(_)));
+    }
+
+    #[test]
+    fn an_empty_prefix_lists_all_keys() {
+        for (prefix, key, end) in [("", "\0", "\0"), ("a", "a", "b")] {
+            let range = prefix_range(prefix);
+            assert_eq!((&range.key[..], &range.range_end[..]), (key.as_bytes(), end.as_bytes()));
+        }
     }
 }
