@@ -65,16 +65,11 @@ struct SeparateWatch {
 
 impl Watches {
     /// Sends a command to a group. Creates the group if it does not exist.
-    pub(super) fn send(
-        self: &Arc<Self>,
-        range: &WatchRange,
-        from: i64,
-        command: Command,
-    ) -> Commands {
+    pub(super) fn send(self: &Arc<Self>, range: &WatchRange, command: Command) -> Commands {
         let mut groups = self.groups();
         let commands = groups.entry(range.clone()).or_insert_with(|| {
             let commands = Commands::default();
-            let group = run(Arc::clone(self), range.clone(), from, commands.clone());
+            let group = run(Arc::clone(self), range.clone(), commands.clone());
             tokio::spawn(boxed(group));
             commands
         });
@@ -84,11 +79,12 @@ impl Watches {
     }
 }
 
-/// Runs a group until its last watcher has left. The shared watch starts at the revision `from`; 0 means that it
-/// reports only later changes.
-async fn run(watches: Arc<Watches>, range: WatchRange, from: i64, commands: Commands) {
-    let mut group = Group::new(from, commands.clone());
-    let mut shared_watch = match watches.start(&range, from).await {
+/// Runs a group until its last watcher has left.
+async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
+    let mut group = Group::new(commands.clone());
+    // The shared watch does not start at the revision of the first client. A compacted revision would cancel the other
+    // clients too, and a future revision would keep them on separate watches.
+    let mut shared_watch = match watches.start(&range, 0).await {
         Ok(shared_watch) => shared_watch,
         Err(error) => return group.fail(&watches, &range, &error),
     };
@@ -132,12 +128,12 @@ async fn run(watches: Arc<Watches>, range: WatchRange, from: i64, commands: Comm
 }
 
 impl Group {
-    fn new(from: i64, commands: Commands) -> Group {
+    fn new(commands: Commands) -> Group {
         Group {
             commands,
             failure: watch::Sender::default(),
-            last_revision: (from - 1).max(0),
-            history_start: from,
+            last_revision: 0,
+            history_start: 0,
             history: VecDeque::new(),
             shared: HashMap::new(),
             separate: HashMap::new(),
@@ -288,8 +284,11 @@ impl Group {
         let Some(last) = response.events.iter().filter_map(revision_of).max() else {
             // A response without events confirms that all events up to its revision were sent.
             let bytes = response.encode_to_vec();
-            for watch in self.shared.values_mut().filter(|watch| watch.wants_progress) {
-                watch.send(&response, &bytes);
+            for watch in self.shared.values_mut() {
+                // A client continues after the notified revision, which must not move a future start backwards.
+                if watch.wants_progress && watch.next_revision <= revision + 1 {
+                    watch.send(&response, &bytes);
+                }
             }
             for progress in self.progress_requests.drain(..) {
                 progress.min_revision.fetch_min(revision, Ordering::Relaxed);

@@ -139,7 +139,7 @@ impl StreamWatches {
         // The copies do not keep the read buffer of the client's connection in memory.
         let [key, end] = [key, &request.range_end].map(Bytes::copy_from_slice);
         let range = WatchRange { key, end, prev_kv: request.prev_kv };
-        let commands = self.watches.send(&range, request.start_revision, Command::Join(watch));
+        let commands = self.watches.send(&range, Command::Join(watch));
         self.memberships.insert(id, Membership { commands, number, has_ended });
     }
 

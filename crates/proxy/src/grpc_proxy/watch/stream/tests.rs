@@ -482,3 +482,47 @@ async fn a_client_gets_a_separate_watch_when_its_queue_is_full() {
         assert_eq!(creations(&server), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_compacted_start_revision_cancels_only_its_own_watch() {
+    let server = FakeServer::default();
+    let revisions = ["1", "2", "3"].map(|value| server.put("a", value));
+    server.compact(revisions[2]);
+    let watches = watches(&server);
+    // All clients join before the shared watch starts.
+    let [mut compacted, mut valid, mut latest] = [revisions[0], revisions[2], 0].map(|start| {
+        let mut client = TestClient::new(&watches, 100);
+        let request =
+            WatchCreateRequest { key: "a".into(), start_revision: start, ..<_>::default() };
+        client.watches.handle(Some(RequestUnion::CreateRequest(request)));
+        client
+    });
+    assert!(compacted.next().await.created);
+    assert_eq!(compacted.next().await.compact_revision, revisions[2]);
+    sleep(Duration::from_secs(1)).await;
+    let revision = server.put("a", "4");
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(valid.received(), [revisions[2], revision]);
+    assert_eq!(latest.received(), [revision]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_future_start_revision_does_not_affect_other_clients() {
+    let server = FakeServer::default();
+    let watches = watches(&server);
+    let (mut future, mut other) = (TestClient::new(&watches, 100), TestClient::new(&watches, 100));
+    let key = "a".into();
+    let request =
+        WatchCreateRequest { key, start_revision: 1000, progress_notify: true, ..<_>::default() };
+    future.watches.handle(Some(RequestUnion::CreateRequest(request)));
+    assert!(future.next().await.created);
+    other.watch(1, 0).await;
+    assert!(other.next().await.created);
+    let revision = server.put("a", "1");
+    assert_eq!(other.next().await.events.len(), 1);
+    other.request_progress();
+    let progress = other.next().await;
+    assert_eq!((progress.watch_id, progress.header.unwrap_or_default().revision), (-1, revision));
+    assert_eq!(creations(&server), 1);
+    assert!(future.frames.try_recv().is_err(), "no event or notification precedes the start");
+}
