@@ -31,6 +31,10 @@ limits::limit! {
     pub(super) const SHARED_PROGRESS_INTERVAL: Duration = Duration::from_millis(200), least Duration::from_millis(1);
 }
 
+/// The number of progress requests of a client that a group keeps. It is the length of etcd's queue of progress
+/// responses.
+pub(super) const PENDING_PROGRESS_MAX: usize = 128;
+
 /// The state of a group. Each watcher is in one of the fields `shared`, `separate`, `without_revision` and
 /// `awaiting_revision`.
 struct Group {
@@ -180,6 +184,24 @@ impl Group {
         }
     }
 
+    /// Keeps a request until the member responds. Drops the requests of disconnected clients, and the oldest request of
+    /// this client if it has too many.
+    fn add_progress_request(&mut self, progress: Arc<ProgressRequest>) {
+        let requests = &mut self.progress_requests;
+        requests.retain(|request| !request.sender.is_closed());
+        // The group receives the request once for each watch of the client.
+        if requests.iter().any(|request| Arc::ptr_eq(request, &progress)) {
+            return;
+        }
+        let is_own = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
+        let own: Vec<usize> = (0..requests.len()).filter(is_own).collect();
+        if own.len() >= PENDING_PROGRESS_MAX {
+            // Other groups must not confirm a revision that this group has not reached.
+            requests.remove(own[0]).min_revision.store(0, Ordering::Relaxed);
+        }
+        requests.push(progress);
+    }
+
     fn request_progress(&mut self, shared_watch: &Watcher) {
         shared_watch.request_progress();
         self.next_progress_request = Instant::now() + SHARED_PROGRESS_INTERVAL.get();
@@ -217,7 +239,7 @@ impl Group {
                     // A watch of this client lags behind. As with a member, there is no response.
                     progress.min_revision.store(0, Ordering::Relaxed);
                 }
-                self.progress_requests.push(progress);
+                self.add_progress_request(progress);
                 self.request_progress(shared_watch);
             }
         }

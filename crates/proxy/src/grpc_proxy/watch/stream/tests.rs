@@ -1,6 +1,6 @@
 //! Tests of clients that share a watch, of which one is slow, or whose watch fails.
 
-use super::super::group::{SHARED_PROGRESS_INTERVAL, SHARED_WATCH_HISTORY};
+use super::super::group::{PENDING_PROGRESS_MAX, SHARED_PROGRESS_INTERVAL, SHARED_WATCH_HISTORY};
 use super::*;
 use crate::grpc_proxy::proxy::Port;
 use crate::grpc_proxy::testing::{open, proxy};
@@ -525,4 +525,19 @@ async fn a_future_start_revision_does_not_affect_other_clients() {
     assert_eq!((progress.watch_id, progress.header.unwrap_or_default().revision), (-1, revision));
     assert_eq!(creations(&server), 1);
     assert!(future.frames.try_recv().is_err(), "no event or notification precedes the start");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_keeps_a_limited_number_of_progress_requests_of_a_client() {
+    let server = FakeServer::default();
+    let mut client = TestClient::new(&watches(&server), 1000);
+    client.watch(1, 0).await;
+    assert!(client.next().await.created);
+    for _ in 0..PENDING_PROGRESS_MAX + 10 {
+        server.set_next_outcome("Progress", Outcome::Ignore);
+        client.request_progress();
+    }
+    // The member responds when the proxy repeats the request.
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(client.frames.len(), PENDING_PROGRESS_MAX);
 }
