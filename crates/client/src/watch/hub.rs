@@ -302,21 +302,7 @@ impl Watches {
         let number = if response.created {
             self.find_created(&response, call)
         } else if response.watch_id == -1 {
-            // A progress response for all watches of the stream.
-            self.progress_requests.received();
-            let revision = response.header.unwrap_or_default().revision;
-            for (number, entry) in
-                self.entries.iter_mut().filter(|(_, entry)| entry.server_id.is_some())
-            {
-                let has_started =
-                    !self.unconfirmed.iter().any(|(_, unconfirmed)| unconfirmed == number);
-                // `allows` counts the responses, and must also be called before the watch has
-                // started.
-                if entry.progress_filter.allows(revision) && has_started {
-                    entry.advance(revision);
-                    entry.queue.push(response.clone(), 0);
-                }
-            }
+            self.handle_progress(&response, call);
             return Ok(());
         } else {
             self.ids.get(&response.watch_id).copied()
@@ -365,6 +351,31 @@ impl Watches {
             self.cancel(number, Some(call));
         }
         Ok(())
+    }
+
+    /// Processes a progress response for all watches of the stream.
+    fn handle_progress(&mut self, response: &WatchResponse, call: &mut Call) {
+        self.progress_requests.received();
+        let revision = response.header.unwrap_or_default().revision;
+        let mut slow = Vec::new();
+        for (number, entry) in
+            self.entries.iter_mut().filter(|(_, entry)| entry.server_id.is_some())
+        {
+            let has_started =
+                !self.unconfirmed.iter().any(|(_, unconfirmed)| unconfirmed == number);
+            // `allows` counts the responses, and must also be called before the watch has started.
+            if entry.progress_filter.allows(revision) && has_started {
+                entry.advance(revision);
+                // A response without events is much larger in memory than its encoding.
+                if entry.queue.push(response.clone(), size_of::<WatchResponse>()) == Push::Full {
+                    entry.paused = true;
+                    slow.push(*number);
+                }
+            }
+        }
+        for number in slow {
+            self.cancel(number, Some(&mut *call));
+        }
     }
 
     /// Returns the watch that the server has started or rejected with this response.

@@ -38,7 +38,7 @@ pub(super) struct ResponseQueue(Arc<Mutex<State>>);
 struct State {
     started: bool,
     responses: VecDeque<WatchResponse>,
-    /// The encoded length of all responses that were added since the queue was last empty.
+    /// The size of all responses that were added since the queue was last empty.
     unread_bytes: usize,
     /// The hub has canceled the watch until the queue is empty.
     paused: bool,
@@ -76,7 +76,7 @@ impl ResponseQueue {
         self.update(|state| state.started = true);
     }
 
-    /// Adds a response with this number of encoded bytes.
+    /// Adds a response that counts as this number of bytes.
     pub(super) fn push(&self, response: WatchResponse, bytes: usize) -> Push {
         self.update(|state| {
             state.unread_bytes += bytes;

@@ -398,3 +398,22 @@ async fn a_repeated_confirmation_has_no_effect() {
     let mut member = WatchStream::accept(&mut connections).await;
     assert_eq!(member.next_create().await.start_revision, 7);
 }
+
+#[tokio::test(start_paused = true)]
+async fn unread_progress_responses_pause_a_watch() {
+    let _limit = UNREAD_EVENTS_BYTES.set(size_of::<WatchResponse>());
+    let (client, mut connections) = client();
+    let watching = client.clone();
+    let watching = tokio::spawn(async move { watching.watch("a").await });
+    let mut member = WatchStream::accept(&mut connections).await;
+    let id = member.next_create().await.watch_id;
+    member.respond(id, true, 5);
+    let mut watcher = watching.await.expect("no panic").expect("the watch has started");
+    for revision in 6..10 {
+        member.respond(-1, false, revision);
+    }
+    assert_eq!(member.next_cancel().await, id);
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!([revision(watcher.next().await), revision(watcher.next().await)], [6, 7]);
+    assert_eq!(member.next_create().await.start_revision, 8);
+}
