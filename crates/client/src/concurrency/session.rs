@@ -15,6 +15,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 /// A client that holds locks and leaderships. If its process crashes, they end after at most the time to live of the
@@ -158,11 +159,13 @@ pub(super) struct EntryGuard {
     session: Session,
     /// `None` when the key does not exist any more, or another function deletes it.
     entry: Option<QueueEntry>,
+    /// The runtime that created the guard. It deletes the key if the guard is dropped outside a runtime.
+    runtime: Option<Handle>,
 }
 
 impl EntryGuard {
     pub(super) fn new(session: Session, entry: QueueEntry) -> EntryGuard {
-        EntryGuard { session, entry: Some(entry) }
+        EntryGuard { session, entry: Some(entry), runtime: Handle::try_current().ok() }
     }
 
     pub(super) fn session(&self) -> &Session {
@@ -190,8 +193,8 @@ impl EntryGuard {
 impl Drop for EntryGuard {
     fn drop(&mut self) {
         let Some(entry) = self.entry.take() else { return };
-        // Without a runtime, the key is deleted when the lease expires, because its renewals have stopped too.
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        // If the runtime has shut down, the task never runs, and the key remains until the lease ends.
+        let Some(runtime) = Handle::try_current().ok().or(self.runtime.take()) else { return };
         let session = self.session.clone();
         let (running_guard, cleanup) = watch::channel(());
         session.add_cleanup(cleanup);

@@ -39,6 +39,16 @@ async fn a_release_without_a_response_ends_with_the_lease() {
     assert!(inner.upgrade().is_none());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_dropped_on_a_thread_outside_the_runtime_is_released() {
+    let server = FakeServer::default();
+    let session = Session::new(&connect(&server), 60).await.expect("the server responds");
+    let lock = session.lock("a").await.expect("the lock is free");
+    std::thread::spawn(move || drop(lock)).join().expect("the thread does not panic");
+    sleep(millis(1000)).await;
+    assert_eq!(keys(&server).await, 0);
+}
+
 #[test]
 fn a_lock_that_is_dropped_without_a_runtime_ends_with_its_lease() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
