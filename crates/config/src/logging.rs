@@ -82,7 +82,13 @@ pub fn check_log(raw: &RawSettings) -> Result<log::Settings, ConfigError> {
             Output::File(normalize::path(path).into_owned().into())
         }
     };
-    let outputs = names.into_iter().map(output).collect();
+    // Different names can mean the same file, which must receive each line only once.
+    let mut outputs: Vec<Output> = Vec::new();
+    for output in names.into_iter().map(output) {
+        if !outputs.contains(&output) {
+            outputs.push(output);
+        }
+    }
     let is_verbose = raw.has(Flag::LogLevel);
     Ok(log::Settings { level, format, is_verbose, outputs, rotation })
 }
@@ -97,6 +103,13 @@ mod tests {
             Action::Run(raw) => raw,
             other => panic!("{line}: {other:?}"),
         }
+    }
+
+    #[test]
+    fn a_file_with_two_names_is_one_output() {
+        let settings = check_log(&raw("--log-outputs=a.log,b.log,file://a.log"));
+        let outputs = settings.map(|settings| settings.outputs).map_err(|error| error.text);
+        assert_eq!(outputs, Ok(vec![Output::File("a.log".into()), Output::File("b.log".into())]));
     }
 
     #[test]
