@@ -11,7 +11,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The disk failed. After a failed write or sync, the process should exit, because the state of the files is
-    /// unknown. The write-ahead log has all entries that these files can lack, and the next start applies them again.
+    /// unknown. Entries that are missing from the files are in the write-ahead log, and the next start applies them
+    /// again.
     #[error(transparent)]
     Disk(#[from] vfs::Error),
 
@@ -29,7 +30,7 @@ pub enum Error {
         found: String,
     },
 
-    /// The segment was written by a later version in a later format. It is not changed.
+    /// The segment has a newer format than this version supports. It is not changed.
     #[error(
         "segment {} was written by a later version of quorate: start this member with that version, or replace it \
          with a new member",
@@ -58,8 +59,8 @@ pub enum Error {
         dir: PathBuf,
     },
 
-    /// A rewrite has removed the record, because a compaction made it unused. The caller must compare the requested
-    /// revision with the compact revision again, and can then report that it was compacted.
+    /// A compaction made the record unused, and its segment was then rewritten without it. The caller must compare the
+    /// requested revision with the compact revision again, and can then report that it was compacted.
     #[error("record at {offset} of segment {segment:08x} was compacted away")]
     Compacted {
         /// Number of the segment.

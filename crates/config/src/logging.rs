@@ -40,8 +40,8 @@ pub fn check_log(raw: &RawSettings) -> Result<log::Settings, ConfigError> {
     let mut rotation = None;
     if raw.is_on(Flag::EnableLogRotation) {
         if names.iter().filter(|name| is_file(name)).count() != 1 {
-            // Compat: etcd rejects a single output that is not a file. It accepts several outputs
-            // without a file, but rotates nothing. Here, these are rejected too.
+            // Unlike etcd, this also rejects several outputs without a file; etcd accepts them and rotates nothing.
+            // Compat: the text is etcd's, including the wrong name of `--log-rotation-config-json`.
             let text = "--log-outputs requires a single file path when --log-rotate-config-json \
                         is defined";
             return Err(verification_error(Flag::EnableLogRotation, text));
@@ -56,7 +56,7 @@ pub fn check_log(raw: &RawSettings) -> Result<log::Settings, ConfigError> {
         text: format!("unrecognized level: {}", go::quote(raw.get(Flag::LogLevel))),
         phase: Phase::BeforeLog,
     })?;
-    // A terminal shows readable sentences, unless the user has selected a format.
+    // Unless the user selects a format, `Format::Auto` writes sentences to a terminal and JSON to other outputs.
     let is_explicit = raw.has(Flag::LogFormat) || raw.has(Flag::Logger);
     let format = match &*raw.get(Flag::LogFormat).to_ascii_lowercase() {
         "json" | "" => {
@@ -89,8 +89,10 @@ pub fn check_log(raw: &RawSettings) -> Result<log::Settings, ConfigError> {
             outputs.push(output);
         }
     }
-    let is_verbose = raw.has(Flag::LogLevel);
-    Ok(log::Settings { level, format, is_verbose, outputs, rotation })
+    // By default, a terminal shows only notices and problems. With an explicit level, it shows all lines that the
+    // level permits.
+    let has_explicit_level = raw.has(Flag::LogLevel);
+    Ok(log::Settings { level, format, is_verbose: has_explicit_level, outputs, rotation })
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 
 limits::limit! {
-    /// Bytes of records that a compare of a transaction reads at once. A range can contain the whole store, which may
-    /// not fit into memory.
+    /// Bytes of records that are read at once for a `Compare` of a transaction. A range can contain the whole store,
+    /// which may not fit into memory.
     const COMPARED_RECORDS_BYTES: u64 = 1 << 20, least 1;
 }
 
@@ -84,9 +84,9 @@ pub trait Read {
         Some(Meta::of(item))
     }
 
-    /// Returns true if `holds` returns true for all live keys in `range`, or `None` if there are none. Stops at the first
-    /// key for which it returns false. Values and leases are only set with `needs_records`; the index contains all other
-    /// fields.
+    /// Returns true if `holds` returns true for all live keys in `range`, or `None` if there are none. Stops at the
+    /// first key for which it returns false. The argument of `holds` contains the value and the lease only if
+    /// `needs_records` is true; its other fields are from the index.
     ///
     /// # Errors
     /// The same as [`Read::gather`].
@@ -98,6 +98,7 @@ pub trait Read {
     ) -> Result<Option<bool>> {
         let scope = self.scope();
         let (mut result, mut locations, mut bytes) = (Ok(None), Vec::new(), 0);
+        // Revision 0 includes all keys, regardless of when they last changed.
         let _ = scope.index.visit(range, 0, |key, history| {
             let Some(item) = history.at(scope.revision) else { return ControlFlow::Continue(()) };
             if needs_records {

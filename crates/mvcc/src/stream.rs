@@ -94,8 +94,8 @@ impl RangeStream {
         let result = self.view.range(&self.query)?;
         let count = i64::try_from(result.records.len()).expect("counts fit into 63 bits");
         self.sent += count;
-        // Compat: a negative limit means no limit. `remaining` is then negative too, and never
-        // equals `count`.
+        // Compat: a negative limit means no limit, and the whole range is one chunk. `remaining` is then negative too,
+        // and never equals `count`.
         self.is_done = self.query.count_only || !result.more || count == self.remaining;
         if self.is_done {
             let end = self.end(&result);
@@ -148,7 +148,7 @@ fn response_len(result: &RangeResult, count: i64) -> usize {
     let len = |len: usize| varint(i64::try_from(len).unwrap_or(i64::MAX));
     let header = 1 + varint(result.revision);
     let records = result.records.iter().map(|record| 1 + len(record.len()) + record.len());
-    // etcd's size contains the number of visited keys instead of `count`, which is one more than
-    // the number of returned records.
+    // The last terms are `more` (2 bytes), and the tag (1 byte) and value of the field `count`. etcd sets that field to
+    // the number of visited keys, which is the number of returned records plus one.
     1 + len(header) + header + records.sum::<usize>() + 2 + 1 + varint(count + 1)
 }

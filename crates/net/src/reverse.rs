@@ -8,7 +8,8 @@ use simple_dns::TYPE;
 use std::io;
 use std::net::IpAddr;
 
-/// Returns the names of an address.
+/// Returns the names of an address. An IPv4 address must not be mapped to IPv6. `random` generates the ids of DNS
+/// queries.
 pub(crate) async fn names_of(address: IpAddr, random: &CryptoProvider) -> io::Result<Vec<String>> {
     let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
     names_from(&hosts, ResolvConf::read, address, random).await
@@ -21,7 +22,7 @@ pub(crate) async fn names_from(
     address: IpAddr,
     random: &CryptoProvider,
 ) -> io::Result<Vec<String>> {
-    let names = names_in(hosts, address);
+    let names = names_in_hosts_file(hosts, address);
     if !names.is_empty() {
         return Ok(names);
     }
@@ -35,7 +36,7 @@ pub(crate) async fn names_from(
 }
 
 /// Returns the names of an address in a hosts file.
-fn names_in(hosts: &str, address: IpAddr) -> Vec<String> {
+fn names_in_hosts_file(hosts: &str, address: IpAddr) -> Vec<String> {
     let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
     let named = lines.filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -70,7 +71,7 @@ mod tests {
     fn names_of_a_hosts_file() {
         let hosts = "127.0.0.1 localhost\n10.0.0.7\tone.test  two.test # three.test\n\
                      #10.0.0.7 four.test\n::ffff:10.0.0.7 five.test\nnonsense\n";
-        assert_eq!(names_in(hosts, ADDRESS), ["one.test", "two.test", "five.test"]);
+        assert_eq!(names_in_hosts_file(hosts, ADDRESS), ["one.test", "two.test", "five.test"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Helpers for unit tests: a local member without any function, and a server that always sends the same response.
+//! Helpers for unit tests: a stub of raft, mock peers, and servers that send fixed responses.
 
 use crate::local::Local;
 use crate::lock::lock;
@@ -16,12 +16,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpListener;
 
-/// Ignores all messages, and counts them and the reports.
+/// A stub of raft that only counts the messages and the reports from the transport.
 #[derive(Default)]
 pub(crate) struct NullRaft {
     /// Received messages.
     pub processed: AtomicUsize,
-    /// The number of the next messages that are rejected.
+    /// Set by a test: the number of messages to reject. Each rejection decrements it.
     pub rejections: AtomicUsize,
     /// Messages that were dropped on their way to raft.
     pub dropped: AtomicUsize,
@@ -100,8 +100,8 @@ pub(crate) fn member_with_response(
     })
 }
 
-/// Returns peer 2 from the view of member 1, and its URL. The peer sends one of the responses on each connection, and
-/// closes it.
+/// Returns peer 2 from the view of member 1, and its URL. The peer sends the n-th response on the n-th connection, and
+/// closes it. Further connections receive no response.
 pub(crate) fn member_with_responses<const N: usize>(
     raft: &Arc<NullRaft>,
     responses: [&'static str; N],
@@ -166,8 +166,8 @@ pub(crate) fn message(to: u64, bytes: usize) -> Message {
     }
 }
 
-/// Starts a server that sends the same response to every request without a body. Returns its URL and the number of
-/// connections.
+/// Starts a server that sends the same response to every request. Requests must have no body. Returns the URL and a
+/// counter of connections.
 pub(crate) async fn server(status: u16, body: &'static str) -> (PeerUrl, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = PeerUrl::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();

@@ -11,7 +11,7 @@ pub enum StorageError {
     /// The entry does not exist yet.
     #[error("requested entry at index is unavailable")]
     Unavailable,
-    /// The existing snapshot is not older than the given one.
+    /// The application tried to store a snapshot that is not newer than the existing one.
     #[error("requested index is older than the existing snapshot")]
     SnapshotOutOfDate,
     /// A snapshot is being created; try again later.
@@ -40,7 +40,7 @@ pub trait Storage {
     /// [`StorageError::Unavailable`] if `high` is beyond the end of the log.
     fn entries(&self, low: u64, high: u64, size_max: u64) -> Result<Vec<Entry>, StorageError>;
 
-    /// Returns the term of the entry at `index`, or of the last compacted entry.
+    /// Returns the term of the entry at `index`. The lowest valid index is `first_index - 1`, the last compacted entry.
     ///
     /// # Errors
     /// [`StorageError::Compacted`] or [`StorageError::Unavailable`].

@@ -1,5 +1,6 @@
-//! Limits the number of client connections, so that a member always has file descriptors for its
-//! own files. A member that cannot open the next file of its log must stop.
+//! Limits the number of client connections, so that a member has file descriptors for its own files. A member that
+//! cannot open the next file of its log must stop. If the limit of open files is below about 860, connections can also
+//! use the reserved descriptors.
 //!
 //! Source: etcd `embed/serve.go`, `embed/etcd.go: configureClientListeners`.
 
@@ -37,8 +38,8 @@ pub fn raise_open_files() {
 pub struct ConnectionPermits(Arc<Semaphore>);
 
 impl ConnectionPermits {
-    /// Creates the permits for clients: as many as the limit of open files allows for a member with this number of ports
-    /// for metrics.
+    /// Creates the permits for clients. Their number is the limit of open files, minus the descriptors for the member's
+    /// own files, its peers and its `metrics_ports` metrics ports.
     #[must_use]
     pub fn for_open_files_limit(metrics_ports: usize) -> Self {
         let connections_max = connections_max(peer::open_files_max(), metrics_ports);
@@ -73,7 +74,7 @@ impl ConnectionPermits {
 fn connections_max(files: u64, metrics_ports: usize) -> u64 {
     let metrics = (METRICS_CONNECTIONS_MAX.get() * metrics_ports.max(1)) as u64;
     let others = RESERVED_FILES.get() + metrics + peer::connections_max(files) as u64;
-    // With few files, half of them are for clients.
+    // Clients get at least half of the descriptors, even if this reduces the reserve.
     files.saturating_sub(others).max(files / 2).max(CLIENT_CONNECTIONS_MIN.get())
 }
 

@@ -5,23 +5,23 @@ use crate::figures::{Counter, Counters, Work};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The figures of a member. Clones share them.
+/// The request statistics of a member. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     pub(crate) clients: Arc<Clients>,
 }
 
-/// The sender of a request.
+/// The client and the user that sent a request, or that own a watcher.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sender<'a> {
-    /// `None` if another HTTP server has accepted the connection.
+    /// The connection from [`Usage::connect`]. If it is `None`, the request is counted for an unknown client.
     pub client: Option<&'a Client>,
     /// Empty without authentication.
     pub user: &'a str,
 }
 
 impl Client {
-    /// Returns the figures of the member.
+    /// Returns the statistics of the member.
     #[must_use]
     pub fn usage(&self) -> Usage {
         Usage { clients: Arc::clone(&self.clients) }
@@ -35,7 +35,7 @@ impl Usage {
         Client::new(&self.clients, address)
     }
 
-    /// Starts a new period. [`Usage::activity`] can return the figures since then.
+    /// Starts a new period. [`Usage::activity`] can return the activity since this call. The totals are not reset.
     pub fn start_period(&self) {
         self.clients.start_period();
     }
@@ -74,14 +74,14 @@ impl Usage {
         self.count(sender, prefix, work);
     }
 
-    /// Counts what is only known after a request: whether it was slow, and the number of keys that it has deleted
-    /// in addition to the first one.
+    /// Counts the outcome of a request: whether it was slow, and how many keys it deleted. `deleted` must exclude the
+    /// first key, which [`Usage::delete`] has already counted.
     pub fn completed(&self, sender: Sender<'_>, prefix: &[u8], is_slow: bool, deleted: u64) {
         let work = [(Counter::SlowRequests, u64::from(is_slow)), (Counter::DeletedKeys, deleted)];
         self.count(sender, prefix, work);
     }
 
-    /// Counts work in all groups.
+    /// Adds `work` to the counters of the client, of the user and of the key prefix.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     fn count<const N: usize>(

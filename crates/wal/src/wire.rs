@@ -63,13 +63,15 @@ pub(crate) enum Value {
 #[derive(Debug)]
 pub(crate) struct Fields<'a> {
     bytes: &'a [u8],
+    /// Offset of the next field.
     at: usize,
-    last: u64,
+    /// Number of the previous field; 0 before the first one.
+    previous_number: u64,
 }
 
 impl<'a> Fields<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0, last: 0 }
+        Self { bytes, at: 0, previous_number: 0 }
     }
 
     /// Returns the number and the value of the next field, or `None` at the end.
@@ -82,10 +84,10 @@ impl<'a> Fields<'a> {
         }
         let tag = self.varint()?;
         let number = tag >> 3;
-        if number <= self.last {
+        if number <= self.previous_number {
             return Err("field out of order");
         }
-        self.last = number;
+        self.previous_number = number;
         let value = match tag & 7 {
             0 => Value::Varint(self.varint()?),
             2 => {

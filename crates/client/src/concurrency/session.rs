@@ -2,8 +2,8 @@
 //!
 //! Invariant: when a caller stops waiting for a lock or an election, the key that it has created is deleted before the
 //! next request of the same session starts. Otherwise, a request for the same lock would find the old key and use it,
-//! because the name of the key contains only the lock and the lease. The only exception is a deletion that the store
-//! rejects, for example because the user has lost the permission.
+//! because the name of the key contains only the lock and the lease. There are two exceptions: the lease may be lost,
+//! or the store rejects the deletion, for example because the user has lost the permission.
 
 use super::queue::{self, CancelReason, QueueEntry};
 use super::retrying_store::RetryingStore;
@@ -85,7 +85,8 @@ impl Session {
     }
 
     /// Runs `request`, which waits for a lock or an election, in a task of its own. If this future is dropped,
-    /// [`Canceled`] completes, and the task continues until it has deleted its key. The result `T` can own this key.
+    /// [`Canceled`] completes, and the task continues until it has deleted its key. If the result `T` contains an
+    /// [`EntryGuard`] that the caller no longer receives, the task deletes the key of that guard.
     pub(super) async fn run<T, F>(&self, request: impl FnOnce(Session, Canceled) -> F) -> Result<T>
     where
         T: Into<Option<EntryGuard>> + Send + 'static,
@@ -93,8 +94,8 @@ impl Session {
     {
         let (_cancel_on_drop, canceled) = oneshot::channel();
         let (running_guard, cleanup) = watch::channel(());
-        // The task must not read this list itself: if the caller stops waiting, the list contains
-        // the cleanup of this task, and the task would wait for itself.
+        // Copy the list of cleanups before the task starts. If the caller stops waiting, the list contains the cleanup
+        // of this task, and the task would wait for itself.
         let cleanups = self.active_cleanups();
         let (session, request) = (self.clone(), request(self.clone(), Canceled(canceled)));
         // If the receiver is dropped with a result in it, the result is dropped too, which releases the lock.
@@ -108,9 +109,8 @@ impl Session {
                 result = request => result,
                 _ = session.lost() => Err(Error::SessionExpired),
             };
-            // `send` returns the result if the caller has stopped waiting. Later requests then wait until
-            // `running_guard` is dropped, so the key must be deleted before. Dropping the `EntryGuard` would delete the
-            // key in another task. A request that has already copied the list of cleanups would not wait for that task.
+            // `send` fails if the caller has stopped waiting. Later requests wait only for `running_guard`, so delete
+            // the key in this task, and not in the task that dropping the `EntryGuard` would start.
             if let Err(Ok(unused)) = sender.send(result)
                 && let Some(mut guard) = unused.into()
                 && let Some(entry) = guard.entry.take()
@@ -132,6 +132,7 @@ impl Session {
 
     fn active_cleanups(&self) -> Vec<Cleanup> {
         let mut cleanups = self.0.cleanups.lock().unwrap_or_else(PoisonError::into_inner);
+        // `has_changed` fails if the channel is closed, which means that the cleanup is complete.
         cleanups.retain(|cleanup| cleanup.has_changed().is_ok());
         cleanups.clone()
     }
@@ -140,8 +141,8 @@ impl Session {
         self.0.cleanups.lock().unwrap_or_else(PoisonError::into_inner).push(cleanup);
     }
 
-    /// Deletes a key, or waits until its lease is lost. If the store rejects the deletion, the key remains until the
-    /// session ends.
+    /// Deletes a key, with retries until the lease may be lost. If the store rejects the deletion, the key remains
+    /// until the session ends.
     pub(super) async fn leave(&self, entry: &QueueEntry) {
         let store = self.store();
         tokio::select! {

@@ -5,7 +5,7 @@ use crate::commands::{block_on, check, completion, help, lock, mirror, options, 
 use crate::flag::Flag;
 use crate::flag::Kind;
 
-/// Flags that every command accepts. Each has an environment variable.
+/// Flags that every command accepts. Each has an environment variable. `shared` passes a flag on to subcommands.
 pub const GLOBAL: &[Flag] = &[
     Flag::new(
         "endpoints",
@@ -112,7 +112,7 @@ pub(super) static LOCK: Command = Command::leaf(
      revision that increases with each holder. The standard input of the command is empty. The exit\n\
      code is that of the command. Put -- before a command with flags.",
 )
-.examples(&["lock nightly -- rsync -a /data backup: # two machines never run the command at the same time"])
+.examples(&["lock nightly -- rsync -a /data backup: # waits while another machine holds the lock"])
 .flags(&[Flag::number("ttl", "seconds until the lock is released if this program crashes").default("10")]);
 
 pub(super) static ELECT: Command = Command::leaf(

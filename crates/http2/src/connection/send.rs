@@ -2,7 +2,7 @@
 //!
 //! - Data within the windows is written to the output directly.
 //! - Streams with queued data send one frame each, in rotation.
-//! - The next part of a message in parts is produced when the stream's queue is empty and the
+//! - A large message can be produced in parts. The next part is produced when the stream's queue is empty and the
 //!   output has space. So only one part is in memory, even if the windows are large.
 //! - The output has a limited size. Additional data stays in the queues, and is dropped if its
 //!   stream is reset.
@@ -33,7 +33,7 @@ impl<T: StreamData> Connection<T> {
         self.put_block(key.id, &block, false);
     }
 
-    /// Returns true if the header block of the response was sent; none if the stream is closed.
+    /// Returns true if the header block of the response was sent, or `None` if the stream is closed.
     pub(crate) fn head_sent(&self, key: Key) -> Option<bool> {
         self.streams.get(key).map(|stream| stream.head_sent)
     }
@@ -75,7 +75,7 @@ impl<T: StreamData> Connection<T> {
         self.schedule(key);
     }
 
-    /// Returns true if a part is needed and the output has space for it.
+    /// Returns true if a stream waits for the next part of its message, and the output has space for it.
     pub(crate) fn needs_part(&self) -> bool {
         !self.unproduced.is_empty() && self.out.len() < OUTPUT_FILL_BYTES.get()
     }
@@ -108,7 +108,8 @@ impl<T: StreamData> Connection<T> {
         self.schedule(key);
     }
 
-    /// Ends the response after all data that was sent before.
+    /// Ends the response after all data that was sent before. The stream must have no pending parts, or the message
+    /// would be truncated: see [`Connection::is_open`].
     pub(crate) fn finish(&mut self, key: Key, end: ResponseEnd) {
         let Some(stream) = self.streams.get_mut(key) else { return };
         debug_assert!(stream.end == ResponseEnd::Open, "a stream ends once");
@@ -136,14 +137,14 @@ impl<T: StreamData> Connection<T> {
         self.streams.get(key).is_some_and(|stream| stream.head_sent && has_data(stream))
     }
 
-    /// Returns true if the stream is open and accepts more data.
+    /// Returns true if the stream accepts more data: it exists, the response has not ended, and no parts are pending.
     pub(crate) fn is_open(&self, key: Key) -> bool {
         let is_open =
             |stream: &Stream<T>| stream.end == ResponseEnd::Open && stream.pending_parts.is_none();
         self.streams.get(key).is_some_and(is_open)
     }
 
-    /// Returns true if the stream is open and has no queued data.
+    /// Returns true if the stream exists and its queue is empty. Ignores parts that are not produced yet.
     pub(crate) fn has_empty_queue(&self, key: Key) -> bool {
         self.streams.get(key).is_some_and(|stream| stream.queue.is_empty())
     }
@@ -229,7 +230,7 @@ impl<T: StreamData> Connection<T> {
         self.remove(key, None);
     }
 
-    /// Records that a part of a response was sent, which permits more frames and pings from the
+    /// Records that a part of a response was sent. The flood protection then permits more frames and pings from the
     /// client.
     fn record_progress(&mut self) {
         self.flood.useful_frame();
@@ -239,6 +240,8 @@ impl<T: StreamData> Connection<T> {
     fn put_block(&mut self, id: u32, block: &[u8], end: bool) {
         let with_table_update;
         let mut remaining = block;
+        // After the client has changed the size of the HPACK table, the next block starts with a size update
+        // (RFC 7541, 4.2). The new size is 0, because responses do not use the dynamic table.
         if self.peer_settings.must_announce_unused_table {
             self.peer_settings.must_announce_unused_table = false;
             self.peer_settings.unused_table_announced = true;

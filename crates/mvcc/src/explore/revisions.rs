@@ -17,7 +17,8 @@ pub struct PastRevision {
 
 impl View {
     /// Returns the revisions of a key that no compaction has removed, the newest first. Includes only those before
-    /// revision `before`; 0 means all. If a transaction has changed the key several times, includes the last change.
+    /// revision `before`; 0 means all. If a transaction has changed the key several times, includes only the last
+    /// change.
     ///
     /// Values count towards the size of the page only if `with_values` is true, for a caller that reads them.
     #[must_use]
@@ -31,21 +32,22 @@ impl View {
         let (scope, mut page) = (self.scope(), Page::new());
         let Some(history) = scope.index.get(key) else { return page };
         // A compaction can be in progress. The result must not depend on whether it has already processed this key.
+        // Of the revisions up to the compact revision, a compaction retains at most this one.
         let kept = history.kept(scope.compact_revision);
         let items = history.iter().rev();
         let items = items.filter(|item| before == 0 || item.main() < before);
         let items =
             items.filter(|item| item.main() > scope.compact_revision || Some(*item) == kept);
-        let (key, mut newer) = (Bytes::copy_from_slice(key), 0);
+        let (key, mut previous_revision) = (Bytes::copy_from_slice(key), 0);
         for item in items {
-            if item.main() == newer {
+            if item.main() == previous_revision {
                 continue;
             }
-            newer = item.main();
+            previous_revision = item.main();
             let entry = KeyEntry::new(key.clone(), item);
             let value_bytes = if with_values { entry.value_bytes } else { 0 };
-            let value = || PastRevision { entry, location: item.location() };
-            if page.push(limits, key.len() as u64 + value_bytes, value).is_break() {
+            let page_item = || PastRevision { entry, location: item.location() };
+            if page.push(limits, key.len() as u64 + value_bytes, page_item).is_break() {
                 break;
             }
         }

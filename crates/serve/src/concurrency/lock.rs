@@ -1,4 +1,4 @@
-//! The service Lock, for clients without a library that implements locks.
+//! The Lock service, for clients without a library that implements locks.
 
 use super::LeaseStore;
 use super::store::lease_or_new;
@@ -11,6 +11,10 @@ use std::future::Future;
 /// lease that already has the lock, or waits for it, gets the same key again.
 ///
 /// When `canceled` completes, because the client has disconnected, the key is deleted.
+///
+/// # Errors
+/// The errors of [`steps::lock`]: the lease has expired, the wait was canceled, the watch was lost, or the store
+/// failed.
 pub(crate) async fn lock(
     store: &impl LeaseStore,
     request: LockRequest,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! member/wal/              stays as it is: the format is the same
-//! member/snap/db           etcd's database; the log beside it has only the later entries
+//! member/snap/db           etcd's database; the log may lack the entries that it has applied
 //! member/store/            filled from the database, through store.new
 //! member/snap/db.imported  the database, once the store has all of it
 //! ```
@@ -11,7 +11,8 @@
 //! without an error.
 //!
 //! If a user renames the database back, etcd can start on the directory, as long as the log has all entries after the
-//! database's last one. If etcd then applies more entries than the store has, its database is imported again.
+//! database's last one. If etcd then applies more entries, the store catches up from the log. The database is imported
+//! again only if the store is empty or the log no longer has these entries. `db.imported` can be imported again too.
 
 use crate::boot::dirs::Dirs;
 use crate::boot::install::{self, Database};
@@ -26,7 +27,7 @@ use tracing::{info, warn};
 pub(crate) struct Log<'a> {
     /// Index of the snapshot that the log starts with.
     pub start: u64,
-    /// The members that this snapshot lists.
+    /// The members that this snapshot lists, as JSON of etcd's v2 store.
     pub members: Option<Bytes>,
     /// The entries after the snapshot.
     pub entries: &'a [Entry],
@@ -54,8 +55,9 @@ impl EtcdDatabase {
     }
 }
 
-/// Returns the database with the most entries, if it has more than the store, which ends at entry
-/// `store_end`. The log starts after entry `start`.
+/// Returns the database to import, if the store is empty or the log lacks entries that the store needs. The store ends
+/// at entry `store_end`, and the log starts after entry `start`. Selects the database with the most entries; it must
+/// have more than the store.
 ///
 /// # Errors
 /// [`Fatal`]; no file has changed.
@@ -83,7 +85,7 @@ pub(crate) fn find_newer(
             }
             database => database?,
         };
-        // Without the entries up to the log's snapshot, the rest of the log cannot be applied.
+        // The database must contain all entries up to the log's snapshot, or the log cannot be applied to it.
         let is_usable = database.index >= start && (store_end == 0 || database.index > store_end);
         if is_usable && best.as_ref().is_none_or(|best| best.index < database.index) {
             best = Some(database);
@@ -120,7 +122,7 @@ fn databases(dirs: &Dirs) -> Result<Vec<PathBuf>, Fatal> {
 /// Replaces the store with the content of a database.
 ///
 /// # Errors
-/// [`Fatal`]; the files that existed before have not changed.
+/// [`Fatal`]; the database and the log have not changed. The old store is replaced only by a complete new one.
 pub(crate) fn import(
     config: &Config,
     dirs: &Dirs,

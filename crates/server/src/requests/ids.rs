@@ -1,7 +1,7 @@
 //! Generates the ids of requests, and of leases for which the client specifies no id (etcd `pkg/idutil`).
 //!
 //! ```text
-//! | member id, low 16 bits | milliseconds at start, 40 bits | 8 bits |
+//! | member id, low 16 bits | milliseconds at start, 40 bits | zero at start, 8 bits |
 //! ```
 //! Members are distinguished by the highest 16 bits. The lower 48 bits are a counter, which increases by one with each
 //! id. Its start value increases by 256 per millisecond, so the ids of a member after a restart differ from those

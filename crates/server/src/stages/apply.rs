@@ -6,7 +6,7 @@
 //! - the entries that the driver sends together are one batch: the store writes their changes atomically, as one frame,
 //!   and readers see them at once. Raft receives the membership changes of a batch before it counts the batch as
 //!   applied;
-//! - requests for state that only this stage owns are processed between two batches.
+//! - each [`ApplyRequest`], such as a lease lookup or a backup, is processed between two batches.
 
 mod compaction;
 
@@ -42,14 +42,14 @@ pub(crate) trait EventHandler {
     fn compacted(&mut self, compacted: i64);
     /// A snapshot has replaced the store, which now has this revision.
     fn replaced(&mut self, revision: i64, compacted: i64);
-    /// A member was added, or its URLs have changed.
+    /// A member was added or updated. After a snapshot, this is called for every member, even if it has not changed.
     fn member_added(&mut self, id: u64, peer_urls: &[String]);
     /// A member was removed.
     fn member_removed(&mut self, id: u64);
     /// Requests were rejected because the quota is exceeded. Their clients must receive the errors after the NOSPACE
     /// alarm is active.
     fn no_space(&mut self, rejected: Vec<(u64, RequestResult)>);
-    /// An entry without data was applied: a leader's term has started.
+    /// The empty entry that starts a leader's term was applied.
     fn term_started(&mut self);
 }
 
@@ -68,13 +68,14 @@ pub(crate) struct ApplyStage<O> {
     pub new_term: Option<lease::Terms>,
     /// The compact revision that the watches know.
     pub compacted: i64,
-    /// Whether a compaction is in progress. After a crash, an interrupted one continues.
+    /// Whether a compaction may have work left. Also true after a start or a snapshot, because the store can contain an
+    /// interrupted compaction, which then continues.
     pub compacting: bool,
     /// Wakes the stage's thread when a compaction has started on the driver's thread.
     pub nudge: WakingSender<()>,
     /// Wakes the store's thread when there are new records.
     pub store_nudge: WakingSender<()>,
-    /// The time when the last entry was applied. At the start of a batch, the current time.
+    /// The time when the last entry was applied, or when the stage started to apply the present messages.
     pub last_applied_at: Instant,
     /// The start of the present compaction, and the longest time that it blocked the stage.
     pub compaction: Option<(Instant, Duration)>,
@@ -277,6 +278,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 self.event_handler.member_added(id, &member.peer_urls);
             }
         }
+        // A deliberate bug that tests can enable, to check that they detect it (`planted`).
         let is_suppressed = |change: &ConfChange| {
             planted::is(Bug::PromotedOnLeaderOnly)
                 && !self.shared.leads()
@@ -358,6 +360,7 @@ impl<O: EventHandler> ApplyStage<O> {
         }
         if let Some(terms) = self.new_term.take() {
             shared.expiry().start_term(terms);
+            // Timed-out requests of earlier terms are now either applied or lost.
             shared.lease_audit.forget_timed_out();
             self.event_handler.term_started();
         }
@@ -365,8 +368,8 @@ impl<O: EventHandler> ApplyStage<O> {
         let version_before = shared.cluster().version();
         self.publish_cluster();
         if self.machine.cluster().version() < version_before {
-            // An etcd of the lower version exits when it applies an earlier entry with the higher version. With a
-            // snapshot, new members do not receive that entry.
+            // After a downgrade, the log still has the entry that set the higher version. A new member with the lower
+            // etcd version would exit when it applies that entry. A snapshot replaces the entry.
             tracing::info!("Cluster version downgrade detected, forcing snapshot");
             snapshot::request_snapshot(shared);
         }
@@ -424,6 +427,8 @@ impl<O: EventHandler> ApplyStage<O> {
         self.term = term;
         self.shared.expiry().load(self.machine.lessor().list());
         self.shared.lease_audit.forget_creators();
+        // The snapshot can contain writes of an earlier version that did not check permissions. Its keys must then be
+        // compared with those of the other members (`corruption/unchecked.rs`).
         self.shared.unchecked.send_replace(self.machine.may_lack_permission_checks());
         self.publish_cluster();
         self.update_peers(&before);
@@ -490,6 +495,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 let deadlines = self.shared.expiry().deadlines();
                 let _ = reply.send(deadlines);
             }
+            // The keys equal those of the other members. Record this, so that the next start does not compare them.
             ApplyRequest::Checked { reply } => {
                 self.machine.mark_permissions_checked();
                 self.machine.commit_local_changes();
@@ -505,8 +511,8 @@ impl<O: EventHandler> ApplyStage<O> {
                 self.waiting_defragmentations.push(reply);
             }
             ApplyRequest::Defragment { reply } => {
-                // End the present segment if at least 1 byte and `THOROUGH_PERCENT` percent of it are unused, because
-                // the store only rewrites segments that have ended.
+                // The store rewrites only segments that it no longer appends to. So start a new segment if the present
+                // one has unused bytes, and they are at least `THOROUGH_PERCENT` percent of it.
                 self.end_segment(1, THOROUGH_PERCENT);
                 self.store.defragment(reply);
             }
@@ -530,9 +536,10 @@ impl<O: EventHandler> ApplyStage<O> {
     }
 }
 
-/// Returns the terms of the last two leaders, which determine whether checkpoints of leases are valid. If the end of
-/// the log was lost between the two terms, it may have contained renewals, which remove checkpoints. Then the previous
-/// term is 0, so that the checkpoints of the previous leader are not valid.
+/// Returns the terms of the last two leaders, which determine whether lease checkpoints are valid. A checkpoint stores
+/// the remaining TTL of a lease, and a renewal removes it. If the member lost its log after term `previous` and
+/// continued from its store alone, such renewals may be lost, and leases would expire too early. In that case, this
+/// function returns 0 as the previous term, which invalidates the previous leader's checkpoints.
 fn lease_terms(previous: u64, current: u64) -> lease::Terms {
     let previous = if recover::is_log_lost_between(previous, current) { 0 } else { previous };
     lease::Terms { current, previous }

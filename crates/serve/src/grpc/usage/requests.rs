@@ -1,17 +1,18 @@
-//! The state that the requests of the service Usage share.
+//! The state that the handlers of the Usage service share.
 
 use super::periods::Periods;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// The state of a member for the requests of the service Usage.
+/// The state of the Usage service of a member.
 #[derive(Debug)]
 pub(crate) struct UsageRequests {
-    /// The time from which on requests are counted.
+    /// The time when the member started to count client requests.
     pub start: Instant,
+    /// The periods for which recent activity is reported.
     pub periods: Periods,
-    /// Locked while a thread visits all keys. Several such threads would slow down the member.
+    /// Locked while a thread scans all keys. Several such threads would slow down the member.
     pub visit: Arc<Mutex<()>>,
 }
 
