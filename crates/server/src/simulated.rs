@@ -257,7 +257,7 @@ impl Member {
         &self.parts.shared
     }
 
-    fn apply(&self) -> MutexGuard<'_, ApplyStage<ApplyEventHandler<Mailbox>>> {
+    pub(crate) fn apply(&self) -> MutexGuard<'_, ApplyStage<ApplyEventHandler<Mailbox>>> {
         lock(&self.parts.stages.apply)
     }
 

@@ -25,7 +25,7 @@ pub const REMOVED_EXIT_DELAY: Duration = tasks::REMOVED_EXIT_DELAY;
 
 /// The messages to other members that the simulation has not taken yet.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Mailbox(Arc<Mutex<MailboxState>>);
+pub(crate) struct Mailbox(Arc<Mutex<MailboxState>>);
 
 #[derive(Debug, Default)]
 struct MailboxState {

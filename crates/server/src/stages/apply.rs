@@ -442,6 +442,8 @@ impl<O: EventHandler> ApplyStage<O> {
         // The compaction of the previous store has ended. The new store can have an unfinished one.
         (self.compaction, self.compacting) = (None, true);
         self.defragment_after_compaction();
+        // Otherwise, the time for the snapshot would count towards the next entry, which would be logged as slow.
+        self.last_applied_at = Instant::now();
         Ok(())
     }
 

@@ -116,6 +116,22 @@ fn a_defragmentation_does_not_wait_for_the_compaction_of_a_replaced_store() {
 }
 
 #[test]
+fn the_time_to_install_a_snapshot_does_not_count_towards_the_next_entry() {
+    let mut single = SingleMember::start(Config::default());
+    single.put("key", "value");
+    let (mut image, term) = single.member.with_machine(|machine| (machine.image(), machine.term()));
+    let mut database = Vec::new();
+    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).expect("it is valid");
+    let index = single.member.applied();
+    let metadata = SnapshotMetadata { conf_state: None, index: Some(index), term: Some(term) };
+    single.member.receive_database(&mut database.as_slice(), index).expect("it is valid");
+    let started = Instant::now();
+    let snapshot = Snapshot { data: None, metadata: Some(metadata) };
+    single.member.apply().install(&snapshot).expect("the disk works");
+    assert!(single.member.apply().last_applied_at >= started);
+}
+
+#[test]
 fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     let new = InternalRaftRequest::default;
     let grant = |id| {
