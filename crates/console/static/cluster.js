@@ -69,7 +69,8 @@ export function open(main) {
         el("td", { colspan: 4, class: "note" }, `${member.error.message} ${member.error.remedy}`), address(member), el("td"));
     }
     return stackRow(COLUMNS, nameCell(member), state,
-      el("td", null, status.version), el("td", null, database(status)), el("td", null, lagText(member.lag)),
+      el("td", null, status.version), el("td", null, database(status)),
+      el("td", null, lagText(member.lag), el("div", { class: "note" }, `applied index ${number(status.applied)}`)),
       el("td", { class: "number" }, number(status.term)), address(member),
       el("td", { class: "tools" },
         member.isLearner ? button("Promote", () => promote(member), { "data-action": `promote ${member.id}` })

@@ -61,13 +61,14 @@ export async function historyView(body, key, { signal, until, wanted, onselect }
     const older = revisions[index + 1];
     const text = (state) => (state && !state.isDeleted ? displayText(state.value) : "");
     const isLatest = !index && !until;
-    const restore = button(isLatest ? "Undo this change" : "Restore this state", () => {
+    const action = isLatest ? "Undo this change" : revision.isDeleted ? "Delete the key again" : "Restore this state";
+    const restore = button(action, () => {
       const target = isLatest ? revision.revision - 1 : revision.revision;
       // Earlier states than that of the compaction are lost.
       restoreRange({ key, rangeEnd: EMPTY, revision: Math.max(target, compacted) });
     });
-    // A compaction can have removed the state before the latest change.
-    const canRestore = !isLatest || older || revision.version === 1;
+    // A compaction can have removed the state before the latest change. A deleted key has a button next to its name.
+    const canRestore = !isLatest || (!revision.isDeleted && (older || revision.version === 1));
     fill(detail,
       el("div", { class: "bar" },
         el("h2", null, `Revision ${number(revision.revision)}`), el("span", { class: "grow" }), canRestore && restore),
@@ -164,20 +165,22 @@ export async function restoreRange({ key, rangeEnd, revision }) {
   box.show([
     el("p", null, isRange ? [key === ALL_KEYS ? "All keys" : ["Keys that start with ", el("strong", { class: "mono" }, name(key))], ` will be as they were at revision ${number(revision)}: ${count(puts, "key")} restored, ${number(deletes)} deleted.`]
       : [el("strong", { class: "mono" }, name(key)), deletes ? ` will be deleted, because it did not exist at revision ${number(revision)}.`
-        : ` will have the value of revision ${number(revision)} again. Other keys do not change.`]),
+        : ` will be as it was at revision ${number(revision)}, with the value written at revision ${number(difference.written)}. Other keys do not change.`]),
     isRange ? el("ul", { class: "key-list", tabindex: 0, "aria-label": "Changed keys" }, changes.map((change) =>
       el("li", { class: change.isDeleted ? "removed" : "added" }, change.isDeleted ? "Delete " : "Restore ", name(change.key))))
-      : difference,
+      : difference.view,
     rest > 0 && el("p", null, `… and ${count(rest, "other key")}`), command && commandLine(command), typedConfirmation(deletes, key === ALL_KEYS ? "all keys" : nameText(key)), errors,
   ], button(question, null, { type: "submit", class: "primary" }));
   box.element.querySelector("[autofocus], [type=submit]").focus();
 }
 
+/** Returns `view`, the changes that restore a key, and `written`, the revision of the put that wrote the restored value. */
 async function singleDiff(key, revision) {
   const [then, now] = await Promise.all([explore.get(key, revision), explore.get(key)]);
   await prepare(then.kv?.value, now.kv?.value);
-  if (now.kv && then.kv) return diffView(...comparison(now.kv.value, then.kv.value));
-  return diffView(...[now, then].map(({ kv }) => (kv ? displayText(kv.value) : "")));
+  const texts = now.kv && then.kv ? comparison(now.kv.value, then.kv.value)
+    : [now, then].map(({ kv }) => (kv ? displayText(kv.value) : ""));
+  return { view: diffView(...texts), written: then.kv?.revision };
 }
 
 /** Restores all keys with a prefix. */

@@ -84,7 +84,9 @@ export function open(main, state) {
       clocks = new AbortController();
     }
     const clock = { signal: AbortSignal.any([signal, clocks.signal]), onexpired: () => expired(current) };
-    const elements = leases.filter(Boolean).map((lease) => row(lease, owners, clock));
+    const holders = new Set(Array.from(owners.values(), (owner) => owner?.lease));
+    const holdersFirst = leases.filter(Boolean).sort((a, b) => holders.has(b.id) - holders.has(a.id));
+    const elements = holdersFirst.map((lease) => row(lease, owners, clock));
     if (from) rows.append(...elements);
     else keepFocus(rows, () => fill(rows, elements));
     const unsearched = ids.length > SEARCHED_MAX ? ` (searched only the keys of ${number(SEARCHED_MAX)} leases)` : "";

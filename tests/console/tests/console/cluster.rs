@@ -13,6 +13,7 @@ fn the_leader_is_moved_and_a_failed_member_is_noticed() {
     browser.see("m2");
     browser.wait("document.querySelectorAll('tbody .state.good').length === 3");
     browser.see("up to date");
+    browser.see("applied index");
     // The text of a button is on the same line as the name of its member, and "Term" is above its numbers.
     let is_aligned = browser.run(
         "const text = (node) => { const range = document.createRange(); range.selectNodeContents(node); return range.getClientRects()[0]; };
@@ -113,7 +114,7 @@ fn the_owner_of_a_lock_is_visible() {
     // When the lock changes its owner, the list does too.
     browser.click("Leases");
     browser.see("2 leases");
-    browser.see("holds the lock: ann");
+    browser.wait("document.querySelector('tbody tr')?.innerText.includes('holds the lock: ann')");
     browser.see("waits for the lock");
     browser.fill("Lease id or key", "workers/Ann");
     browser.see("2 leases, 1 with");

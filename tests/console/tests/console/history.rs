@@ -18,7 +18,7 @@ fn a_deleted_key_is_restored_from_its_history() {
     browser.see("Its last value:");
     browser.see("\"cpu\": 2");
     browser.click("Restore this key");
-    browser.see("Other keys do not change");
+    browser.see("with the value written at revision 3. Other keys do not change");
     browser.click("Restore this key");
     browser.see("Restored /config/limits");
     assert_eq!(console.get("/config/limits").as_deref(), Some("{\"cpu\": 2}"));
@@ -28,6 +28,8 @@ fn a_deleted_key_is_restored_from_its_history() {
     browser.click("History");
     browser.see("Deleted");
     browser.wait("[...document.querySelectorAll('.revisions button')].length === 4");
+    let _ = browser.run("document.querySelectorAll('.revisions button')[1].click()");
+    browser.see("Delete the key again");
     let _ = browser.run("document.querySelectorAll('.revisions button')[2].click()");
     browser.see("+   \"cpu\": 2");
     browser.click("Cluster");
