@@ -63,7 +63,13 @@ impl Member {
         // A member of etcd serves clients once the cluster knows its name. The message with the name may be lost while
         // the member receives the data, and would be repeated only after five seconds. A restart repeats it at once.
         server.kill();
-        server.restart();
+        server.spawn();
+        // If etcd 3.5.1 was killed before it had installed a received snapshot, its next start installs it and panics.
+        if !server.becomes_ready() && server.log().contains("panic: assertion failed: tx closed") {
+            server.wait_for_exit();
+            server.spawn();
+        }
+        server.wait_ready();
         self.expected.members.insert(id, describe(&server, id, false));
         (server, id)
     }

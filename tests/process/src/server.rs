@@ -206,9 +206,15 @@ impl Server {
     /// # Panics
     /// If it exits first or takes longer than [`TIMEOUT`]. The message contains its log.
     pub fn wait_ready(&self) {
-        let is_ready = self.log.wait(TIMEOUT, |state| state.is_ready || state.has_ended);
-        let is_ready = is_ready && self.log.state().is_ready;
+        let is_ready = self.becomes_ready();
         assert!(is_ready, "{} does not become ready; its log:\n{}", self.program.name, self.log());
+    }
+
+    /// Like [`Server::wait_ready`], but returns false instead of a panic.
+    #[must_use]
+    pub fn becomes_ready(&self) -> bool {
+        self.log.wait(TIMEOUT, |state| state.is_ready || state.has_ended)
+            && self.log.state().is_ready
     }
 
     /// Waits until the process has exited and its log is read. Returns false if this takes longer than `timeout`.
