@@ -537,7 +537,7 @@ async fn a_group_keeps_a_limited_number_of_progress_requests_of_a_client() {
         server.set_next_outcome("Progress", Outcome::Ignore);
         client.request_progress();
     }
-    // The member responds when the proxy repeats the request.
-    sleep(Duration::from_secs(1)).await;
+    // The proxy repeats its request until the member responds.
+    sleep(SHARED_PROGRESS_INTERVAL.get() * 1000).await;
     assert_eq!(client.frames.len(), PENDING_PROGRESS_MAX);
 }
