@@ -153,12 +153,14 @@ fn format_list(krate: &str, rare_code: &[RareCode<'_>], sources: &Sources) -> St
 }
 
 fn format_table(crates: &BTreeMap<&str, Vec<CountedRegion<'_>>>) -> String {
-    let mut text = "crate         regions   never       %   below 10\n".to_owned();
+    let mut text = "crate         regions   never       %  no reason   below 10\n".to_owned();
     let mut row = |name: &str, regions: &[&CountedRegion<'_>]| {
-        let never = regions.iter().filter(|item| item.count == 0 && !item.is_intentional).count();
+        let never = regions.iter().filter(|item| item.count == 0).count();
+        let no_reason = never - regions.iter().filter(|item| item.is_intentional).count();
         let rarely = regions.iter().filter(|item| (1..COVERED_COUNT).contains(&item.count)).count();
         let percent = 100.0 * never as f64 / regions.len().max(1) as f64;
-        text += &format!("{name:12} {:8} {never:7} {percent:7.1} {rarely:10}\n", regions.len());
+        let all = regions.len();
+        text += &format!("{name:12} {all:8} {never:7} {percent:7.1} {no_reason:10} {rarely:10}\n");
     };
     for (name, regions) in crates {
         row(name, &regions.iter().collect::<Vec<_>>());
