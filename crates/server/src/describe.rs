@@ -302,6 +302,17 @@ mod tests {
     }
 
     #[test]
+    fn a_comparison_of_the_create_revision_is_described() {
+        let created = Compare {
+            key: "k".into(),
+            target: CompareTarget::Create as i32,
+            target_union: Some(TargetUnion::CreateRevision(4)),
+            ..Compare::default()
+        };
+        assert_eq!(compare(&created), "result:EQUAL target:CREATE key:\"k\" create_revision:4");
+    }
+
+    #[test]
     fn values_are_not_logged() {
         let put_request = PutRequest {
             key: "a\n".into(),

@@ -457,3 +457,42 @@ async fn a_key_is_owned_although_the_response_was_lost() {
     view.get("a").await.expect("the value is cached");
     assert_eq!(reads(), before);
 }
+
+/// The next uncertain error must start another watch.
+#[tokio::test(start_paused = true)]
+async fn an_uncertain_key_is_forgotten_after_a_permanent_error() {
+    let server = FakeServer::default();
+    let view = view(&server).await;
+    let (key, keep_alive) = (Bytes::from_static(b"a"), view.state().keep_alive.clone());
+    view.state().uncertain_keys.insert(key.clone());
+    server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+    let watch = boxed(view.clone().watch_uncertain_key(key, keep_alive));
+    timeout(millis(1000), watch).await.expect("the request is not repeated");
+    assert!(view.state().uncertain_keys.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watch_of_an_uncertain_key_ends_with_the_lease() {
+    let server = FakeServer::default();
+    let view = view(&server).await;
+    let (key, keep_alive) = (Bytes::from_static(b"a"), view.state().keep_alive.clone());
+    let mut watch = Box::pin(view.clone().watch_uncertain_key(key, Arc::clone(&keep_alive)));
+    timeout(millis(1000), &mut watch).await.expect_err("the lease exists");
+    server.expire(keep_alive.lease());
+    timeout(millis(61_000), watch).await.expect("the lease is lost");
+    assert!(!keep_alive.is_alive());
+}
+
+/// The lease can be replaced while a change reads the owner keys.
+#[tokio::test(start_paused = true)]
+async fn an_owner_key_of_a_replaced_lease_is_not_recorded() {
+    let server = FakeServer::default();
+    let view = view(&server).await;
+    let (key, current) = (Bytes::from_static(b"a"), view.state().keep_alive.lease());
+    for (lease, recorded) in [(current + 1, 0), (current, 5)] {
+        let owner_key =
+            KeyValue { key: "owners/a".into(), lease, create_revision: 5, ..KeyValue::default() };
+        view.revoke(vec![owner_key], lease).await.expect("no request is needed");
+        assert_eq!(view.state().owned_keys.owner_revision(&key), recorded);
+    }
+}

@@ -219,7 +219,7 @@ fn is_closed(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{POD_LOST_TIME, POD_STOPPED_TIME, pod_name};
+    use super::{POD_LOST_TIME, POD_STOPPED_TIME, PeerPort, peer_port, pod_name};
     use crate::testing::{TestServer, millis};
     use api::etcdserverpb::{
         Member, MemberListResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -349,19 +349,33 @@ mod tests {
         assert_eq!(test_server.server.requests::<MemberRemoveRequest>("MemberRemove"), []);
     }
 
+    /// Returns a listener that responds to no connection, and the connection that fills its queue.
+    async fn unresponsive_port() -> (TcpListener, TcpStream) {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port is free");
+        // The system ignores connections while another one waits to be accepted.
+        let listener = socket.listen(0).expect("it is bound");
+        let address = listener.local_addr().expect("a listener has an address");
+        (listener, TcpStream::connect(address).await.expect("the queue is empty"))
+    }
+
+    /// Otherwise, a member that may still run would be removed.
+    #[test]
+    fn an_unreachable_url_does_not_hide_the_error_of_another_one() {
+        let runtime = runtime();
+        let (listener, _waiting) = runtime.block_on(unresponsive_port());
+        let address = listener.local_addr().expect("a listener has an address");
+        let peer_urls = vec!["http://db-1".to_owned(), format!("http://{address}")];
+        let port = runtime.block_on(peer_port(&Member { peer_urls, ..Member::default() }));
+        assert!(matches!(port, PeerPort::Unknown(text) if text == "db-1: invalid socket address"));
+    }
+
     /// Otherwise, a smaller StatefulSet would need manual steps after the loss of a node.
     #[test]
     fn a_member_on_a_lost_node_is_removed() {
         let _limits = (POD_STOPPED_TIME.set(millis(1)), POD_LOST_TIME.set(millis(1)));
         let (test_server, runtime) = (TestServer::start(), runtime());
-        let (listener, _waiting) = runtime.block_on(async {
-            let socket = TcpSocket::new_v4().expect("a socket");
-            socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port is free");
-            // The system ignores connections while another one waits to be accepted.
-            let listener = socket.listen(0).expect("it is bound");
-            let address = listener.local_addr().expect("a listener has an address");
-            (listener, TcpStream::connect(address).await.expect("the queue is empty"))
-        });
+        let (listener, _waiting) = runtime.block_on(unresponsive_port());
         let address = listener.local_addr().expect("a listener has an address");
         let (open, lost) = (format!("http://{}", test_server.address), format!("http://{address}"));
         set_members(&test_server, &[(1, "db-0", &open), (2, "db-1", &lost)]);

@@ -67,3 +67,19 @@ fn a_lock_that_is_dropped_without_a_runtime_ends_with_its_lease() {
         assert_eq!(keys(&server).await, 0);
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
+    let server = FakeServer::default();
+    let session = Session::new(&connect(&server), 60).await.expect("the server responds");
+    let put = connect(&server).put("a/1", "").lease(session.lease()).await;
+    let revision = put.expect("the lease exists").header.unwrap_or_default().revision;
+    let entry = QueueEntry { key: "a/1".into(), revision, lease: session.lease() };
+    let clone = session.clone();
+    let thread = std::thread::spawn(move || drop(EntryGuard::new(clone, entry)));
+    thread.join().expect("the thread does not panic");
+    sleep(millis(1000)).await;
+    assert_eq!(keys(&server).await, 1);
+    session.close().await.expect("the server responds");
+    assert_eq!(keys(&server).await, 0);
+}

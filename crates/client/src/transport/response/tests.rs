@@ -149,3 +149,25 @@ async fn the_end_of_a_response_can_be_read_again() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_closes_before_the_status_is_an_error() {
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let serving = tokio::spawn(async move {
+        let mut connection = h2::server::handshake(far).await.expect("HTTP/2");
+        let (_, mut respond) = connection.accept().await.expect("a call").expect("it is valid");
+        let _stream = respond.send_response(Response::new(()), false).expect("it is open");
+        // The connection sends the headers while it waits.
+        timeout(millis(10), connection.accept()).await.expect_err("there is only one call");
+        drop(connection);
+    });
+    let (mut sender, connection) = h2::client::handshake(near).await.expect("HTTP/2");
+    let connecting = tokio::spawn(connection);
+    let request = Request::get("http://a.test/").body(()).expect("it is valid");
+    let response = sender.send_request(request, true).expect("it is open").0.await;
+    let mut reader = ResponseReader::new(response.expect("the server responds")).expect("no error");
+    serving.await.expect("no panic");
+    let failure = reader.status(&"a".into()).await.expect_err("the connection is closed");
+    assert!(matches!(failure.error, Error::Lost { .. }), "{failure:?}");
+    connecting.abort();
+}

@@ -462,3 +462,42 @@ impl Drop for Membership {
         drop(self.commands.push(Command::Leave(self.number)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::client_watch::LaggingWatches;
+    use super::*;
+    use client::Config;
+    use fake_server::FakeServer;
+    use tokio::sync::mpsc::channel;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_watcher_of_a_disconnected_client_is_not_kept() {
+        let server = FakeServer::default();
+        let client = Config::in_process(move || server.open()).connect().expect("valid settings");
+        let watches = Arc::new(Watches::new(client, "", Arc::default()));
+        let range = WatchRange { key: "a".into(), end: Bytes::new(), prev_kv: false };
+        for (is_connected, has_space) in [(true, true), (false, true), (false, false)] {
+            let (sender, mut frames) = channel(1);
+            if !is_connected {
+                frames.close();
+            }
+            let watch = ClientWatch {
+                number: 1,
+                id: 1,
+                next_revision: 1,
+                no_put: false,
+                no_delete: false,
+                wants_progress: false,
+                is_created: true,
+                has_ended: Arc::default(),
+                lagging_watches: LaggingWatches::default(),
+                sender,
+                space: None,
+            };
+            let mut group = Group::new(Commands::default());
+            group.keep(&watches, &range, watch, has_space);
+            assert_eq!(group.is_empty(), !is_connected);
+        }
+    }
+}

@@ -180,3 +180,21 @@ async fn spans_that_the_collector_rejects_are_logged() {
         assert!(warnings.iter().all(|line| line.ends_with(" rejected=2 error=\"too old\"")));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn dropped_spans_are_logged_once_per_interval() {
+    let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(1)];
+    let _interval = SPAN_INTERVAL.set(millis(700));
+    let logs = testkit::Logs::record("quorate_serve");
+    let (tracer, exporter) = start(collector(true).0);
+    for calls in [5, 4] {
+        end_calls(&tracer, calls);
+        sleep(millis(100)).await;
+    }
+    let warnings = logs.take(tracing::Level::WARN);
+    assert!(warnings.len() == 1 && warnings[0].ends_with(" dropped=2"), "{warnings:?}");
+    sleep(millis(700)).await;
+    let warnings = logs.take(tracing::Level::WARN);
+    assert!(warnings.len() == 1 && warnings[0].ends_with(" dropped=1"), "{warnings:?}");
+    exporter.end().await;
+}
