@@ -103,8 +103,11 @@ mod tests {
                 Settings { outputs: vec![Output::File(path.clone())], ..Settings::default() };
             let outputs = output::open(&settings).unwrap_or_else(|error| panic!("{error}"));
             *log.write().expect("no panic") = State { level, outputs };
-            refresh_levels();
-            with_default(&dispatch, write);
+            with_default(&dispatch, || {
+                // If the process has only one subscriber, `tracing` reads the levels from that of the calling thread.
+                refresh_levels();
+                write();
+            });
             let text = fs::read_to_string(&path).expect("a log");
             fs::remove_file(&path).expect("it is there");
             text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
