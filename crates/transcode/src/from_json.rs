@@ -338,6 +338,19 @@ mod tests {
     }
 
     #[test]
+    fn a_field_that_is_repeated_after_another_field_is_rejected() {
+        let text = r#"{"key":"YQ==","value":"","key":"Yg=="}"#;
+        let want = "proto: (line 1:26): duplicate field \"key\"";
+        assert_eq!(read::<pb::PutRequest>("etcdserverpb.PutRequest", text), Err(want.to_owned()));
+    }
+
+    #[test]
+    fn base64_lines_can_end_with_cr_lf() {
+        let request = range(r#"{"key":"YWFh\r\nYmJi\r\n"}"#).unwrap();
+        assert_eq!(&request.key[..], b"aaabbb");
+    }
+
+    #[test]
     fn unknown_lists_are_ignored() {
         for list in ["[]", "[1, 2]", r#"[["a"], {"b": [null]}]"#] {
             let found = range(&format!(r#"{{"unknown": {list}, "limit": 5}}"#));

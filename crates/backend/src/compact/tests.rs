@@ -339,3 +339,46 @@ fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     store.flush();
     assert_eq!(rewrite_all(&mut store), [(0, 1, 2), (2, 2, 0)]);
 }
+
+/// Otherwise, the deleted key would exist again after a restart.
+#[test]
+fn a_deletion_is_kept_while_any_older_file_has_the_value() {
+    struct Compacted;
+    impl Liveness for Compacted {
+        fn index(&self) -> u64 {
+            0
+        }
+
+        fn compacted_to(&self) -> i64 {
+            6
+        }
+
+        fn is_live(&self, _: &[u8], revision: Revision) -> bool {
+            ![1, 4, 5].contains(&revision.main)
+        }
+    }
+    let mut store = TestStore::new(OPTIONS);
+    // The first segment has the deleted value. The second one has no unused records.
+    assert_eq!([100, 900, 900].map(|bytes| store.put(bytes).segment), [0, 0, 1]);
+    let key = KeyValue { key: b"k", ..KeyValue::default() }.encode();
+    let deletion = store.opened.store.put(Revision { main: 4, sub: 0 }, true, &key);
+    store.opened.store.commit(4, 1);
+    store.locations.push(deletion);
+    assert_eq!([deletion.segment, store.put(900).segment, store.put(100).segment], [2, 2, 3]);
+    store.flush();
+    for main in [1, 4, 5] {
+        store.mark_unused(main);
+    }
+    let result = store.opened.compactor.step(&Compacted, 10_000).unwrap();
+    assert!(matches!(result, Step::Done { .. }), "{result:?}");
+
+    let restarted = TestStore::reopen(Arc::new(store.fs.crash(0)), OPTIONS);
+    let mut records = Vec::new();
+    let pin = restarted.opened.reader.pin();
+    pin.for_each(|key, _| {
+        records.extend(RevisionKey::parse(key).map(|(at, is_deletion)| (at.main, is_deletion)));
+        Ok::<_, Error>(())
+    })
+    .unwrap();
+    assert_eq!(records, [(1, false), (2, false), (3, false), (4, true), (6, false)]);
+}

@@ -219,7 +219,9 @@ fn is_closed(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{POD_LOST_TIME, POD_STOPPED_TIME, PeerPort, peer_port, pod_name};
+    use super::{
+        POD_LOST_TIME, POD_STOPPED_TIME, PeerPort, peer_port, pod_name, wait_until_stopped,
+    };
     use crate::testing::{TestServer, millis};
     use api::etcdserverpb::{
         Member, MemberListResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -229,6 +231,7 @@ mod tests {
     use std::time::Duration;
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
     use tokio::runtime::{Builder, Runtime};
+    use tokio::time::{Instant, sleep};
 
     /// Sets the members of the next list.
     fn set_members(test_server: &TestServer, members: &[(u64, &str, &str)]) {
@@ -347,6 +350,31 @@ mod tests {
         let ended = test_server.run(&words, "");
         assert!(ended.errors.contains("db-1 still runs"), "{ended:?}");
         assert_eq!(test_server.server.requests::<MemberRemoveRequest>("MemberRemove"), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_starts_again_after_a_pod_has_restarted() {
+        let _limit = POD_STOPPED_TIME.set(millis(2000));
+        let member = |url| Member { peer_urls: vec![url], ..Member::default() };
+        let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let open = format!("http://{}", other.local_addr().expect("a listener has an address"));
+        let (socket, restarting) = closed_port();
+        // The socket reserves the port before and after the pod listens on it.
+        socket.set_reuseaddr(true).expect("the option exists");
+        let (surplus, remaining) = (member(restarting), member(open));
+        let restart = async {
+            sleep(millis(1100)).await;
+            let address = socket.local_addr().expect("it is bound");
+            let pod = TcpListener::bind(address).await.expect("the port is reserved");
+            sleep(millis(1000)).await;
+            drop(pod);
+            Instant::now()
+        };
+        let (surplus, remaining) = ([&surplus], [&remaining]);
+        let waiting = wait_until_stopped(&surplus, &remaining, Instant::now() + millis(60_000));
+        let (result, stopped_at) = tokio::join!(waiting, restart);
+        assert_eq!(result, Ok(()));
+        assert!(stopped_at.elapsed() >= millis(2000), "{:?}", stopped_at.elapsed());
     }
 
     /// Returns a listener that responds to no connection, and the connection that fills its queue.

@@ -383,6 +383,30 @@ mod tests {
         assert_eq!((ended.code, ended.errors), (3, format!("{compacted}\n{end}\n")));
     }
 
+    #[test]
+    fn a_later_watch_continues_after_a_running_one_is_canceled() {
+        let test_server = TestServer::start();
+        let server = test_server.server.clone();
+        let compaction = std::thread::spawn(move || {
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while server.requests::<WatchRequest>("Watch").len() < 2 && Instant::now() < deadline {
+                std::thread::yield_now();
+            }
+            // Only the first watch still needs revision 2.
+            server.compact(3);
+            for value in ["0", "1", "2"] {
+                server.put("b", value);
+            }
+        });
+        let output = Output::default();
+        let lines = Cursor::new("watch a --rev 2\nwatch b --rev 3\n");
+        let input = Box::new(BufReader::new(lines.chain(EndAfter(output.clone(), "PUT\nb\n2\n"))));
+        let ended = test_server.run_with_io(&["watch", "-i"], input, output);
+        compaction.join().expect("the thread does not panic");
+        assert!(ended.errors.contains("required revision has been compacted"), "{ended:?}");
+        assert_eq!(ended.output, "PUT\nb\n1\nPUT\nb\n2\n");
+    }
+
     /// Starts a watch for each of these keys.
     async fn watch_keys(server: &FakeServer, keys: &[&str]) -> Vec<WatchWithCommand> {
         let mut watches = Vec::new();

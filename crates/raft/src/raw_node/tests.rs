@@ -79,3 +79,20 @@ fn the_old_names_of_methods_still_work() {
     node.step(message).expect("a newer leader");
     assert_eq!(states(&node), (false, false, true));
 }
+
+#[test]
+fn an_old_membership_change_does_not_alter_a_snapshot_that_is_being_stored() {
+    let config = Config { id: 1, ..Config::default() };
+    let mut node = RawNode::new(config, MemoryStorage::new()).expect("a valid start");
+    let conf_state = Some(ConfState { voters: vec![1, 2], ..ConfState::default() });
+    let metadata = Some(SnapshotMetadata { conf_state, index: Some(7), term: Some(3) });
+    let snapshot = Some(Snapshot { data: None, metadata });
+    let message = Message { term: Some(3), snapshot, ..local(MessageType::MsgSnap, 2) };
+    node.step(message).expect("a valid snapshot");
+    assert!(node.ready().snapshot.is_some());
+    // Member 3 was added and removed again before the snapshot.
+    let kind = Some(ConfChangeType::ConfChangeAddNode.into());
+    let changes = vec![raftpb::ConfChangeSingle { r#type: kind, node_id: Some(3) }];
+    let addition = ConfChangeV2 { changes, ..ConfChangeV2::default() };
+    assert_eq!(node.apply_conf_change(&addition).expect("a valid change").voters, [1, 2]);
+}

@@ -288,4 +288,18 @@ mod tests {
         assert!(buffer.record_result(None) && !buffer.record_result(None));
         assert_eq!(buffer.check(), Ok(()));
     }
+
+    #[test]
+    fn the_rest_of_a_failed_write_is_written_before_newer_lines() {
+        let buffer = Buffer::new("m", false);
+        add(&buffer, Importance::High, 1);
+        let rest = buffer.take_now().split_off(10);
+        add(&buffer, Importance::High, 2);
+        // A closed buffer does not wait for the write period.
+        buffer.close();
+        let mut lines = rest.clone();
+        assert!(buffer.take(&mut lines));
+        assert_eq!(lines, rest);
+        assert_eq!(numbers(&buffer), [2]);
+    }
 }

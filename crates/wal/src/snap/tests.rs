@@ -308,3 +308,15 @@ fn a_received_database_survives_every_crash() {
         assert!(left.unwrap() == image, "seed {seed}");
     }
 }
+
+/// A second snapshot can arrive while the member installs the first one.
+#[test]
+fn the_database_of_a_newer_snapshot_is_not_released() {
+    let (fs, snapshotter) = snapshotter();
+    for index in [0x10, 0x20, 0x30] {
+        snapshotter.save_db_from(&mut &b"image"[..], index).unwrap();
+    }
+    snapshotter.release_snap_dbs(0x20).unwrap();
+    let names = fs.read_dir(Path::new("/snap")).unwrap();
+    assert_eq!(names, ["0000000000000020.snap.db", "0000000000000030.snap.db"]);
+}

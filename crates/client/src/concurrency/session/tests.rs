@@ -83,3 +83,20 @@ async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
     session.close().await.expect("the server responds");
     assert_eq!(keys(&server).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn all_requests_of_a_session_wait_for_a_slow_release() {
+    let server = FakeServer::default();
+    let session = Session::new(&connect(&server), 60).await.expect("the server responds");
+    let other = Session::new(&connect(&server), 60).await.expect("the server responds");
+    let lock = session.lock("a").await.expect("the lock is free");
+    server.set_next_outcome("Txn", Outcome::Delay(millis(1000)));
+    drop(lock);
+    // The release reaches the server before the clock advances.
+    sleep(millis(1)).await;
+    let (first, second) = tokio::join!(session.lock("b"), session.lock("a"));
+    let _locks = (first.expect("the lock is free"), second.expect("the lock was released"));
+    sleep(millis(2000)).await;
+    let attempt = other.try_lock("a").await.expect("the server responds");
+    assert!(attempt.is_none(), "two sessions hold the lock");
+}

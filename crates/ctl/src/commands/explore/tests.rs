@@ -10,6 +10,7 @@ use api::quoratepb::{
 use bytes::Bytes;
 use client::{Client, Config, Error};
 use fake_server::{FakeServer, Outcome};
+use prost::Message as _;
 use std::net::TcpListener;
 use std::time::Duration;
 use tokio::task::yield_now;
@@ -262,4 +263,18 @@ fn the_server_explains_errors() {
         let ended = test_server.run(words, "");
         assert_eq!((ended.code, ended.errors), (code, format!("Error: {text}\n")), "{words:?}");
     }
+}
+
+#[test]
+fn the_results_of_all_responses_to_a_search_are_printed() {
+    let test_server = TestServer::start();
+    let responses = [key(b"/a", 2, 1), key(b"/b", 3, 4)]
+        .map(|entry| SearchResponse { entries: vec![entry], ..<_>::default() }.encode_to_vec());
+    test_server.server.set_next_outcome("Search", Outcome::Respond(responses.to_vec()));
+    let want = [
+        "KEYS  SIZE  REVISION  NAME\n",
+        "       1 B         2  /a\n",
+        "       4 B         3  /b\n",
+    ];
+    assert_eq!(test_server.succeed(&["search", "x"], ""), want.concat());
 }
