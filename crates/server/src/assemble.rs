@@ -8,6 +8,7 @@ use crate::boot::bootstrap::Booted;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::rejected_requests::RejectedRequests;
+use crate::requests::apply_lag::ApplyLag;
 use crate::requests::ids::IdGenerator;
 use crate::requests::waiters::Waiters;
 use crate::shared::{Clock, LastSnapshot, PublishedRaftState, Shared};
@@ -133,6 +134,7 @@ fn shared_state(
         cluster_id: booted.cluster_id,
         ids,
         waiters: Waiters::new(Arc::clone(&metrics)),
+        apply_lag: ApplyLag::default(),
         inbox,
         apply,
         views: booted.restored.views.clone(),

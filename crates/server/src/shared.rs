@@ -7,6 +7,7 @@ use crate::lease_audit::LeaseAudit;
 use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
 use crate::rejected_requests::RejectedRequests;
+use crate::requests::apply_lag::ApplyLag;
 use crate::requests::ids::IdGenerator;
 use crate::requests::waiters::Waiters;
 use crate::stages::inputs::{ApplyRequest, Inbox};
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     pub metrics: Arc<Metrics>,
     pub ids: IdGenerator,
     pub waiters: Waiters,
+    pub apply_lag: ApplyLag,
     /// The queue of the driver.
     pub inbox: Inbox,
     /// The queue of the apply stage for requests other than entries.

@@ -1,6 +1,7 @@
 //! The requests that clients and other members can make to a member: proposals, reads, leases, membership changes and
 //! status. Most of them are methods of [`crate::Server`].
 
+pub(crate) mod apply_lag;
 pub(crate) mod downgrade;
 pub(crate) mod forward;
 pub(crate) mod ids;

@@ -1,6 +1,6 @@
 //! Proposes requests: appends them to the log, and returns the result once this member has applied them.
 //!
-//! A request is rejected before it enters the log if too many entries wait to be applied, if it is too large, or if the
+//! A request is rejected before it enters the log if the apply stage lags (`apply_lag.rs`), if it is too large, or if the
 //! member stops. After that, it can be applied even if its client receives an error, such as a timeout.
 
 mod older_members;
@@ -16,12 +16,6 @@ use crossbeam_channel::TrySendError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-
-limits::limit! {
-    /// Maximum number of entries that are committed and not yet applied; with more, requests are rejected, as in etcd.
-    /// Clients would wait longer than their timeout.
-    const APPLY_LAG_MAX: u64 = 5000, least 1;
-}
 
 impl Server {
     /// Appends a request to the log, and waits until this member has applied it.
@@ -95,7 +89,7 @@ impl Shared {
         waiter: Waiter,
         input: impl FnOnce(u64, Bytes) -> Input,
     ) -> u64 {
-        if self.committed() > self.applied_index() + APPLY_LAG_MAX.get() {
+        if self.apply_lag.is_too_long(self.committed(), self.applied_index(), || self.now()) {
             let data = apply::encode_request(&request);
             let answer = Err(api::Error::TooManyRequests.into());
             waiter(Outcome { data, ..Outcome::at_once(answer) });
@@ -166,6 +160,7 @@ pub(crate) async fn result_of(result: oneshot::Receiver<RequestResult>) -> Reque
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::requests::apply_lag::{APPLY_DELAY_MAX, APPLY_LAG_MAX};
     use crate::simulated::testing::{SingleMember, put};
     use std::sync::atomic::Ordering;
 
@@ -211,11 +206,15 @@ mod tests {
     fn requests_are_rejected_while_too_many_entries_are_not_applied() {
         let _limit = APPLY_LAG_MAX.set(3);
         let mut single = SingleMember::start(Config::default());
+        // Returns the error of the second of two requests, between which no entry is applied.
         let mut submit = |lag| {
             let shared = single.member.shared();
             shared.raft.committed.store(shared.applied_index() + lag, Ordering::Release);
+            let first = single.submit(put("key", "value"));
+            single.advance_clock(APPLY_DELAY_MAX.get() * 2);
             let result = single.submit(put("key", "value"));
             single.settle();
+            first.try_recv().expect("it has a result").expect("it was applied");
             result.try_recv().expect("it was applied or rejected").err()
         };
         assert_eq!(submit(3), None);

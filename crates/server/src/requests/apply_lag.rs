@@ -1,0 +1,77 @@
+//! Decides whether the apply stage lags so far behind that new requests must be rejected.
+//!
+//! etcd rejects requests while more than 5,000 committed entries are not applied. Here, one sync can commit more entries
+//! than that if there are many clients, and they are applied within milliseconds. The rejected clients would retry at
+//! once, and take processor time from the others. So requests are rejected only if the lag also lasts.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+limits::limit! {
+    /// Number of committed entries that can wait for the apply stage for any time, as in etcd. With more, requests are
+    /// rejected after `APPLY_DELAY_MAX`, because clients would wait longer than their timeout.
+    pub(super) const APPLY_LAG_MAX: u64 = 5000, least 1;
+    /// Time for which requests are still accepted while more than `APPLY_LAG_MAX` entries wait for the apply stage. It is
+    /// enough to apply the puts of 50,000 clients. With more, a member whose apply stage is slow collects more requests.
+    pub(super) const APPLY_DELAY_MAX: Duration = Duration::from_millis(500), least Duration::from_millis(1);
+}
+
+/// The backlog that was last found to be longer than `APPLY_LAG_MAX`.
+#[derive(Debug, Default)]
+pub(crate) struct ApplyLag(Mutex<Backlog>);
+
+#[derive(Debug, Default)]
+struct Backlog {
+    /// The commit index at the time `since`.
+    last_index: u64,
+    since: Duration,
+}
+
+impl ApplyLag {
+    /// Returns true if a new request must be rejected. Without a long backlog, this needs no lock and no clock.
+    pub(crate) fn is_too_long(
+        &self,
+        committed: u64,
+        applied: u64,
+        now: impl FnOnce() -> Duration,
+    ) -> bool {
+        if committed <= applied + APPLY_LAG_MAX.get() {
+            return false;
+        }
+        let now = now();
+        let mut backlog = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if applied >= backlog.last_index {
+            *backlog = Backlog { last_index: committed, since: now };
+        }
+        now.saturating_sub(backlog.since) > APPLY_DELAY_MAX.get()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_too_long(lag: &ApplyLag, committed: u64, applied: u64, millis: u64) -> bool {
+        lag.is_too_long(committed, applied, || Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn a_long_backlog_is_accepted_for_a_limited_time() {
+        let _limits = (APPLY_LAG_MAX.set(3), APPLY_DELAY_MAX.set(Duration::from_millis(10)));
+        let lag = ApplyLag::default();
+        assert!(!is_too_long(&lag, 10, 0, 100));
+        assert!(!is_too_long(&lag, 20, 5, 110));
+        assert!(is_too_long(&lag, 20, 9, 111));
+        assert!(is_too_long(&lag, 13, 9, 111));
+        assert!(!is_too_long(&lag, 12, 9, 111), "a short backlog can wait for any time");
+    }
+
+    #[test]
+    fn a_backlog_that_is_applied_quickly_can_be_long_all_the_time() {
+        let _limits = (APPLY_LAG_MAX.set(3), APPLY_DELAY_MAX.set(Duration::from_millis(10)));
+        let lag = ApplyLag::default();
+        for round in 0..10 {
+            assert!(!is_too_long(&lag, (round + 1) * 100, round * 100, round * 10), "{round}");
+        }
+    }
+}
