@@ -363,7 +363,6 @@ mod tests {
     use crate::simulated::testing::{SingleMember, enable_auth, put};
     use api::etcdserverpb::LeaseGrantRequest;
     use member::InitialCluster;
-    use std::sync::atomic::Ordering;
     use std::sync::{Arc, Mutex};
     use testkit::Logs;
     use tracing::Level;
@@ -571,8 +570,7 @@ mod tests {
         let (_dir, running) = other.start_follower().await;
         let single = with_leases([1000], Config { lease_checkpoints: true, ..Config::default() });
         single.advance_clock(Duration::from_secs(301));
-        // The member rejects requests because too many entries are not applied.
-        single.member.shared().raft.committed.store(u64::MAX, Ordering::Release);
+        single.reject_requests();
         let logs = Logs::record("quorate_server");
         checkpoint(&single.handle(&running)).await;
         let error = api::Error::TooManyRequests.text();
