@@ -16,6 +16,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The file system of the machine. It has no state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +34,7 @@ impl Fs for OsFs {
             OpenMode::CreateNew => _ = options.write(true).create_new(true),
         }
         let file = options.open(path).map_err(|e| Error::new(Operation::Open, path, e))?;
-        Ok(Box::new(OsFile { file, path: path.to_owned() }))
+        Ok(Box::new(OsFile::new(file, path)))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
@@ -113,6 +114,7 @@ struct OsFile {
     file: fs::File,
     /// The name by which the file was opened, for errors. The file can have been renamed since.
     path: PathBuf,
+    is_locked: AtomicBool,
 }
 
 limits::limit! {
@@ -126,6 +128,24 @@ fn may_reserve(missing: u64, free_bytes: u64) -> bool {
 }
 
 impl OsFile {
+    fn new(file: fs::File, path: &Path) -> Self {
+        Self { file, path: path.to_owned(), is_locked: AtomicBool::new(false) }
+    }
+
+    /// Sets an open file description lock for the whole file. `kind` is `F_WRLCK` or `F_UNLCK`.
+    fn set_lock(&self, kind: libc::c_int) -> nix::Result<()> {
+        let whole_file = libc::flock {
+            l_type: to_short(kind),
+            l_whence: to_short(libc::SEEK_SET),
+            l_start: 0,
+            l_len: 0,
+            l_pid: 0,
+        };
+        fcntl(&self.file, FcntlArg::F_OFD_SETLK(&whole_file))?;
+        self.is_locked.store(kind == libc::F_WRLCK, Ordering::Relaxed);
+        Ok(())
+    }
+
     fn failed(&self, operation: Operation, source: impl Into<io::Error>) -> Error {
         Error::new(operation, &self.path, source.into())
     }
@@ -140,6 +160,16 @@ impl OsFile {
             end += step as u64;
         }
         Ok(())
+    }
+}
+
+impl Drop for OsFile {
+    fn drop(&mut self) {
+        // Closing the file is not enough while another thread starts a program: until its `exec`, the child process has
+        // a copy of the descriptor, and keeps the lock.
+        if *self.is_locked.get_mut() {
+            let _ = self.set_lock(libc::F_UNLCK);
+        }
     }
 }
 
@@ -220,15 +250,8 @@ impl File for OsFile {
     }
 
     fn try_lock(&self) -> Result<()> {
-        let whole_file = libc::flock {
-            l_type: to_short(libc::F_WRLCK),
-            l_whence: to_short(libc::SEEK_SET),
-            l_start: 0,
-            l_len: 0,
-            l_pid: 0,
-        };
-        let locked = match fcntl(&self.file, FcntlArg::F_OFD_SETLK(&whole_file)) {
-            Ok(_) => return Ok(()),
+        let locked = match self.set_lock(libc::F_WRLCK) {
+            Ok(()) => return Ok(()),
             // The kernel or file system has no such locks. Like etcd, use `flock`.
             Err(Errno::EINVAL | Errno::ENOSYS) => self.file.try_lock().map_err(io::Error::from),
             Err(e) => Err(io::Error::from(e)),
@@ -262,6 +285,17 @@ mod tests {
         assert!(second.try_lock().unwrap_err().is_locked());
         drop(first);
         second.try_lock().unwrap();
+    }
+
+    #[test]
+    fn a_lock_is_released_although_a_copy_of_its_descriptor_is_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let first = OsFile::new(fs::File::create(&path).unwrap(), &path);
+        first.try_lock().unwrap();
+        let _copy = first.file.try_clone().unwrap();
+        drop(first);
+        OsFs.open(&path, OpenMode::Write).unwrap().try_lock().unwrap();
     }
 
     #[test]
@@ -362,7 +396,7 @@ mod tests {
         let path = dir.path().join("f");
         fs::write(&path, b"abc").unwrap();
         let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
-        let file = OsFile { file, path: path.clone() };
+        let file = OsFile::new(file, &path);
         for len in [2, (1 << 20) + 3, (2 << 20) + 7] {
             file.allocate_by_writing(len).unwrap();
             let content = OsFs.read(&path).unwrap();
