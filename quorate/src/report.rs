@@ -160,14 +160,7 @@ impl SettingsLine {
         let data_dir = config.data_dir.display().to_string();
         let local_address = config.local_address.map(|address| address.to_string());
         let duration = |duration| json!(server::go_duration(duration));
-        let kept = match config.auto_compaction {
-            None => std::time::Duration::ZERO,
-            Some(server::AutoCompaction::Periodic(period)) => period,
-            // Compat: revisions are logged as nanoseconds.
-            Some(server::AutoCompaction::Revision(kept)) => {
-                std::time::Duration::from_nanos(kept.unsigned_abs())
-            }
-        };
+        let kept = retention(config.auto_compaction);
         // Compat: both are logged only for a new member, because they have no effect on an existing
         // one.
         let (initial_cluster, token) = match is_initialized {
@@ -255,6 +248,17 @@ impl SettingsLine {
     /// Writes the line.
     pub fn log(self) {
         log::write(Severity::Info, "starting an etcd server", self.fields);
+    }
+}
+
+/// Returns the history that the automatic compaction keeps. Compat: revisions are logged as nanoseconds.
+fn retention(compaction: Option<server::AutoCompaction>) -> std::time::Duration {
+    match compaction {
+        None => std::time::Duration::ZERO,
+        Some(server::AutoCompaction::Periodic(period)) => period,
+        Some(server::AutoCompaction::Revision(kept)) => {
+            std::time::Duration::from_nanos(kept.unsigned_abs())
+        }
     }
 }
 
