@@ -6,6 +6,7 @@ use crate::{Client, Result};
 use api::quoratepb as pb;
 
 const ACTIVITY: Method = Method::repeatable("/quoratepb.Usage/Activity");
+const LEASE_CLIENTS: Method = Method::repeatable("/quoratepb.Usage/LeaseClients");
 const STORAGE: Method = Method::repeatable("/quoratepb.Usage/Storage");
 
 impl Client {
@@ -17,6 +18,17 @@ impl Client {
     /// The errors of every call.
     pub async fn activity(&self, request: &pb::ActivityRequest) -> Result<pb::ActivityResponse> {
         self.caller().unary(ACTIVITY, request).await
+    }
+
+    /// Returns the clients of the contacted member that have recently granted or renewed the requested leases.
+    ///
+    /// # Errors
+    /// The errors of every call.
+    pub async fn lease_clients(
+        &self,
+        request: &pb::LeaseClientsRequest,
+    ) -> Result<pb::LeaseClientsResponse> {
+        self.caller().unary(LEASE_CLIENTS, request).await
     }
 
     /// Returns the prefixes that need the most space in the store.

@@ -88,6 +88,7 @@ methods! {
     ExploreUndo "quoratepb.Explore/Undo" Unary Reject CheckedLater;
     UsageActivity "quoratepb.Usage/Activity" Unary Serve Admin;
     UsageStorage "quoratepb.Usage/Storage" Unary Serve Admin;
+    UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin;
 }
 
 /// The number of methods at the start of the table that are fast calls (`fast_calls`). Each

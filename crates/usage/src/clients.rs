@@ -8,11 +8,13 @@
 //! which is cheaper than collecting the figures of a single request.
 
 use crate::figures::{Counters, Figures, Ids, Work};
+use crate::leases::RecentLeases;
 use crate::table::{Loads, Row, ShardLimits, Table, hash_name, id};
 use crate::tables::Tables;
+use api::quoratepb::LeaseClient;
 use foldhash::fast::RandomState;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -39,6 +41,12 @@ impl Client {
         connections.next += 1;
         connections.open.insert(number, Arc::clone(&connection));
         Self { clients: Arc::clone(clients), number, connection }
+    }
+
+    /// Records that `user` has granted or renewed a lease on this connection. Needs no lock and no allocation.
+    #[inline]
+    pub fn record_lease(&self, lease: i64, user: &str) {
+        self.connection.leases.record(lease, user_id(&self.clients.hasher, user));
     }
 
     /// Counts work.
@@ -81,6 +89,7 @@ struct Connection {
     /// `None` for a client on this machine that does not use the network.
     address: Option<SocketAddr>,
     state: Mutex<State>,
+    leases: RecentLeases,
 }
 
 /// The figures of a connection.
@@ -112,8 +121,8 @@ impl Connection {
     fn new(address: Option<SocketAddr>, hasher: &RandomState) -> Self {
         let canonical =
             |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        let mut connection =
-            Self { id: 0, address: address.map(canonical), state: Mutex::default() };
+        let (state, leases) = Default::default();
+        let mut connection = Self { id: 0, address: address.map(canonical), state, leases };
         connection.id = id(hash_name(hasher, &connection.host()));
         connection
     }
@@ -190,6 +199,7 @@ impl State {
 }
 
 /// Returns the id of a user; 0 if there is none.
+#[inline]
 fn user_id(hasher: &RandomState, user: &str) -> u32 {
     if user.is_empty() { 0 } else { id(hash_name(hasher, user.as_bytes())) }
 }
@@ -276,6 +286,28 @@ impl Clients {
         let connections = self.connections();
         connections.open.values().for_each(|open| visit(open.id, &open.host()));
         self.closed.visit(|hash, row| visit(id(hash), &row.name));
+    }
+
+    /// Implements [`crate::Usage::lease_clients`].
+    pub(crate) fn lease_clients<'a>(
+        &self,
+        leases: &[i64],
+        users: impl Iterator<Item = &'a str>,
+        limit: usize,
+    ) -> Vec<LeaseClient> {
+        let leases: HashSet<i64> = leases.iter().copied().collect();
+        let users: HashMap<u32, &str> =
+            users.map(|user| (user_id(&self.hasher, user), user)).collect();
+        let connections = self.connections();
+        let rows = connections.open.values().flat_map(|open| {
+            let requested = open.leases.iter().filter(|(lease, _)| leases.contains(lease));
+            requested.map(|(lease, user)| LeaseClient {
+                lease,
+                client: String::from_utf8_lossy(&open.name()).into_owned(),
+                user: users.get(&user).copied().unwrap_or_default().to_owned(),
+            })
+        });
+        rows.take(limit).collect()
     }
 
     fn connections(&self) -> MutexGuard<'_, Connections> {

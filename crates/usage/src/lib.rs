@@ -13,6 +13,7 @@
 
 mod clients;
 mod figures;
+mod leases;
 pub mod prefix;
 mod report;
 mod table;

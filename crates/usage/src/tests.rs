@@ -218,3 +218,39 @@ fn the_figures_equal_a_plain_count() {
         assert_eq!(row.writes, client_counts[usize::from(port)]);
     }
 }
+
+/// Returns the clients of leases as "lease address user".
+fn lease_clients(usage: &Usage, leases: &[i64], limit: usize) -> Vec<String> {
+    let rows = usage.lease_clients(leases, ["ann", "bob"], limit).into_iter();
+    rows.map(|row| format!("{} {} {}", row.lease, row.client, row.user)).collect()
+}
+
+#[test]
+fn a_lease_has_the_open_connections_that_use_it() {
+    let usage = Usage::default();
+    let [first, second] = [1, 2].map(|host| usage.connect(address(host, 7)));
+    // The connection of a proxy has several users.
+    first.record_lease(1, "ann");
+    first.record_lease(2, "bob");
+    second.record_lease(1, "");
+    assert_eq!(lease_clients(&usage, &[1], 9), ["1 10.0.0.1:7 ann", "1 10.0.0.2:7 "]);
+    assert_eq!(lease_clients(&usage, &[1], 1), ["1 10.0.0.1:7 ann"]);
+    assert_eq!(lease_clients(&usage, &[0, 2, 3], 9), ["2 10.0.0.1:7 bob"]);
+    drop(first);
+    second.record_lease(1, "bob");
+    assert_eq!(lease_clients(&usage, &[1, 2], 9), ["1 10.0.0.2:7 bob"]);
+}
+
+#[test]
+fn a_connection_remembers_four_leases() {
+    let usage = Usage::default();
+    let client = usage.connect(None);
+    let known_after = |leases: &[i64]| {
+        leases.iter().for_each(|lease| client.record_lease(*lease, ""));
+        let rows = usage.lease_clients(&[1, 2, 3, 4, 5], [], 9);
+        rows.iter().map(|row| row.lease).collect::<Vec<_>>()
+    };
+    assert_eq!(known_after(&[1, 2, 2, 2, 2, 3, 4]), [1, 2, 3, 4], "renewals need no slot");
+    assert_eq!(known_after(&[5]), [5, 2, 3, 4]);
+    assert_eq!(known_after(&[1]), [5, 1, 3, 4], "a renewal adds a forgotten lease again");
+}

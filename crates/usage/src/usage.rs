@@ -2,6 +2,7 @@
 
 use crate::clients::{Client, Clients};
 use crate::figures::{Counter, Counters, Work};
+use api::quoratepb::LeaseClient;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -38,6 +39,18 @@ impl Usage {
     /// Starts a new period. [`Usage::activity`] can return the activity since this call. The totals are not reset.
     pub fn start_period(&self) {
         self.clients.start_period();
+    }
+
+    /// Returns up to `limit` open connections that have recently granted or renewed one of `leases`, the oldest
+    /// connection first. Connections store only a hash of a user's name, so the caller passes the names of all `users`.
+    #[must_use]
+    pub fn lease_clients<'a>(
+        &self,
+        leases: &[i64],
+        users: impl IntoIterator<Item = &'a str>,
+        limit: usize,
+    ) -> Vec<LeaseClient> {
+        self.clients.lease_clients(leases, users.into_iter(), limit)
     }
 
     /// Counts a read. `keys` is the number of keys that it has visited, and `bytes` is the size of the response.

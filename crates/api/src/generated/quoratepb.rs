@@ -829,6 +829,32 @@ pub struct Storage {
     #[prost(int64, tag = "5")]
     pub old_bytes: i64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseClientsRequest {
+    /// The IDs of the leases.
+    #[prost(int64, repeated, tag = "1")]
+    pub leases: ::prost::alloc::vec::Vec<i64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseClientsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// The oldest connection first. A lease can have several rows, or none.
+    #[prost(message, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<LeaseClient>,
+}
+/// An open connection that has granted or renewed a lease.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseClient {
+    #[prost(int64, tag = "1")]
+    pub lease: i64,
+    /// The client's address.
+    #[prost(string, tag = "2")]
+    pub client: ::prost::alloc::string::String,
+    /// The user of the last grant or renewal. Empty without authentication.
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 #[cfg(feature = "tonic")]
 pub mod usage_client {
@@ -954,6 +980,32 @@ pub mod usage_client {
             req.extensions_mut().insert(GrpcMethod::new("quoratepb.Usage", "Storage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the clients of this member that have granted or renewed leases. The member remembers the last four leases of
+        /// each open connection.
+        pub async fn lease_clients(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LeaseClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LeaseClientsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoratepb.Usage/LeaseClients",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoratepb.Usage", "LeaseClients"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -983,6 +1035,15 @@ pub mod usage_server {
             &self,
             request: tonic::Request<super::StorageRequest>,
         ) -> std::result::Result<tonic::Response<super::StorageResponse>, tonic::Status>;
+        /// Returns the clients of this member that have granted or renewed leases. The member remembers the last four leases of
+        /// each open connection.
+        async fn lease_clients(
+            &self,
+            request: tonic::Request<super::LeaseClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LeaseClientsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct UsageServer<T> {
@@ -1131,6 +1192,51 @@ pub mod usage_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StorageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoratepb.Usage/LeaseClients" => {
+                    #[allow(non_camel_case_types)]
+                    struct LeaseClientsSvc<T: Usage>(pub Arc<T>);
+                    impl<
+                        T: Usage,
+                    > tonic::server::UnaryService<super::LeaseClientsRequest>
+                    for LeaseClientsSvc<T> {
+                        type Response = super::LeaseClientsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LeaseClientsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::lease_clients(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LeaseClientsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

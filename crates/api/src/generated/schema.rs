@@ -579,7 +579,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.HistoryResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(130), repeated: true, oneof: None },
+        Field { number: 2, name: "revisions", json_name: "revisions", kind: Kind::Message(133), repeated: true, oneof: None },
         Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, repeated: false, oneof: None },
         Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, repeated: false, oneof: None },
     ] },
@@ -592,6 +592,18 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 6, name: "version", json_name: "version", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 7, name: "bytes", json_name: "bytes", kind: Kind::Int64, repeated: false, oneof: None },
         Field { number: 8, name: "deleted", json_name: "deleted", kind: Kind::Bool, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.LeaseClient", fields: &[
+        Field { number: 1, name: "lease", json_name: "lease", kind: Kind::Int64, repeated: false, oneof: None },
+        Field { number: 2, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
+        Field { number: 3, name: "user", json_name: "user", kind: Kind::String, repeated: false, oneof: None },
+    ] },
+    Message { name: "quoratepb.LeaseClientsRequest", fields: &[
+        Field { number: 1, name: "leases", json_name: "leases", kind: Kind::Int64, repeated: true, oneof: None },
+    ] },
+    Message { name: "quoratepb.LeaseClientsResponse", fields: &[
+        Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(128), repeated: true, oneof: None },
     ] },
     Message { name: "quoratepb.ListRequest", fields: &[
         Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -641,8 +653,8 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "quoratepb.StorageResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(133), repeated: true, oneof: None },
-        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(133), repeated: false, oneof: None },
+        Field { number: 2, name: "rows", json_name: "rows", kind: Kind::Message(136), repeated: true, oneof: None },
+        Field { number: 3, name: "total", json_name: "total", kind: Kind::Message(136), repeated: false, oneof: None },
     ] },
     Message { name: "quoratepb.UndoRequest", fields: &[
         Field { number: 1, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -664,7 +676,7 @@ pub static MESSAGES: &[Message] = &[
     ] },
     Message { name: "v3electionpb.CampaignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
-        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(140), repeated: false, oneof: None },
+        Field { number: 2, name: "leader", json_name: "leader", kind: Kind::Message(143), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.LeaderKey", fields: &[
         Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -680,14 +692,14 @@ pub static MESSAGES: &[Message] = &[
         Field { number: 2, name: "kv", json_name: "kv", kind: Kind::Message(121), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(140), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(143), repeated: false, oneof: None },
         Field { number: 2, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ProclaimResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignRequest", fields: &[
-        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(140), repeated: false, oneof: None },
+        Field { number: 1, name: "leader", json_name: "leader", kind: Kind::Message(143), repeated: false, oneof: None },
     ] },
     Message { name: "v3electionpb.ResignResponse", fields: &[
         Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(93), repeated: false, oneof: None },
@@ -756,16 +768,17 @@ pub static METHODS: &[Method] = &[
     Method { name: "grpc.health.v1.Health/List", request: 108, response: 109 },
     Method { name: "grpc.health.v1.Health/Watch", request: 106, response: 107 },
     Method { name: "quoratepb.Explore/History", request: 125, response: 126 },
-    Method { name: "quoratepb.Explore/List", request: 128, response: 129 },
-    Method { name: "quoratepb.Explore/Search", request: 131, response: 132 },
-    Method { name: "quoratepb.Explore/Undo", request: 136, response: 137 },
+    Method { name: "quoratepb.Explore/List", request: 131, response: 132 },
+    Method { name: "quoratepb.Explore/Search", request: 134, response: 135 },
+    Method { name: "quoratepb.Explore/Undo", request: 139, response: 140 },
     Method { name: "quoratepb.Usage/Activity", request: 123, response: 124 },
-    Method { name: "quoratepb.Usage/Storage", request: 134, response: 135 },
-    Method { name: "v3electionpb.Election/Campaign", request: 138, response: 139 },
-    Method { name: "v3electionpb.Election/Leader", request: 141, response: 142 },
-    Method { name: "v3electionpb.Election/Observe", request: 141, response: 142 },
-    Method { name: "v3electionpb.Election/Proclaim", request: 143, response: 144 },
-    Method { name: "v3electionpb.Election/Resign", request: 145, response: 146 },
-    Method { name: "v3lockpb.Lock/Lock", request: 147, response: 148 },
-    Method { name: "v3lockpb.Lock/Unlock", request: 149, response: 150 },
+    Method { name: "quoratepb.Usage/LeaseClients", request: 129, response: 130 },
+    Method { name: "quoratepb.Usage/Storage", request: 137, response: 138 },
+    Method { name: "v3electionpb.Election/Campaign", request: 141, response: 142 },
+    Method { name: "v3electionpb.Election/Leader", request: 144, response: 145 },
+    Method { name: "v3electionpb.Election/Observe", request: 144, response: 145 },
+    Method { name: "v3electionpb.Election/Proclaim", request: 146, response: 147 },
+    Method { name: "v3electionpb.Election/Resign", request: 148, response: 149 },
+    Method { name: "v3lockpb.Lock/Lock", request: 150, response: 151 },
+    Method { name: "v3lockpb.Lock/Unlock", request: 152, response: 153 },
 ];

@@ -23,6 +23,7 @@ pub(super) static TOP: Command = Command::leaf(
     "top --cluster # the load of all members, by client",
     "top --cluster --by prefix --sort written-bytes # the prefixes that grow, or change often",
     "top --once --interval 0 # the average since the start of the members",
+    "top --cluster --lease 694d77aa9e38260f # the client that holds a lock with this lease",
     "top --once -w json # for programs",
 ])
 .flags(&[
@@ -45,6 +46,7 @@ pub(super) static TOP: Command = Command::leaf(
     ]),
     Flag::new("interval", Kind::Duration, "2s", "time between two updates, from 100ms to 10m"),
     Flag::number("limit", "maximum number of rows").default("20"),
+    Flag::text("lease", "prints the clients that use the lease with this hexadecimal ID, and exits"),
     Flag::switch("once", "prints one table and exits, as without a terminal"),
 ])
 .only_in_quorate();

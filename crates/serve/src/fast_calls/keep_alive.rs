@@ -9,7 +9,7 @@ use super::request_queue::RequestQueue;
 use crate::caller::Caller;
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed_on_stream;
-use crate::grpc::lease::renew;
+use crate::grpc::lease::{record_client, renew};
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use bytes::Bytes;
 use grpc::Status;
@@ -57,6 +57,7 @@ impl KeepAlive {
             // Compat: the header has the revision from before the renewal.
             let header = Some(self.headers.at(self.server.revision()));
             if let Some(ttl) = self.server.try_lease_renew(id) {
+                record_client(&self.caller, id, None);
                 responder.send(CallResponse::KeepAlive(LeaseKeepAliveResponse { header, id, ttl }));
                 return;
             }
@@ -106,6 +107,7 @@ impl KeepAlive {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::Connection;
     use crate::fast_calls::watch::tests::unread_call;
     use crate::grpc::lease;
     use crate::methods::Method;
@@ -136,6 +138,20 @@ mod tests {
         stream.half_closed();
         let leases = &member.server.metrics().leases;
         assert_eq!((leases.renewed.get(), leases.receive_failures.get()), (1, 1));
+        member.server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn an_immediate_renewal_records_its_client() {
+        let (member, renewal) = member_with_lease().await;
+        let usage = &member.resources().usage;
+        let connection = Connection::default().with_usage(Some(usage.connect(None)));
+        let caller = Caller { connection: connection.into(), ..Caller::default() };
+        let (_client, responder) = unread_call().await;
+        let mut stream = KeepAlive::new(&member.server, caller, responder);
+        stream.message(renewal);
+        assert!(stream.queue.is_none());
+        assert_eq!(usage.lease_clients(&[1], [], 9).len(), 1);
         member.server.stop().await;
     }
 

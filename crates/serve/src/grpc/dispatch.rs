@@ -146,6 +146,7 @@ pub(super) fn handler(method: Method) -> Handler {
         Method::ExploreHistory => budgeted!(explore::history),
         Method::ExploreUndo => budgeted!(explore::undo),
         Method::UsageActivity => unary!(usage::activity),
+        Method::UsageLeaseClients => unary!(usage::lease_clients),
         Method::UsageStorage => unary!(usage::storage),
     }
 }

@@ -14,7 +14,7 @@ use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use grpc::{Code, Status};
-use server::{Error, Server};
+use server::{Error, Identity, Server};
 use tokio::sync::oneshot;
 
 limits::limit! {
@@ -29,13 +29,18 @@ pub(crate) async fn renew(
     caller: &Caller,
     id: i64,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    if server.is_auth_enabled() {
-        check_keys(server, caller, [id], AuthStore::check_write).await?;
-    }
+    let identity = if server.is_auth_enabled() {
+        Some(check_keys(server, caller, [id], AuthStore::check_write).await?)
+    } else {
+        None
+    };
     // Compat: the header has the revision from before the renewal.
     let header = Some(server.headers().at(server.revision()));
     let ttl = match server.lease_renew(id).await {
-        Ok(ttl) => ttl,
+        Ok(ttl) => {
+            record_client(caller, id, identity.as_ref());
+            ttl
+        }
         // Compat: for a missing lease, the time to live is 0.
         Err(Error::Api(api::Error::LeaseNotFound)) => 0,
         Err(error) => return Err(status(error)),
@@ -43,27 +48,35 @@ pub(crate) async fn renew(
     Ok(LeaseKeepAliveResponse { header, id, ttl })
 }
 
+/// Records the caller as a client of a lease, for the service Usage.
+#[inline]
+pub(crate) fn record_client(caller: &Caller, id: i64, identity: Option<&Identity>) {
+    if let Some(client) = &caller.connection.usage {
+        client.record_lease(id, identity.map_or("", |identity| identity.info().username));
+    }
+}
+
 /// Rejects the caller if `check` rejects it for a key that is attached to one of the leases.
-/// `check` is [`AuthStore::check_read`] or [`AuthStore::check_write`].
+/// `check` is [`AuthStore::check_read`] or [`AuthStore::check_write`]. Returns the user.
 pub(crate) async fn check_keys(
     server: &Server,
     caller: &Caller,
     leases: impl IntoIterator<Item = i64>,
     check: impl Fn(&AuthStore, AuthInfo<'_>, &Bytes, &Bytes) -> Result<(), api::Error>,
-) -> Result<(), Status> {
+) -> Result<Identity, Status> {
     // This detects changes of permissions during the checks. Compat: a signed token with an older
     // revision is rejected only by `check`, so it is accepted if the leases have no keys.
     let revision_before = server.auth().revision();
     let identity = caller.authenticated_user(server).await?;
     if server.auth().check_admin(identity.info()).is_ok() {
-        return Ok(());
+        return Ok(identity);
     }
     for id in leases {
         let (keys, auth) = (server.lease_keys(id).await.map_err(status)?, server.auth());
         keys.iter().try_for_each(|key| check(&auth, identity.info(), key, &Bytes::new()))?;
     }
     if server.auth().revision() == revision_before {
-        Ok(())
+        Ok(identity)
     } else {
         Err(api::Error::AuthOldRevision.into())
     }
@@ -97,6 +110,7 @@ pub(crate) async fn grant(
     let Reply::LeaseGrant(mut response) = server.propose(request).await.map_err(status)? else {
         return Err(wrong_reply_type());
     };
+    record_client(call.caller(), response.id, Some(&identity));
     fill_revision(server, &mut response.header);
     Ok(response)
 }
@@ -253,7 +267,7 @@ mod tests {
             }
         };
         auth::role_add(call, AuthRoleAddRequest { name: "r".into() }).await.expect("a new role");
-        assert_eq!(check.await, Err(api::Error::AuthOldRevision.into()));
+        assert_eq!(check.await.map(drop), Err(api::Error::AuthOldRevision.into()));
         let renewed = renew(&member.server, &user, 1).await;
         assert_eq!(renewed.map(|response| response.ttl), Ok(600));
         member.server.stop().await;

@@ -7,7 +7,10 @@ pub(super) mod requests;
 use crate::budget::block_in_place;
 use crate::grpc::call::Call;
 use api::quoratepb::activity_request::Group;
-use api::quoratepb::{ActivityRequest, ActivityResponse, Storage, StorageRequest, StorageResponse};
+use api::quoratepb::{
+    ActivityRequest, ActivityResponse, LeaseClientsRequest, LeaseClientsResponse, Storage,
+    StorageRequest, StorageResponse,
+};
 use grpc::{Code, Status};
 use mvcc::{KeySizes, Read as _, SizeQuery};
 use std::sync::Arc;
@@ -46,6 +49,18 @@ pub(crate) async fn activity(
     let header = Some(call.server().headers().at(call.server().revision()));
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
     Ok(ActivityResponse { header, period, ..response })
+}
+
+/// Returns the connections that have granted or renewed the requested leases.
+pub(crate) async fn lease_clients(
+    call: Call<'_>,
+    request: LeaseClientsRequest,
+) -> Result<LeaseClientsResponse, Status> {
+    let (usage, auth) = (&call.resources().usage, call.server().auth());
+    let rows =
+        block_in_place(|| usage.lease_clients(&request.leases, auth.users(), USAGE_ROWS_MAX.get()));
+    let header = Some(call.server().headers().at(call.server().revision()));
+    Ok(LeaseClientsResponse { header, rows })
 }
 
 /// Returns the prefixes that need the most space in the store.

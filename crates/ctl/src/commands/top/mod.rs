@@ -2,9 +2,10 @@
 //! of a small value counts as 1. A figure is a rate per second, such as the load or the number of reads.
 //!
 //! `members` requests the figures, `rows` adds them up, `prefixes` selects the prefixes, `table` formats the result, and
-//! `live` updates it on a terminal.
+//! `live` updates it on a terminal. `lease` lists the clients of a lease instead.
 
 mod figures;
+mod lease;
 mod live;
 mod members;
 mod prefixes;
@@ -79,6 +80,7 @@ impl Options {
 pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "top accepts no arguments: use --by, --sort and --limit")?;
     let options = Options::of(call)?;
+    let lease = lease::parse(call.text("lease"))?;
     let config = call.prepare_config()?;
     let terminal = Size::of_terminal().filter(|_| call.variable("TERM") != "dumb");
     let is_live = terminal.is_some() && !call.switch("once") && call.is_format(Format::Simple);
@@ -97,6 +99,9 @@ pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
     for endpoint in endpoints(call, &client).await? {
         let member = client.at(&endpoint)?;
         members.push((endpoint, member));
+    }
+    if let Some(lease) = lease {
+        return lease::show(call, &members, lease).await;
     }
     if is_live {
         return live::run(call, members, options).await;

@@ -5,7 +5,10 @@ use super::top;
 use crate::testing::{TestServer, call, millis};
 use api::etcdserverpb::ResponseHeader;
 use api::quoratepb::activity_request::Group;
-use api::quoratepb::{Activity, ActivityRequest, ActivityResponse};
+use api::quoratepb::{
+    Activity, ActivityRequest, ActivityResponse, LeaseClient, LeaseClientsRequest,
+    LeaseClientsResponse,
+};
 use api::{Code, Error};
 use fake_server::{FakeServer, Outcome};
 
@@ -74,11 +77,39 @@ fn json_has_all_figures() {
 }
 
 #[test]
+fn the_clients_of_a_lease_are_listed() {
+    let test_server = TestServer::start();
+    let address = test_server.address;
+    let run = |outcome, format| {
+        test_server.server.set_next_outcome("LeaseClients", outcome);
+        test_server.run(&["top", "--lease", "1f", "-w", format], "")
+    };
+    let response = |rows| Outcome::message(&LeaseClientsResponse { header: None, rows });
+    let ann = || vec![LeaseClient { lease: 31, client: "10.0.0.7:1".into(), user: "ann".into() }];
+    let want = format!("CLIENT      USER  ENDPOINT\n10.0.0.7:1  ann   {address}\n");
+    assert_eq!(run(response(ann()), "simple").output, want);
+    let sent: Vec<LeaseClientsRequest> = test_server.server.requests("LeaseClients");
+    assert_eq!(sent, [LeaseClientsRequest { leases: vec![31] }]);
+    let want =
+        format!(r#"{{"rows":[{{"client":"10.0.0.7:1","user":"ann","endpoint":"{address}"}}]}}"#);
+    assert_eq!(run(response(ann()), "json").output.trim_end(), want);
+    assert!(run(response(ann()), "table").output.contains("10.0.0.7:1 \u{2502}"));
+
+    assert_eq!(run(response(Vec::new()), "json").output, "{\"rows\":[]}\n");
+    let ended = run(response(Vec::new()), "simple");
+    assert_eq!((ended.code, &*ended.output), (0, ""));
+    assert!(ended.errors.starts_with("Note: no client is known"), "{ended:?}");
+    let ended = run(Outcome::Fail(Error::PermissionDenied), "simple");
+    assert!(ended.code == 1 && ended.errors.contains("only root may see"), "{ended:?}");
+}
+
+#[test]
 fn invalid_flags_are_rejected() {
     let test_server = TestServer::start();
     for (words, text) in [
         (&["top", "--by", "host"][..], "--by has no group \"host\""),
         (&["top", "--sort", "size"], "--sort has no column \"size\""),
+        (&["top", "--lease", "x"], "--lease must be a hexadecimal ID"),
         (&["top", "--limit", "0"], "--limit must be at least 1"),
         (&["top", "--once", "--interval", "1ms"], "--interval must be at least 100ms"),
         (&["top", "--once", "--interval", "11m"], "--interval must be at most 10m"),

@@ -43,6 +43,7 @@ fn rows() -> Vec<Row> {
         (Method::RoleList, Read),
         (Method::UsageActivity, Read),
         (Method::UsageStorage, Read),
+        (Method::UsageLeaseClients, Read),
     ];
     rows.extend(without_fields.map(|(method, class)| row(method, class, &(), "{}")));
     rows

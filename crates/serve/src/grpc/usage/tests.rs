@@ -3,11 +3,13 @@
 use super::*;
 use crate::budget::Connection;
 use crate::caller::Caller;
-use crate::grpc::kv;
+use crate::grpc::{kv, lease};
 use crate::methods::Method;
 use crate::testing::Member;
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use api::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use api::quoratepb::Activity;
 use futures_util::FutureExt as _;
 use server::Config;
@@ -91,11 +93,34 @@ async fn only_root_sees_the_figures_of_users() {
     kv::put_async(call, put("/a/1", 1)).await.expect("root may put");
     let rows = rows(&member, &root, Group::User).await;
     assert_eq!((rows.len(), &*rows[0].user, rows[0].writes), (1, "root", 1));
-    for method in [Method::UsageActivity, Method::UsageStorage] {
+    for method in [Method::UsageActivity, Method::UsageStorage, Method::UsageLeaseClients] {
         let anonymous = Caller::default();
         let call = Call::admit(member.resources(), &anonymous, method, false).await;
         assert!(call.is_err(), "{method:?}");
     }
+    member.server.stop().await;
+}
+
+#[tokio::test]
+async fn grants_and_renewals_record_their_clients() {
+    let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
+    let member = Member::start_with(config).await;
+    let root = member.enable_auth().await;
+    let [granting, renewing] = [1, 2]
+        .map(|port| Caller { credentials: root.credentials.clone(), ..client(&member, port) });
+    let request = LeaseGrantRequest { ttl: 600, id: 0 };
+    let call = member.call(&granting, Method::LeaseGrant).await;
+    let id = lease::grant(call, request).await.expect("a new lease").id;
+    // The second lease does not exist.
+    let leases = vec![id, 7];
+    for id in &leases {
+        lease::renew(&member.server, &renewing, *id).await.expect("root may renew");
+    }
+    let call = member.call(&root, Method::UsageLeaseClients).await;
+    let response = lease_clients(call, LeaseClientsRequest { leases }).await.expect("root may");
+    let rows: Vec<_> =
+        response.rows.iter().map(|row| (row.lease, &*row.client, &*row.user)).collect();
+    assert_eq!(rows, [(id, "10.0.0.1:1", "root"), (id, "10.0.0.1:2", "root")]);
     member.server.stop().await;
 }
 

@@ -9,7 +9,9 @@ use crate::grpc::handler::{Messages, Reply, malformed};
 use crate::grpc::service::{CallReplies, GrpcService};
 use crate::methods::Method;
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
-use api::quoratepb::{ActivityRequest, ActivityResponse};
+use api::quoratepb::{
+    ActivityRequest, ActivityResponse, LeaseClientsRequest, LeaseClientsResponse,
+};
 use client::{Client, Config, Tls};
 use futures_util::StreamExt as _;
 use grpc::{Code, Status};
@@ -91,6 +93,14 @@ impl Remote {
                 forward::<ActivityRequest, ActivityResponse>(
                     &client,
                     "/quoratepb.Usage/Activity",
+                    requests,
+                )
+                .await
+            }
+            Method::UsageLeaseClients => {
+                forward::<LeaseClientsRequest, LeaseClientsResponse>(
+                    &client,
+                    "/quoratepb.Usage/LeaseClients",
                     requests,
                 )
                 .await

@@ -59,6 +59,7 @@ pub(super) const ROUTES: &[(&str, &str)] = &[
     ("maintenance/status", "etcdserverpb.Maintenance/Status"),
     ("maintenance/transfer-leadership", "etcdserverpb.Maintenance/MoveLeader"),
     ("usage/activity", "quoratepb.Usage/Activity"),
+    ("usage/lease-clients", "quoratepb.Usage/LeaseClients"),
     ("usage/storage", "quoratepb.Usage/Storage"),
     ("watch", "etcdserverpb.Watch/Watch"),
 ];
