@@ -9,7 +9,7 @@ import { commandLine, prefixCommand } from "./command.js";
 import { count, hexId, name, nameBelow, number } from "./format.js";
 import { createKey } from "./create.js";
 import { keyValue } from "./explore.js";
-import { clientsLink, leaseLink, readLease } from "./lease.js";
+import { CLIENTS_NOTE, leaseClients, leaseLink, readLease } from "./lease.js";
 import { removePrefix } from "./remove.js";
 import { restoreFolder, restorePrefix } from "./history.js";
 import { preview } from "./value.js";
@@ -83,16 +83,18 @@ async function lockQueue(keys, prefix, signal) {
   const reply = await call("kv/range", prefixRange(prefix), { signal }).catch(() => ({}));
   const queue = (reply.kvs ?? []).map(keyValue).sort((a, b) => a.created - b.created);
   if (!queue.length || !queue.every((kv) => kv.lease && id(kv) === hexId(kv.lease))) return null;
+  const clients = leaseClients(queue.map((kv) => kv.lease), { signal });
   return el("section", { class: "card", "aria-label": "Lock" },
     el("h2", null, "Lock or election"),
     el("ol", null, queue.map((kv, i) => {
-      const client = el("span", null, `lease ${hexId(kv.lease)}`);
-      readLease(kv.lease, { signal }).then((lease) => fill(client, "lease ", leaseLink(kv.lease, lease, { signal }), otherKeys(lease, kv.key)), () => {});
+      const details = el("span", null, `lease ${hexId(kv.lease)}`);
+      readLease(kv.lease, { signal }).then((lease) => fill(details, "lease ", leaseLink(kv.lease, lease, { signal }), otherKeys(lease, kv.key)), () => {});
       return el("li", null, i ? "Waits: " : el("strong", null, "Holds it: "),
         // The candidates of an election write their names or addresses into their keys.
-        kv.bytes > 0 && [el("code", null, preview(kv.value)), ", "], client, `, since revision ${number(kv.created)}`);
+        kv.bytes > 0 && [el("code", null, preview(kv.value)), ", "], details, `, since revision ${number(kv.created)}`,
+        el("div", null, "Client: ", clients(kv.lease)));
     })),
-    el("p", { class: "note" }, clientsLink("Find the addresses of these clients in Usage"), ", or in the audit log if it is enabled."));
+    el("p", { class: "note" }, CLIENTS_NOTE));
 }
 
 /** Returns links to the other keys of a client with a lock, because they often contain its name. */

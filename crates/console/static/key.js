@@ -9,7 +9,7 @@ import { editKey, isEditable } from "./edit.js";
 import { editCommand, prepare } from "./kubernetes.js";
 import { historyView, lastState, restoreRange } from "./history.js";
 import { call, isAborted } from "./api.js";
-import { clientsLink, leaseLink, readLease } from "./lease.js";
+import { leaseClients, leaseLink, readLease } from "./lease.js";
 import { number, name, size } from "./format.js";
 import { pause } from "./timer.js";
 import { removeKey } from "./remove.js";
@@ -78,8 +78,8 @@ export async function keyPanel(pane, key, { signal, revision, refresh }) {
     ].map(([term, text]) => el("div", null, el("dt", null, term), el("dd", null, text))),
     kv.lease && el("div", null, el("dt", null, "Lease"), lease));
     if (kv.lease) {
-      readLease(kv.lease, { signal }, false).then((current) =>
-        fill(lease, leaseLink(kv.lease, current, { signal }), " (", clientsLink("find its client"), ")"), () => {});
+      facts.append(el("div", null, el("dt", null, "Client"), el("dd", null, leaseClients([kv.lease], { signal })(kv.lease))));
+      readLease(kv.lease, { signal }, false).then((current) => fill(lease, leaseLink(kv.lease, current, { signal })), () => {});
     }
   }
   let shown = null;

@@ -1,12 +1,13 @@
 // Leases: their remaining time, and their keys. Locks and elections are keys with a lease.
 
-import { button, el } from "./dom.js";
+import { button, el, fill } from "./dom.js";
 import { dialog, notify, problem, typedConfirmation } from "./dialog.js";
 import { call } from "./api.js";
 import { commandLine } from "./command.js";
 import { count, duration, hexId, name } from "./format.js";
 import { folderLength, fromBase64, nameText, prefixRange, toText } from "./bytes.js";
 import { keysChanged, keyValue } from "./explore.js";
+import { callMembers } from "./members.js";
 import { pause } from "./timer.js";
 import * as route from "./route.js";
 
@@ -82,9 +83,30 @@ function seconds() {
   return performance.now() / 1000;
 }
 
-/** Returns a link to the addresses of clients. Leases do not contain them. */
-export function clientsLink(text) {
-  return el("a", { href: route.link("usage", { by: "CLIENT" }) }, text);
+/** Explains why a lease can have no known client. */
+export const CLIENTS_NOTE = "A client is known while the connection on which it has granted or renewed the lease is open. Members that run etcd do not record clients.";
+
+/**
+ * Requests the clients of leases from all members. Returns a function that returns an element for the id of one of these
+ * leases. The element shows the clients when the members have responded.
+ */
+export function leaseClients(ids, { signal }) {
+  const results = callMembers("usage/lease-clients", { leases: ids }, { signal, isBackground: true })
+    .catch((error) => [{ name: "this member", error }]);
+  return (id) => {
+    const element = el("span", { class: "clients" }, "…");
+    results.then((all) => fill(element, clientsText(id, all)));
+    return element;
+  };
+}
+
+function clientsText(id, results) {
+  const clients = results.flatMap(({ name: member, reply }) => (reply?.rows ?? []).filter((row) => row.lease === id)
+    .map(({ client, user }) => [el("code", null, client), user && [" as user ", el("bdi", null, user)], ` on ${member}`]));
+  if (clients.length) return clients.map((client, i) => [i > 0 && ", ", client]);
+  const failed = results.filter(({ error }) => error);
+  if (failed.some(({ error }) => /permission denied/.test(error.message))) return "visible only to root";
+  return ["no client is known", failed.length > 0 && ` (no information from ${failed.map((result) => result.name).join(", ")})`];
 }
 
 /** Returns a link to a lease, with its remaining time. */

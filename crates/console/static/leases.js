@@ -5,7 +5,7 @@ import { problem } from "./dialog.js";
 import { call, isAborted } from "./api.js";
 import { folderLength, nameText } from "./bytes.js";
 import { count, duration, hexId, name, number } from "./format.js";
-import { clientsLink, lockOwners, readLease, revokeLease, timeLeft } from "./lease.js";
+import { CLIENTS_NOTE, leaseClients, lockOwners, readLease, revokeLease, timeLeft } from "./lease.js";
 import { pause } from "./timer.js";
 import { preview } from "./value.js";
 import * as route from "./route.js";
@@ -23,7 +23,7 @@ const NAME_MAX = 100;
 /** Time after the end of a lease until the list is read again. Others often end at the same time. */
 const EXPIRED_MS = 1000;
 
-const COLUMNS = ["Lease", "Time left", "Keys", "Actions"];
+const COLUMNS = ["Lease", "Time left", "Keys", "Client", "Actions"];
 
 export function open(main, state) {
   const stop = new AbortController();
@@ -37,7 +37,7 @@ export function open(main, state) {
     el("div", { class: "bar" }, el("h1", null, "Leases"), el("span", { class: "grow" }), filter, button("Refresh", () => load())),
     status,
     el("div", { class: "scroll" }, el("table", { class: "stack" }, tableHead(COLUMNS), rows)),
-    more, el("p", { class: "note" }, clientsLink("Find the address of a client in Usage"))));
+    more, el("p", { class: "note" }, CLIENTS_NOTE)));
   let ids = [];
   /** The names of the keys of each lease in lower case, as promises. */
   const names = new Map();
@@ -86,7 +86,8 @@ export function open(main, state) {
     const clock = { signal: AbortSignal.any([signal, clocks.signal]), onexpired: () => expired(current) };
     const holders = new Set(Array.from(owners.values(), (owner) => owner?.lease));
     const holdersFirst = leases.filter(Boolean).sort((a, b) => holders.has(b.id) - holders.has(a.id));
-    const elements = holdersFirst.map((lease) => row(lease, owners, clock));
+    const clients = leaseClients(holdersFirst.map(({ id }) => id), { signal });
+    const elements = holdersFirst.map((lease) => row(lease, owners, clock, clients(lease.id)));
     if (from) rows.append(...elements);
     else keepFocus(rows, () => fill(rows, elements));
     const unsearched = ids.length > SEARCHED_MAX ? ` (searched only the keys of ${number(SEARCHED_MAX)} leases)` : "";
@@ -110,7 +111,7 @@ export function open(main, state) {
     load();
   }
 
-  function row(lease, owners, clock) {
+  function row(lease, owners, clock, clients) {
     const { keys } = lease;
     return stackRow(COLUMNS,
       el("th", { scope: "row", class: "mono" }, hexId(lease.id)),
@@ -119,6 +120,7 @@ export function open(main, state) {
         el("a", { href: route.link("keys", { key }) }, name(key)), lockState(lease, key, owners))),
         keys.length > KEYS_MAX && el("span", { class: "note" }, `and ${count(keys.length - KEYS_MAX, "other key")}`),
         !keys.length && el("span", { class: "note" }, "none")),
+      el("td", null, clients),
       el("td", { class: "tools" }, button("Revoke", () => revoke(lease.id), { class: "danger", "data-action": `revoke ${lease.id}` })));
   }
 

@@ -48,6 +48,16 @@ export async function readCluster(options) {
   };
 }
 
+/** Calls a method on all members. Returns the `name` of each member, with either its `reply` or an `error`. */
+export async function callMembers(path, body, options) {
+  const { header, members } = await call("cluster/member/list", { linearizable: false }, options);
+  return Promise.all(members.map(async ({ ID, name }) => {
+    const member = ID === header.member_id ? undefined : ID;
+    const result = await call(path, body, { ...options, member, timeout: RESPONSE_MS }).then((reply) => ({ reply }), (error) => ({ error }));
+    return { name: name || hexId(ID), ...result };
+  }));
+}
+
 function status(reply) {
   return {
     version: reply.version ?? "", leader: reply.leader, term: Number(reply.raftTerm ?? 0),

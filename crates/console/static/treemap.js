@@ -1,8 +1,8 @@
-// A picture of the key space: rectangles whose areas show the size or the write rate of prefixes (Bruls, Huizing and van
-// Wijk, "Squarified Treemaps"). The table below it has the same data for screen readers.
+// A picture of the key space: rectangles whose areas and colours show the size or the writes of prefixes (Bruls, Huizing
+// and van Wijk, "Squarified Treemaps"). The table below it has the same data for screen readers.
 
 import { el } from "./dom.js";
-import { count, number, size } from "./format.js";
+import { count, size } from "./format.js";
 
 const [WIDTH, HEIGHT] = [1000, 420];
 
@@ -10,8 +10,8 @@ const [WIDTH, HEIGHT] = [1000, 420];
 const SHARE_MIN = 1 / 60;
 
 /**
- * Returns the picture. `measure` is the property for the areas, and `link` returns the link of an item. `total` has the sums
- * of all items, including those that are missing in `items`.
+ * Returns the picture. `measure` is the property for the areas and colours, and `link` returns the link of an item. `total`
+ * has the sums of all items, including those that are missing in `items`.
  */
 export function treemap(items, total, measure, link) {
   const large = items.filter((item) => item[measure] > 0 && item[measure] >= total[measure] * SHARE_MIN);
@@ -21,14 +21,14 @@ export function treemap(items, total, measure, link) {
     map.append(el("p", { class: "empty" }, measure === "bytes" ? "There are no keys." : "No writes were counted for the prefixes here."));
     return map;
   }
-  const writesMax = Math.max(...shown.map(({ writes }) => writes), 1);
+  const largest = shown[0][measure];
   for (const { item, x, y, width, height } of layout(shown, measure)) {
-    const tile = el("a", { href: item.key && link(item), tabindex: -1, title: `${number(item.keys)} keys, ${size(item.bytes)}` },
+    const amount = measure === "bytes" ? size(item.bytes) : count(item.writes, "write");
+    const tile = el("a", { href: item.key && link(item), tabindex: -1, title: `${count(item.keys, "key")}, ${amount}` },
       width > 50 && height > 24 && el("span", null, item.label),
-      width > 50 && height > 44 && el("small", null, measure === "bytes" ? size(item.bytes) : count(item.writes, "write")));
-    // A logarithm, because rates differ by orders of magnitude.
-    const heat = item.writes ? 1 + Math.round(4 * Math.log1p(item.writes) / Math.log1p(writesMax)) : 0;
-    tile.dataset.heat = heat;
+      width > 50 && height > 44 && el("small", null, amount));
+    // The joined items have no colour, because each of them is small.
+    if (item.key) tile.dataset.heat = Math.ceil(5 * item[measure] / largest);
     Object.assign(tile.style, {
       left: `${(100 * x) / WIDTH}%`, top: `${(100 * y) / HEIGHT}%`, width: `${(100 * width) / WIDTH}%`, height: `${(100 * height) / HEIGHT}%`,
     });

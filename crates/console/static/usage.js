@@ -5,6 +5,7 @@ import { problem } from "./dialog.js";
 import { EMPTY, folderLength, fromBase64, nameText, startsWith, toBase64 } from "./bytes.js";
 import { call, isAborted } from "./api.js";
 import { duration, hexId, name, nameBelow, number, size } from "./format.js";
+import { callMembers } from "./members.js";
 import { pause } from "./timer.js";
 import { treemap } from "./treemap.js";
 import * as route from "./route.js";
@@ -108,21 +109,12 @@ function activityRow(columns, row, group, seconds) {
 /** The columns with sizes. */
 const SIZES = ["Keys", "Size", "Old revisions", "Writes"];
 
-/** Time for the figures of each member. */
-const RESPONSE_MS = 2000;
-
 /** Returns the changes since the start of each member, as `{prefix, writes}`. The prefixes end with a slash. */
 async function writeCounts(signal) {
-  const { header, members } = await call("cluster/member/list", { linearizable: false }, { signal });
-  const counts = await Promise.all(members.map(async ({ ID }) => {
-    const options = {
-      signal: AbortSignal.any([signal, AbortSignal.timeout(RESPONSE_MS)]), member: ID === header.member_id ? undefined : ID,
-    };
-    // Members that run etcd or do not respond have no figures.
-    const { rows = [] } = await call("usage/activity", { group: "PREFIX", limit: 1000 }, options).catch(() => ({}));
-    return rows.map((row) => ({ prefix: fromBase64(row.prefix), writes: Number(row.writes ?? 0) + Number(row.deletes ?? 0) }));
-  }));
-  return counts.flat();
+  const results = await callMembers("usage/activity", { group: "PREFIX", limit: 1000 }, { signal });
+  // Members that run etcd or do not respond have no figures.
+  return results.flatMap(({ reply }) => reply?.rows ?? [])
+    .map((row) => ({ prefix: fromBase64(row.prefix), writes: Number(row.writes ?? 0) + Number(row.deletes ?? 0) }));
 }
 
 /** Returns the figures of a row. `bytes` includes old revisions. */
@@ -162,9 +154,9 @@ async function storage(body, state, signal) {
       el("strong", { class: "mono" }, prefix.length ? name(prefix) : "All keys"),
       el("span", null, `${number(total.keys)} keys, ${size(total.bytes - total.old)}, and ${size(total.old)} of old revisions`),
       el("span", { class: "grow" }),
-      segments("Area shows", [["size", "Size"], ["writes", "Writes"]], by, "by")),
+      segments("Picture shows", [["size", "Size"], ["writes", "Writes"]], by, "by")),
     treemap(items, total, by === "size" ? "bytes" : "writes", link),
-    el("p", { class: "note" }, `The area shows the ${by === "size" ? "size" : "writes"}. A stronger colour means more writes. Writes are requests that have changed keys since the start of each member. They are counted for prefixes, not for single keys.`),
+    el("p", { class: "note" }, `A larger area and a stronger colour mean more ${by === "size" ? "bytes, including old revisions" : "writes"}. Writes are requests that have changed keys since the start of each member. They are counted for prefixes, not for single keys.`),
     el("div", { class: "scroll" }, el("table", { class: "stack inline" },
       tableHead(columns, SIZES),
       el("tbody", null, items.map((item) => stackRow(columns,
