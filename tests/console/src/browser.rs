@@ -153,16 +153,29 @@ impl Browser {
 
     /// Waits for a button, link, field or row with a text, and clicks on it.
     pub fn click(&self, text: &str) {
+        self.click_element(&format!("visible({})", json!(text)));
+    }
+
+    /// Waits for an option of a menu, and selects it.
+    pub fn choose(&self, menu: &str, option: &str) {
+        let (menu, option) = (json!(menu), json!(option));
+        self.click_element(&format!(
+            "[...visible({menu})?.options ?? []].find((option) => option.text === {option})"
+        ));
+    }
+
+    /// Waits until an expression returns an element, and clicks on it.
+    fn click_element(&self, expression: &str) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let element = self.wait(&format!("visible({})", json!(text)));
+            let element = self.wait(expression);
             let id = element[ELEMENT].as_str().expect("an element");
             match self.send(&format!("/element/{id}/click"), &json!({})) {
                 Ok(_) => return,
                 Err(error) => {
                     let is_temporary = TEMPORARY.iter().any(|kind| error.starts_with(kind));
                     let may_repeat = is_temporary && Instant::now() < deadline;
-                    assert!(may_repeat, "click on {text}: {error}");
+                    assert!(may_repeat, "click on {expression}: {error}");
                 }
             }
         }
@@ -200,6 +213,38 @@ impl Browser {
         let actions: Vec<Value> = keys.into_iter().flat_map(press).collect();
         let keyboard = json!({"type": "key", "id": "keyboard", "actions": actions});
         self.post("/actions", &json!({"actions": [keyboard]}));
+    }
+
+    /// Returns the text in the clipboard.
+    #[must_use]
+    pub fn clipboard(&self) -> String {
+        let permission = json!({"name": "clipboard-read"});
+        self.post("/permissions", &json!({"descriptor": permission, "state": "granted"}));
+        let text = self.run_async("return navigator.clipboard.readText();");
+        text.as_str().unwrap_or_default().to_owned()
+    }
+
+    /// Clicks on a button, and returns the content of the file with a name that the browser then downloads.
+    ///
+    /// # Panics
+    /// If the file does not appear.
+    #[must_use]
+    pub fn download(&self, button: &str, name: &str) -> Vec<u8> {
+        let folder = tempfile::tempdir().expect("a temporary directory can be created");
+        let behavior = json!({"behavior": "allow", "downloadPath": folder.path()});
+        self.devtools("Browser.setDownloadBehavior", &behavior);
+        self.click(button);
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            // The browser can reserve the name with an empty file, which it replaces with the complete one.
+            match std::fs::read(folder.path().join(name)) {
+                Ok(content) if !content.is_empty() => return content,
+                _ => {
+                    let page = self.run("return document.body.innerText");
+                    assert!(Instant::now() < deadline, "{name} is missing. The page:\n{page}");
+                }
+            }
+        }
     }
 
     /// Writes a picture of the window to a file.

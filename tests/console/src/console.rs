@@ -2,8 +2,10 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use process::{Cluster, Options, free_address, subject};
+use process::{Cluster, Options, Server, TIMEOUT, free_address, subject};
 use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 
 /// A port that browsers do not connect to, because of a protocol that once used it (<https://fetch.spec.whatwg.org/#port-blocking>).
 const BLOCKED_PORT: u16 = 10_080;
@@ -26,7 +28,33 @@ pub struct Console {
     pub cluster: Cluster,
     /// The address of the console.
     pub url: String,
+    pub(crate) client: JsonClient,
+}
+
+/// A client of the JSON API. Clones share the token.
+#[derive(Debug, Clone)]
+pub(crate) struct JsonClient {
     agent: ureq::Agent,
+    token: Arc<OnceLock<String>>,
+}
+
+impl JsonClient {
+    /// Sends a request to a client port, and returns the response or the error.
+    pub(crate) fn call(
+        &self,
+        address: SocketAddr,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, String> {
+        let mut request = self.agent.post(format!("http://{address}/v3/{path}"));
+        if let Some(token) = self.token.get() {
+            request = request.header("Authorization", token);
+        }
+        let reply =
+            request.send_json(body).and_then(|mut response| response.body_mut().read_json());
+        let reply: Value = reply.map_err(|error| error.to_string())?;
+        if reply.get("code").is_some() { Err(reply.to_string()) } else { Ok(reply) }
+    }
 }
 
 impl Console {
@@ -47,19 +75,22 @@ impl Console {
     /// If a member does not become ready.
     #[must_use]
     pub fn start_cluster() -> Console {
-        let options = options().with_rare_elections();
-        let mut cluster = Cluster::start(&vec![subject(); 3], &options);
         let url = free_url();
-        let first = &mut cluster.members[0];
-        first.kill();
-        first.add_flag(&format!("--listen-console-urls={url}"));
-        first.restart();
-        Console::new(cluster, url)
+        let mut members = Vec::from([0, 1, 2].map(prepare_member));
+        members[0].add_flag(&format!("--listen-console-urls={url}"));
+        let all = peer_urls(&members);
+        for member in &mut members {
+            member.add_flag(&format!("--initial-cluster={all}"));
+            member.spawn();
+        }
+        members.iter().for_each(Server::wait_ready);
+        Console::new(Cluster::with_members(members), url)
     }
 
     fn new(cluster: Cluster, url: String) -> Console {
-        let config = ureq::Agent::config_builder().http_status_as_error(false).build();
-        Console { cluster, url, agent: config.into() }
+        let config = ureq::Agent::config_builder().http_status_as_error(false);
+        let agent = config.timeout_global(Some(TIMEOUT)).build().into();
+        Console { cluster, url, client: JsonClient { agent, token: Arc::default() } }
     }
 
     /// Sends a request to the client port of a member, and returns its response.
@@ -67,12 +98,41 @@ impl Console {
     /// # Panics
     /// If the request fails.
     pub fn call(&self, member: usize, path: &str, body: &Value) -> Value {
-        let url = format!("http://{}/v3/{path}", self.cluster.members[member].client_address());
-        let response = self.agent.post(url).send_json(body);
-        let reply = response.and_then(|mut response| response.body_mut().read_json::<Value>());
-        let reply = reply.unwrap_or_else(|error| panic!("{path}: {error}"));
-        assert!(reply.get("code").is_none(), "{path} {body}: {reply}");
-        reply
+        let reply = self.client.call(self.cluster.members[member].client_address(), path, body);
+        reply.unwrap_or_else(|error| panic!("{path} {body}: {error}"))
+    }
+
+    /// Adds a user with the password `pw`, and a role of the same name.
+    pub fn add_user(&self, user: &str) {
+        self.call(0, "auth/user/add", &json!({"name": user, "password": "pw"}));
+        self.call(0, "auth/role/add", &json!({"name": user}));
+        self.call(0, "auth/user/grant", &json!({"user": user, "role": user}));
+    }
+
+    /// Adds the user `root`, and enables authentication. Later calls use its token, which this returns.
+    ///
+    /// # Panics
+    /// If a request fails.
+    pub fn enable_auth(&self) -> &str {
+        self.add_user("root");
+        self.call(0, "auth/enable", &json!({}));
+        let reply = self.call(0, "auth/authenticate", &json!({"name": "root", "password": "pw"}));
+        self.client.token.get_or_init(|| reply["token"].as_str().expect("a token").to_owned())
+    }
+
+    /// Starts a further member as a learner.
+    pub fn add_learner(&mut self) {
+        let mut learner = prepare_member(self.cluster.members.len());
+        let request = json!({"peerURLs": [learner.peer_url()], "isLearner": true});
+        let added = self.call(0, "cluster/member/add", &request);
+        // The learner requests the list of members from any of them, so all must have applied the change.
+        for member in 0..self.cluster.members.len() {
+            let list = self.call(member, "cluster/member/list", &json!({"linearizable": true}));
+            assert_eq!(list["members"], added["members"]);
+        }
+        learner.join(&peer_urls(&self.cluster.members));
+        learner.restart();
+        self.cluster.members.push(learner);
     }
 
     /// Returns the member for other clients: not that of the console if there are several.
@@ -84,12 +144,12 @@ impl Console {
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> u64 {
         let reply =
             self.call(self.other(), "kv/put", &json!({"key": base64(key), "value": base64(value)}));
-        reply["header"]["revision"].as_str().and_then(|text| text.parse().ok()).expect("a revision")
+        revision(&reply)
     }
 
-    /// Deletes a key.
-    pub fn delete(&self, key: impl AsRef<[u8]>) {
-        self.call(self.other(), "kv/deleterange", &json!({"key": base64(key)}));
+    /// Deletes a key, and returns the revision of the deletion.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> u64 {
+        revision(&self.call(self.other(), "kv/deleterange", &json!({"key": base64(key)})))
     }
 
     /// Returns the value of a key; `None` if it does not exist.
@@ -103,6 +163,23 @@ impl Console {
         let value = BASE64_STANDARD.decode(kv["value"].as_str().unwrap_or_default());
         Some(String::from_utf8_lossy(&value.expect("base64")).into_owned())
     }
+}
+
+fn revision(reply: &Value) -> u64 {
+    reply["header"]["revision"].as_str().and_then(|text| text.parse().ok()).expect("a revision")
+}
+
+/// Returns a member of a cluster that has not started yet.
+fn prepare_member(index: usize) -> Server {
+    // With the check, a cluster accepts a new member only five seconds after its start.
+    let options = options().with_rare_elections().flag("--strict-reconfig-check=false");
+    Server::prepare(&subject(), Options { name: format!("m{index}"), ..options })
+}
+
+/// Returns members in the format of `--initial-cluster`.
+fn peer_urls(members: &[Server]) -> String {
+    let named = |member: &Server| format!("{}={}", member.name(), member.peer_url());
+    members.iter().map(named).collect::<Vec<_>>().join(",")
 }
 
 fn options() -> Options {

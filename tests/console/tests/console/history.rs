@@ -1,16 +1,15 @@
 //! Earlier revisions, deleted keys, and live changes.
 
-use quorate_console_tests::{Browser, Console, Key};
+use quorate_console_tests::{Browser, Console, Key, Role, Story};
 use serde_json::json;
 
 #[test]
 fn a_deleted_key_is_restored_from_its_history() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/config/limits", "{\"cpu\": 1}");
-    console.put("/config/limits", "{\"cpu\": 2}");
+    let revision = console.put("/config/limits", "{\"cpu\": 2}");
     console.delete("/config/limits");
     console.put("/config/other", "");
-    let browser = Browser::start();
     browser.open(&console.url);
     browser.click("Deleted keys");
     browser.click("config/");
@@ -18,7 +17,9 @@ fn a_deleted_key_is_restored_from_its_history() {
     browser.see("Its last value:");
     browser.see("\"cpu\": 2");
     browser.click("Restore this key");
-    browser.see("with the value written at revision 3. Other keys do not change");
+    browser
+        .see(&format!("with the value written at revision {revision}. Other keys do not change"));
+    console.kill(Role::Leader);
     browser.click("Restore this key");
     browser.see("Restored /config/limits");
     assert_eq!(console.get("/config/limits").as_deref(), Some("{\"cpu\": 2}"));
@@ -46,15 +47,15 @@ fn a_deleted_key_is_restored_from_its_history() {
 
 #[test]
 fn a_search_does_not_load_the_history_again() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/a", "1");
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?key=/a&tab=history", console.url));
     browser.see("Undo this change");
     let _ = browser.run("document.querySelector('.revisions').id = 'first'");
     browser.type_text("/a");
     browser.see("1 found");
     assert_eq!(browser.run("return document.querySelector('.revisions').id"), "first");
+    console.kill(Role::Follower);
     // The link keeps the search.
     browser.click("Value");
     browser.see("Copy value");
@@ -69,19 +70,20 @@ fn a_search_does_not_load_the_history_again() {
 
 #[test]
 fn a_folder_is_seen_and_restored_as_it_was() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/app/a", "old");
     let revision = console.put("/app/b", "old");
     console.put("/app/a", "new");
     console.delete("/app/b");
     console.put("/app/c", "new");
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?at={revision}", console.url));
-    browser.see(&format!("Keys at revision {revision}\n2\n"));
+    // The third key is that of the writer.
+    browser.see(&format!("Keys at revision {revision}\n3\n"));
     browser.open(&format!("{}/#keys?prefix=/app/&at={revision}", console.url));
     let banner = format!("You see the store as it was at revision {revision}");
     browser.see(&banner);
     browser.see("2 keys");
+    console.kill(Role::Leader);
     browser.click("Cluster");
     browser.see_no(&banner);
     browser.click("Keys");
@@ -128,6 +130,7 @@ const LOSE_UNDO: &str = "
       throw new TypeError('Failed to fetch');
     };";
 
+/// This needs a store without other writers: the console does not delete keys that have changed since the preview.
 #[test]
 fn all_keys_are_deleted_and_restored() {
     let console = Console::start();
@@ -155,15 +158,15 @@ fn all_keys_are_deleted_and_restored() {
 
 #[test]
 fn recent_changes_are_listed_and_new_ones_appear() {
-    let console = Console::start();
-    let revision = console.put("/jobs/compacted", "");
-    console.delete("/jobs/compacted");
-    console.call(0, "kv/compaction", &json!({"revision": revision + 1}));
+    let (mut console, browser) = Story::start();
+    console.put("/jobs/compacted", "");
+    let revision = console.delete("/jobs/compacted");
+    console.call(0, "kv/compaction", &json!({"revision": revision}));
     console.put("/jobs/old", "");
-    for _ in 0..250 {
+    // The page lists the last 50 revisions at first, and then 500.
+    for _ in 0..60 {
         console.put("/other", "");
     }
-    let browser = Browser::start();
     browser.open(&format!("{}/#changes?prefix=/jobs/", console.url));
     browser.see("No changes since revision");
     browser.click("Earlier changes");
@@ -173,9 +176,11 @@ fn recent_changes_are_listed_and_new_ones_appear() {
 
     console.put("/jobs/new", "waits");
     browser.see("/jobs/new");
+    console.kill(Role::Leader);
     console.delete("/jobs/new");
     browser.see("delete");
     browser.see_no("/other");
+    browser.see_no("/writer/");
     browser.click("Clear");
     browser.see_no("/jobs/new");
     let revision = console.put("/jobs/last", "waits");
@@ -197,4 +202,12 @@ fn recent_changes_are_listed_and_new_ones_appear() {
     let _ = browser.run("document.querySelectorAll('.feed .row')[1].click()");
     browser.see(&format!("Revision {revision}"));
     browser.see("Restore this state");
+
+    browser.open(&format!("{}/#changes?recent=500", console.url));
+    browser.see("/writer/counter");
+    browser.choose("Kind", "Only deletions");
+    browser.click("Earlier changes");
+    browser.see("2 changes since revision");
+    browser.see("/jobs/new");
+    browser.see_no("/writer/counter");
 }

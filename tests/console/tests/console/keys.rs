@@ -1,20 +1,20 @@
 //! Finding, reading, changing and deleting keys.
 
-use quorate_console_tests::{Browser, Console, Key, base64};
+use quorate_console_tests::{Key, Role, Story, base64};
 use serde_json::json;
+use std::process::Command;
 
 #[test]
 fn a_key_is_found_by_a_part_of_its_name_and_changed() {
-    let console = Console::start_cluster();
+    let (mut console, browser) = Story::start();
     for service in ["payment", "search", "shipping"] {
         console.put(format!("/services/{service}/timeout"), "30s");
         console.put(format!("/services/{service}/hosts"), "a\nb\nc\nd\ne");
     }
-    let browser = Browser::start();
     browser.open(&console.url);
     browser.see("3 of 3 healthy");
     browser.type_text("/pay host");
-    browser.see("1 found in 6 keys");
+    browser.see("1 found in 7 keys");
     browser.click("/services/payment/hosts");
     browser.see("a\nb\nc\nd\ne");
 
@@ -24,6 +24,7 @@ fn a_key_is_found_by_a_part_of_its_name_and_changed() {
     console.put("/services/payment/hosts", "a\nb\nc\nd\nE");
     browser.click("Review changes");
     browser.see("+ A");
+    console.kill(Role::Leader);
     browser.click("Save");
     browser.see("Another client has changed this value");
     browser.click("Merge both");
@@ -36,15 +37,15 @@ fn a_key_is_found_by_a_part_of_its_name_and_changed() {
 
 #[test]
 fn an_edit_keeps_the_ends_of_lines() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/file", "1\r\n2\r\n3\n4");
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?key=/file", console.url));
     browser.click("Edit");
     browser.fill("Value", "1\n2\n3\nfour");
     // The text is not lost by a key that is easily pressed.
     browser.key(Key::Escape);
     browser.see("Your text is not saved");
+    console.kill(Role::Follower);
     console.put("/file", "one\r\n2\r\n3\n4");
     browser.click("Review changes");
     browser.see_no("Your text is not saved");
@@ -63,11 +64,10 @@ fn an_edit_keeps_the_ends_of_lines() {
 
 #[test]
 fn json_stays_valid_and_in_one_line() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/text", "hello");
     console.put("/json", r#"{"a": 1, "b": [2]}"#);
     console.put("/empty", "{}");
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?key=/text", console.url));
     browser.click("Hex");
     browser.see("68 65 6c 6c 6f");
@@ -90,6 +90,7 @@ fn json_stays_valid_and_in_one_line() {
     browser.click("Save");
     browser.see("Saved /json");
     assert_eq!(console.get("/json").as_deref(), Some(r#"{"a": 3, "b": [2]}"#));
+    console.kill(Role::Follower);
     browser.click("Undo");
     browser.see("Restored /json");
     assert_eq!(console.get("/json").as_deref(), Some(r#"{"a": 1, "b": [2]}"#));
@@ -128,10 +129,9 @@ fn json_stays_valid_and_in_one_line() {
 
 #[test]
 fn a_search_shows_the_selection_and_notices_a_deletion() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/jobs/1", "waits");
     console.put("/jobs/2", "waits");
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?key=/jobs/1&q=jobs", console.url));
     browser.see("2 found");
     browser.type_text("t");
@@ -144,6 +144,7 @@ fn a_search_shows_the_selection_and_notices_a_deletion() {
     assert_eq!(selected, true);
     let open = "document.querySelector('.results .selected[aria-current=true]')?.innerText";
     assert_eq!(browser.run(&format!("return {open}")), "/jobs/1");
+    console.kill(Role::Leader);
     // The view keeps its state while the user looks at another one.
     browser.click("Cluster");
     browser.see("Download snapshot");
@@ -175,11 +176,10 @@ fn a_search_shows_the_selection_and_notices_a_deletion() {
 /// The responses with the keys of a folder arrive after the user has chosen a key.
 #[test]
 fn a_slow_response_does_not_change_the_page() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     for key in ["/one/a", "/two/b", "/key"] {
         console.put(key, format!("value of {key}"));
     }
-    let browser = Browser::start();
     browser.open(&console.url);
     browser.see("two/");
     let _ = browser.run(
@@ -202,6 +202,7 @@ fn a_slow_response_does_not_change_the_page() {
     browser.click("one/");
     browser.click("key");
     browser.see("value of /key");
+    console.kill(Role::Follower);
     let _ = browser.run("openGate()");
     let rows = "[...document.querySelectorAll('[role=treeitem] .name')].filter((name) => name.innerText === 'a').length";
     browser.wait(rows);
@@ -225,12 +226,11 @@ fn a_slow_response_does_not_change_the_page() {
 
 #[test]
 fn keys_are_created_and_deleted_with_their_folder() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     for index in 0..3 {
         console.put(format!("/jobs/{index}"), "waits");
     }
     console.put("greeting", "hello");
-    let browser = Browser::start();
     browser.open(&console.url);
     // Keys without a slash are at the top level.
     browser.click("greeting");
@@ -258,6 +258,7 @@ fn keys_are_created_and_deleted_with_their_folder() {
     browser.click("Delete all");
     browser.see("/jobs/new");
     browser.see("etcdctl del --prefix /jobs/");
+    console.kill(Role::Leader);
     browser.click("Delete 4 keys");
     browser.see("Deleted 4 keys");
     assert_eq!(console.get("/jobs/0"), None);
@@ -269,12 +270,12 @@ fn keys_are_created_and_deleted_with_their_folder() {
 /// A key that changes between the question and the answer is not deleted.
 #[test]
 fn a_deletion_does_not_include_later_changes() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/jobs/1", "waits");
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?key=/jobs/1", console.url));
     browser.click("Delete");
     browser.see("has a value of 5 B");
+    console.kill(Role::Leader);
     console.put("/jobs/1", "runs");
     let _ = browser.run("document.querySelector('dialog [type=submit]').click()");
     browser.see("A key has changed since you opened this dialog");
@@ -290,4 +291,75 @@ fn a_deletion_does_not_include_later_changes() {
     let _ = browser.run("document.querySelector('dialog [type=submit]').click()");
     browser.see("Another client has already deleted this");
     browser.see_no("Undo");
+}
+
+#[test]
+fn keys_are_browsed_and_searched_by_prefix() {
+    let (mut console, browser) = Story::start();
+    for key in ["/eu/paris/host", "/eu/rome/host", "/us/reno/host"] {
+        console.put(key, format!("value of {key}"));
+    }
+    browser.open(&console.url);
+    browser.click("eu/");
+    browser.see("2 keys");
+    console.kill(Role::Leader);
+    browser.click("rome/");
+    browser.click("host");
+    browser.wait("document.querySelector('pre.value')?.innerText === 'value of /eu/rome/host'");
+    browser.fill("Search names", "host");
+    browser.see("3 found in 4 keys");
+    browser.fill("Only below this prefix", "/eu/");
+    browser.see("2 found");
+    browser.see("/eu/paris/host");
+    browser.see_no("/us/reno/host");
+}
+
+#[test]
+fn a_value_is_shown_in_each_format() {
+    let (mut console, browser) = Story::start();
+    console.put("/config", r#"{"a":[1]}"#);
+    console.put("/binary", b"\x00\xff");
+    let see_value = |text: &str| {
+        browser.wait(&format!(
+            "document.querySelector('pre.value')?.innerText.includes({})",
+            json!(text)
+        ));
+    };
+    browser.open(&format!("{}/#keys?key=/config", console.url));
+    see_value("{\n  \"a\": [");
+    browser.click("Text");
+    see_value(r#"{"a":[1]}"#);
+    console.kill(Role::Leader);
+    browser.click("YAML");
+    see_value("- 1");
+    browser.click("Hex");
+    see_value("7b 22 61 22 3a 5b 31 5d  7d");
+    browser.click("binary");
+    see_value("00000000  00 ff");
+}
+
+#[test]
+fn actions_are_copied_as_commands() {
+    let (mut console, browser) = Story::start();
+    console.put("/app/it's", "old");
+    // Returns the arguments that a shell passes to etcdctl for the copied command.
+    let copy = || {
+        browser.click("Copy command");
+        browser.wait("visible('Copied')");
+        let script = format!("etcdctl() {{ printf '[%s]' \"$@\"; }}; {}", browser.clipboard());
+        let output = Command::new("bash").arg("-c").arg(script).output().expect("there is a shell");
+        String::from_utf8(output.stdout).expect("a text")
+    };
+    browser.open(&format!("{}/#keys?key=/app/it's", console.url));
+    assert_eq!(copy(), "[get][/app/it's]");
+    browser.click("Edit");
+    browser.fill("Value", "$new value");
+    console.kill(Role::Follower);
+    browser.click("Review changes");
+    assert_eq!(copy(), "[put][/app/it's][$new value]");
+    browser.click("Save");
+    browser.see("Saved /app/it's");
+    browser.click("Delete");
+    browser.see("has a value of 10 B");
+    assert_eq!(copy(), "[del][/app/it's]");
 }

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use quorate_console_tests::{Browser, Console};
+use quorate_console_tests::{Browser, Console, Role, Story};
 use serde_json::Value;
 
 const OBJECTS: &str = include_str!("kubernetes.json");
@@ -20,16 +20,16 @@ fn stored(line: &str) -> Vec<u8> {
 
 #[test]
 fn objects_of_kubernetes_appear_as_in_kubectl() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/registry/deployments/default/web", stored("kind: Deployment"));
     console.put("/registry/secrets/default/login", stored("kind: Secret"));
-    let browser = Browser::start();
     browser.open(&format!("{}/#keys?key=/registry/deployments/default/web", console.url));
     browser.see("revisionHistoryLimit: 0");
     browser.see("kubectl edit deployment.apps/web --namespace=default");
     browser.see_no("Edit\n");
     assert_eq!(browser.run("return document.querySelector('button.edit')"), Value::Null);
 
+    console.kill(Role::Follower);
     // The password is "hunter2".
     browser.open(&format!("{}/#keys?key=/registry/secrets/default/login", console.url));
     browser.see("password: (hidden value 1)");

@@ -42,7 +42,7 @@ fn a_narrow_window_shows_everything() {
     let fits = "[...document.querySelectorAll('main td')].every((one) => one.getBoundingClientRect().right <= innerWidth)";
     browser.wait(fits);
     browser.click("Storage");
-    browser.see("A stronger colour means more writes");
+    browser.see("a stronger colour mean more bytes");
     browser.wait(fits);
     browser.open(&format!("{}/#keys?prefix=/jobs/", console.url));
     browser.wait("document.querySelector('.tree .selected')");

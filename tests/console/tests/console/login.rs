@@ -1,25 +1,22 @@
 //! The console while authentication is enabled.
 
-use quorate_console_tests::{Browser, Console, Key, base64, prefix_end};
+use quorate_console_tests::{Key, Role, Story, base64, prefix_end};
 use serde_json::json;
 
 #[test]
 fn users_log_in_and_can_do_what_their_roles_permit() {
-    let console = Console::start();
+    let (mut console, browser) = Story::start();
     console.put("/team/a", "visible");
     console.put("/secret", "hidden");
     let call = |path: &str, body| console.call(0, path, &body);
-    for user in ["root", "ann"] {
-        call("auth/user/add", json!({"name": user, "password": "pw"}));
-        call("auth/role/add", json!({"name": user}));
-        call("auth/user/grant", json!({"user": user, "role": user}));
-    }
+    let lease = call("lease/grant", json!({"TTL": 600}))["ID"].clone();
+    call("kv/put", json!({"key": base64("/team/worker"), "lease": lease}));
+    console.add_user("ann");
     let range = json!({"permType": "READ", "key": base64("/team/"), "range_end": base64(prefix_end("/team/"))});
     call("auth/role/grant", json!({"name": "ann", "perm": range}));
-    call("auth/enable", json!({}));
+    console.enable_auth();
 
-    let browser = Browser::start();
-    browser.open(&format!("{}/#changes?prefix=/team/", console.url));
+    browser.open(&format!("{}/#changes?prefix=/team/&recent=500", console.url));
     browser.see("This cluster has authentication enabled");
     // Regular calls do not open the dialog again after the user has closed it.
     let error = browser.run_async(
@@ -41,8 +38,11 @@ fn users_log_in_and_can_do_what_their_roles_permit() {
     browser.see("Log out");
     browser.see("/team/a");
     browser.see_no("user name is empty");
+    console.kill(Role::Leader);
     browser.open(&format!("{}/#keys?key=/team/a", console.url));
     browser.see("visible");
+    browser.open(&format!("{}/#keys?key=/team/worker", console.url));
+    browser.see("visible only to root");
     browser.open(&format!("{}/#keys?key=/secret", console.url));
     browser.see("permission denied");
     browser.see("Log in as another user");
@@ -55,7 +55,16 @@ fn users_log_in_and_can_do_what_their_roles_permit() {
     browser.key(Key::Enter);
     browser.see("hidden");
     browser.click("Access");
+    browser.see("ann\tann");
+    browser.see("read /team/\u{2026}");
     browser.fill("Key", "/team/x");
     browser.see("ann by ann");
+    let answers = "[...document.querySelectorAll('.answer dd')].map((one) => one.textContent)";
+    assert_eq!(
+        browser.run(&format!("return {answers}")),
+        json!(["ann by annroot by root", "root by root"])
+    );
+    browser.fill("Key", "/secret");
+    browser.see_no("ann by ann");
     assert_eq!(browser.run("return document.cookie"), "");
 }

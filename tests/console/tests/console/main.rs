@@ -1,7 +1,8 @@
-//! Stories of users of the console, in a real browser. Other clients write at the same time.
+//! Stories of users of the console, in a real browser. Each feature has a `Story`: it runs on three members, while
+//! another client writes and one member is killed.
 //!
-//! The browser is Debian's Chromium, which `./scripts/prepare test` installs. The tests share its processes, and start
-//! several members only if this matters, because both take seconds.
+//! The browser is Debian's Chromium, which `./scripts/prepare test` installs. The tests share its processes, because
+//! their start takes seconds. Tests of functions, of the layout and of unusual data use a single member.
 
 mod accessibility;
 mod cluster;
@@ -10,5 +11,7 @@ mod history;
 mod keys;
 mod kubernetes;
 mod layout;
+mod leases;
 mod login;
 mod names;
+mod usage;

@@ -1,0 +1,166 @@
+//! Leases, locks and their clients.
+
+use process::TIMEOUT;
+use quorate_console_tests::{Console, Key, Role, Story, base64};
+use serde_json::json;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Instant;
+
+#[test]
+fn the_owner_of_a_lock_is_visible() {
+    let (mut console, browser) = Story::start();
+    // Below two minutes, the console shows seconds.
+    let leases = [(100, "ann"), (600, "")].map(|(ttl, name)| {
+        let lease = console.call(0, "lease/grant", &json!({"TTL": ttl}))["ID"].clone();
+        let id = lease.as_str().and_then(|id| id.parse::<i64>().ok()).expect("an id");
+        let key = base64(format!("/locks/deploy/{id:x}"));
+        console.call(0, "kv/put", &json!({"key": key, "value": base64(name), "lease": lease}));
+        lease
+    });
+    let key = base64("/workers/ann");
+    console.call(0, "kv/put", &json!({"key": key, "lease": leases[0]}));
+    browser.open(&format!("{}/#keys?prefix=/locks/deploy/", console.url));
+    browser.see("Holds it:");
+    browser.see("9 min 5");
+    browser.see("/workers/ann");
+    // The server knows the sizes of these short values only approximately, so the tree omits them.
+    let sizes = "[...document.querySelectorAll('.tree .leaf .detail')].map((one) => one.innerText).join('')";
+    assert_eq!(browser.run(&format!("return {sizes}")), "");
+    // The time counts down. The page notices a renewal only if it adds several seconds.
+    let time = "document.querySelector('.card li').innerText.match(/(\\d+) s left/)?.[1]";
+    browser.wait(&format!("Number({time}) < 96"));
+    browser.see("unless renewed");
+    console.call(0, "lease/keepalive", &json!({"ID": leases[0]}));
+    browser.see("but its client renews it");
+
+    // When the lock changes its owner, the list does too.
+    browser.click("Leases");
+    browser.see("2 leases");
+    browser.wait("document.querySelector('tbody tr')?.innerText.includes('holds the lock: ann')");
+    browser.see("waits for the lock");
+    console.kill(Role::Leader);
+    browser.fill("Lease id or key", "workers/Ann");
+    browser.see("2 leases, 1 with");
+    browser.click("Leases");
+    browser.see("waits for the lock");
+    console.call(0, "lease/revoke", &json!({"ID": leases[0]}));
+    browser.see("1 lease");
+    browser.see("holds the lock");
+    browser.see_no("waits for the lock");
+    browser.click("Revoke");
+    browser.see("A client that uses it for a lock loses the lock");
+    let _ = browser.run("document.querySelector('dialog [type=submit]').click()");
+    browser.see("There are no leases");
+}
+
+#[test]
+fn leases_that_expire_together_are_removed_with_one_request() {
+    let (mut console, browser) = Story::start();
+    let leases =
+        [(); 8].map(|()| console.call(0, "lease/grant", &json!({"TTL": 600}))["ID"].clone());
+    browser.open(&format!("{}/#leases", console.url));
+    browser.see("8 leases");
+    console.kill(Role::Follower);
+    for lease in leases {
+        console.call(0, "lease/revoke", &json!({"ID": lease}));
+    }
+    let _ = browser.run(
+        "const send = window.fetch;
+         window.lists = 0;
+         window.fetch = async (url, options) => {
+           if (url.endsWith('lease/leases')) {
+             window.lists += 1;
+             // A slow response.
+             await new Promise((resolve) => { setTimeout(resolve, 500); });
+           }
+           return send(url, options);
+         };
+         // The page now reads the leases again.
+         const end = performance.now() + 1e6;
+         performance.now = () => end;",
+    );
+    browser.see("There are no leases");
+    assert_eq!(browser.run("return window.lists"), 1);
+}
+
+/// Sends a request for a lease on a new connection. Returns the open connection, and its address.
+fn connect(
+    console: &Console,
+    member: usize,
+    token: &str,
+    path: &str,
+    id: u32,
+) -> (TcpStream, String) {
+    let address = console.cluster.members[member].client_address();
+    let mut stream = TcpStream::connect(address).expect("the member runs");
+    let body =
+        if path == "grant" { json!({"ID": id, "TTL": 600}) } else { json!({"ID": id}) }.to_string();
+    let head =
+        format!("Host: {address}\r\nAuthorization: {token}\r\nContent-Length: {}", body.len());
+    let request = format!("POST /v3/lease/{path} HTTP/1.1\r\n{head}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes()).expect("the member runs");
+    let mut response = String::new();
+    while !response.contains(r#""TTL":"600""#) {
+        let mut part = [0; 1024];
+        let length = stream.read(&mut part).expect("the member responds");
+        response += &String::from_utf8_lossy(&part[..length]);
+        assert!(length > 0 && !response.contains("\"message\""), "{response}");
+    }
+    let own = stream.local_addr().expect("an address").to_string();
+    (stream, own)
+}
+
+#[test]
+fn the_client_that_holds_a_lock_is_found() {
+    let (mut console, browser) = Story::start();
+    let token = console.enable_auth().to_owned();
+    browser.open(&format!("{}/#leases", console.url));
+    browser.fill("User", "root");
+    browser.fill("Password", "pw");
+    browser.key(Key::Enter);
+    browser.see("There are no leases");
+    let ids = [0x1000_000a, 0x1000_000b];
+    let [(_holder, holder), (waiter_stream, waiter)] =
+        [(2, ids[0]), (1, ids[1])].map(|(member, id)| {
+            let client = connect(&console, member, &token, "grant", id);
+            console.call(
+                1,
+                "kv/put",
+                &json!({"key": base64(format!("/locks/a/{id:x}")), "lease": id}),
+            );
+            client
+        });
+    let see_clients = |texts: &[&str]| {
+        let shown =
+            "[...document.querySelectorAll('.clients')].map((one) => one.innerText).join('|')";
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let found = browser.wait(&format!("!{shown}.includes('\u{2026}') && {shown}"));
+            if found == texts.join("|") {
+                break;
+            }
+            // The page omits a member that does not respond within two seconds. This refreshes it.
+            assert!(Instant::now() < deadline, "{found} instead of {texts:?}");
+            let _ =
+                browser.run("document.querySelectorAll('.clients').forEach((one) => one.remove())");
+            browser.type_text("r");
+        }
+    };
+    let waiter = format!("{waiter} as user root on m1");
+    browser.open(&format!("{}/#keys?prefix=/locks/a/", console.url));
+    see_clients(&[&format!("{holder} as user root on m2"), &waiter]);
+
+    console.kill(Role::Leader);
+    let unknown = "no client is known (no information from m2)";
+    browser.open(&format!("{}/#leases", console.url));
+    see_clients(&[unknown, &waiter]);
+    // The holder renews its lease on another member, and the other client exits.
+    drop(waiter_stream);
+    let (_holder, holder) = connect(&console, 0, &token, "keepalive", ids[0]);
+    let holder = format!("{holder} as user root on m0");
+    browser.click("Refresh");
+    see_clients(&[&holder, unknown]);
+    browser.click("/locks/a/1000000a");
+    see_clients(&[&holder]);
+}
