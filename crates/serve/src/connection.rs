@@ -29,8 +29,8 @@ use http::{Version, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use net::{ClientCertificate, Stream};
-use server::Credentials;
+use net::{ClientCertificate, Stream, boxed};
+use server::{Credentials, InlineTask};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -251,16 +251,17 @@ impl Api {
         });
         let service = move |request: http::Request<http2::Body>| router.clone().route(request);
         let serving = http2::serve(stream, first_bytes, options, calls, service, shutdown);
+        let serving = InlineTask::new(boxed(async {
+            if let Err(error) = serving.await {
+                tracing::debug!(%error, "a client's connection ended");
+            }
+        }));
         let stop_timeout = async {
             let _ = stop_signal.wait_for(|stopping| *stopping).await;
             tokio::time::sleep(CLIENT_STOP_TIMEOUT.get()).await;
         };
         tokio::select! {
-            result = serving => {
-                if let Err(error) = result {
-                    tracing::debug!(%error, "a client's connection ended");
-                }
-            }
+            () = serving => {}
             () = stop_timeout => {}
         }
     }

@@ -20,6 +20,7 @@ mod corruption;
 pub mod describe;
 mod error;
 mod headers;
+mod inline_task;
 mod join_few;
 mod lease_audit;
 pub mod metrics;
@@ -54,6 +55,8 @@ pub use config::Config;
 pub use error::{Error, Fatal};
 pub use go::format_duration as go_duration;
 pub use headers::Headers;
+#[doc(hidden)]
+pub use inline_task::InlineTask;
 pub use lease_audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};

@@ -1,7 +1,9 @@
 //! Runs the driver stage, as a task on the thread that also receives and sends the messages of the peer protocol. This
-//! thread also applies small batches of entries, and if the member has no peers, it writes the log.
+//! thread also applies small batches of entries and sends their responses. If the member has no peers, it writes the
+//! log.
 
 use crate::Fatal;
+use crate::inline_task::{WokenTasks, collect_wakes};
 use crate::stages::channels::DriverPorts;
 use crate::stages::driver::{Driver, Input, Outbox, RaftState};
 use crate::stages::group_commit::GroupCommitDelay;
@@ -195,17 +197,22 @@ impl<O: OutputHandler> DriverLoop<O> {
             applies.iter().all(|apply| apply.snapshot.is_none())
                 && entries().all(|entry| apply::is_quick(entry.data()))
         };
+        let mut connections = WokenTasks::default();
         if (1..=INLINE_ENTRIES_MAX.get()).contains(&entries().count())
             && driver.outstanding_applies() == applies.len()
             && (driver.is_single_member() || is_quick())
             && let Ok(mut apply) = stages.apply.try_lock()
         {
-            apply.run(std::mem::take(&mut applies))?;
+            let (result, woken) = collect_wakes(|| apply.run(std::mem::take(&mut applies)));
+            result?;
+            connections = woken;
             has_run_stage = true;
         }
         let are_stages_running =
             appends.into_iter().all(|append| ports.appends.send(append).is_ok())
                 && applies.into_iter().all(|apply| ports.applies.send(apply).is_ok());
+        // Sends the responses of the applied entries, after the other stages have received their work.
+        connections.poll();
         Ok(match (are_stages_running, has_run_stage) {
             (false, _) => Turn::Stopped,
             (true, true) => Turn::RanStage,
