@@ -195,6 +195,8 @@ fn log_failed_compaction(keep: AutoCompaction, revision: i64, pause: Duration, e
 pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>) {
     let shared = &server.shared;
     let mut next = Instant::now() + LEASE_EXPIRY_PERIOD.get();
+    // Only `start_term` makes a member measure the time of leases, so a follower needs no checks until the next term.
+    let mut may_lead = true;
     loop {
         tokio::select! {
             notification = terms.recv() => {
@@ -202,15 +204,17 @@ pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>)
                     return;
                 }
                 start_term(shared);
+                may_lead = true;
                 next = next.min(Instant::now() + LEASE_EXPIRY_PERIOD.get());
             }
-            () = tokio::time::sleep_until(next) => {
+            () = tokio::time::sleep_until(next), if may_lead => {
                 let began = Instant::now();
                 let due = due_leases(shared);
                 let pause = expiry_pause(due.len());
                 revoke(&server, due).await;
                 checkpoint(&server).await;
                 next = began + pause.max(time_to_next_lease(shared));
+                may_lead = shared.expiry().is_primary();
             }
         }
     }

@@ -58,6 +58,33 @@ async fn leases_are_checked_when_one_may_have_expired() {
 }
 
 #[tokio::test]
+async fn a_member_that_does_not_lead_checks_leases_only_once_in_each_term() {
+    let other = MockMember::start(|_, _| (404, Vec::new()));
+    let (_dir, running) = other.start_follower().await;
+    let single = SingleMember::start(Config::default());
+    let server = single.handle(&running);
+    server.shared.expiry().demote();
+    tokio::time::pause();
+    let (terms_tx, terms) = mpsc::channel(1);
+    let mut task = pin!(expire_leases(server.clone(), terms));
+    let mut count_polls = async || {
+        let mut polls = 0;
+        let counted = std::future::poll_fn(|context| {
+            polls += 1;
+            task.as_mut().poll(context)
+        });
+        assert!(timeout(Duration::from_secs(60), counted).await.is_err(), "the task does not end");
+        polls
+    };
+    // The start, the only check, and the timeout.
+    assert_eq!(count_polls().await, 3);
+    terms_tx.send(()).await.unwrap();
+    assert!(count_polls().await > 50, "the leader checks each second");
+    tokio::time::resume();
+    running.stop().await;
+}
+
+#[tokio::test]
 async fn a_member_waits_for_its_first_peers_until_the_limit() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, server) = other.start_follower().await;
