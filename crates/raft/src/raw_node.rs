@@ -349,8 +349,8 @@ impl<S: Storage> RawNode<S> {
 
     /// Returns true if there are no other members, including learners.
     pub fn is_only_member(&self) -> bool {
-        let mut members = self.raft.tracker.progress.keys();
-        members.next() == Some(&self.raft.id) && members.next().is_none()
+        let members = &self.raft.tracker.progress;
+        members.len() == 1 && members.contains_key(&self.raft.id)
     }
 
     /// See [`Self::is_single_voter_leader`].
