@@ -53,19 +53,29 @@ pub const TESTS: &[Long] = &[
         property: "100,000 simulated clusters of raft and log keep every invariant",
         duration: "10 min",
         steps: &[
-            "QUORATE_SEEDS=0..25000 cargo xtask test -p quorate-sim --test seeds",
-            "QUORATE_SEEDS=25000..50000 cargo xtask test -p quorate-sim --test seeds",
-            "QUORATE_SEEDS=50000..75000 cargo xtask test -p quorate-sim --test seeds",
-            "QUORATE_SEEDS=75000..100000 cargo xtask test -p quorate-sim --test seeds",
+            "QUORATE_SEEDS=0..25000 \
+             cargo test --profile simulation -p quorate-sim --test seeds -- --nocapture",
+            "QUORATE_SEEDS=25000..50000 \
+             cargo test --profile simulation -p quorate-sim --test seeds -- --nocapture",
+            "QUORATE_SEEDS=50000..75000 \
+             cargo test --profile simulation -p quorate-sim --test seeds -- --nocapture",
+            "QUORATE_SEEDS=75000..100000 \
+             cargo test --profile simulation -p quorate-sim --test seeds -- --nocapture",
         ],
     },
     Long {
         name: "simulated-servers",
-        property: "5,000 simulated clusters of whole servers: linearizable, no watch event missed",
-        duration: "2 min",
+        property: "100,000 simulated clusters of whole servers: linearizable, no watch event missed",
+        duration: "35 min",
         steps: &[
-            "QUORATE_SEEDS=0..2500 cargo xtask test -p quorate-sim --test servers histories",
-            "QUORATE_SEEDS=2500..5000 cargo xtask test -p quorate-sim --test servers histories",
+            "QUORATE_SEEDS=0..25000 \
+             cargo test --profile simulation -p quorate-sim --test servers -- histories --nocapture",
+            "QUORATE_SEEDS=25000..50000 \
+             cargo test --profile simulation -p quorate-sim --test servers -- histories --nocapture",
+            "QUORATE_SEEDS=50000..75000 \
+             cargo test --profile simulation -p quorate-sim --test servers -- histories --nocapture",
+            "QUORATE_SEEDS=75000..100000 \
+             cargo test --profile simulation -p quorate-sim --test servers -- histories --nocapture",
         ],
     },
     Long {
