@@ -25,8 +25,8 @@ pub struct Settings {
     pub max_learners: usize,
     /// Whether the remaining times of leases are stored. Must be equal on all members.
     pub persist_checkpoints: bool,
-    /// Size of the store in bytes at which clients of this member receive an error for writes. The writes are applied
-    /// nevertheless, so members can have different quotas.
+    /// Size of the store in bytes at which clients of this member receive an error for writes; `None` for no quota. The
+    /// writes are applied nevertheless, so members can have different quotas.
     pub quota_bytes: Option<u64>,
 }
 
@@ -46,7 +46,7 @@ pub enum TokenEvent {
     Assigned {
         /// The user's name.
         username: String,
-        /// The token: its random part, a dot, and the index before that of the log entry.
+        /// The token: its random part, a dot, and the index of the log entry minus one.
         token: String,
     },
     /// A user was deleted or has a new password.
@@ -58,7 +58,7 @@ pub enum TokenEvent {
     AllRevoked,
 }
 
-/// The result of an entry that changes members.
+/// The result of an entry that changes the membership.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfChangeResult {
     /// The id of the request.
@@ -214,8 +214,10 @@ impl StateMachine {
         }
     }
 
-    /// Applies a normal entry. `has_waiting_client` returns true if a client of this member waits for the request with
-    /// the given id.
+    /// Applies a normal entry, as opposed to a membership change. `has_waiting_client` returns true if a client of this
+    /// member waits for the request with the given id.
+    ///
+    /// Returns `None` if the entry is empty, was applied before, or is a request of etcd's v2 API.
     ///
     /// # Errors
     /// [`ApplyError`]; the member must then stop.
@@ -257,7 +259,8 @@ impl StateMachine {
         Ok(Some(AppliedRequest { id, op: Op::of(&request), reply }))
     }
 
-    /// Ends a batch: commits its changes to the store atomically, and makes them visible to readers.
+    /// Ends a batch: commits its changes to the store atomically, and makes them visible to readers. `index` and `term`
+    /// are those of the batch's last entry. Does nothing if the store already includes that entry.
     pub fn commit(&mut self, index: u64, term: u64) {
         if index > self.store.consistent_index() {
             if planted::is(Bug::IndexInSeparateFrame) {
@@ -343,16 +346,16 @@ impl StateMachine {
         &self.auth
     }
 
-    /// Returns true if the keys could differ from those of other members, because a version that did not check
-    /// permissions has written to this store while authentication was enabled. Authentication is then still enabled in
-    /// the store, because that version cannot apply the entry that disables it.
+    /// Returns true if the keys could differ from those of other members, because the first version of Quorate, which
+    /// did not check permissions, may have written to this store while authentication was enabled. A store with
+    /// authentication disabled is not affected: that version cannot apply the entry that disables it.
     #[must_use]
     pub fn may_lack_permission_checks(&self) -> bool {
         self.auth.is_enabled() && !image::were_permissions_checked(self.store.buckets())
     }
 
-    /// Records that the keys cannot differ from those of other members for lack of permission checks. Takes effect with
-    /// the next commit.
+    /// Records that no missing permission check has affected the keys, so that `may_lack_permission_checks` returns
+    /// false. The mark is stored with the next commit.
     pub fn mark_permissions_checked(&mut self) {
         image::mark_permissions_checked(&mut self.store);
     }
@@ -374,7 +377,7 @@ impl StateMachine {
 fn token_event(request: &InternalRaftRequest, index: u64) -> Option<TokenEvent> {
     if let Some(login) = &request.authenticate {
         let (username, random) = (login.name.clone(), &login.simple_token);
-        // Members with signed tokens propose no random part, and need no entry in the list of tokens.
+        // A member that issues signed tokens (JWT) proposes no random part. Such tokens are not kept in a list.
         // Compat: the token ends with the last index that etcd had applied when it applied this entry.
         let token = (!random.is_empty()).then(|| format!("{random}.{}", index - 1));
         return token.map(|token| TokenEvent::Assigned { username, token });

@@ -25,6 +25,7 @@ pub struct RevisionKey {
     len: u8,
 }
 
+/// Length of a key without the `t` of a deletion.
 pub(crate) const PLAIN_BYTES: usize = 17;
 const TOMBSTONE_BYTES: usize = 18;
 
@@ -51,7 +52,7 @@ impl RevisionKey {
         &self.bytes[..usize::from(self.len)]
     }
 
-    /// Parses a key. Returns the revision, and true if the record is a deletion, or `None` if the key is invalid.
+    /// Parses a key into its revision and a flag that is true for a deletion. Returns `None` if the key is invalid.
     #[must_use]
     #[inline]
     pub fn parse(bytes: &[u8]) -> Option<(Revision, bool)> {

@@ -1,12 +1,13 @@
 //! The names and heads of segment files, and [`Segment`], an open file with counters of its unused space.
 //!
 //! A file is named `<first>-<last>-<generation>.seg`, with 8 hex digits for each number. `first` and `last` are the
-//! first and the last segment whose records the file contains. At first, both are the same, and the generation is 0. A
-//! rewrite creates a file with a higher generation, which can contain several segments. If two files contain the same
-//! segment, the one with the higher generation is used. It is complete, because a rewrite finishes the file before it
-//! gets its name.
+//! first and the last segment whose records the file contains. In a new file, both are the same, and the generation is
+//! 0. A rewrite copies the live records of one or more files into a file with a higher generation. If two files contain
+//! the same segment, the file with the higher generation is used. That file is complete, because a rewrite gives a file
+//! its name only after it has written all of it.
 //!
-//! The head has 32 bytes. It contains the same numbers with a CRC, and the format of the file.
+//! The *head* is the first 32 bytes of a file. It contains a magic number, the format of the file, the three numbers of
+//! the name, and a CRC.
 
 use crate::record::{self, RecordRef};
 use crate::{Error, Result};
@@ -18,10 +19,11 @@ use vfs::{File, Fs, OpenMode};
 pub(crate) const HEAD_BYTES: usize = 32;
 const MAGIC: &[u8; 7] = b"quorseg";
 
-/// The format of most files, which follows the magic number as a digit. A version rejects files of later formats.
+/// The format of all new files that do not start within a commit. It follows the magic number as an ASCII digit. Each
+/// version of Quorate rejects files with a format that is later than those it knows.
 ///
-/// Format 2: the bucket `meta` can contain the mark that the permissions of the user were checked for each write in
-/// this store. Versions that only know format 1 do not check permissions, but would keep the mark. So they must not
+/// Format 2: the bucket `meta` can contain a flag which states that the user's permissions were checked for each write
+/// in this store. Versions that only know format 1 do not check permissions, but would keep the flag. So they must not
 /// write to such a store.
 const FORMAT: u8 = b'2';
 
@@ -96,7 +98,7 @@ impl fmt::Display for Name {
 pub(crate) enum HeadState {
     /// The head is valid and has the current format.
     Valid,
-    /// The same, and the segment starts within a commit.
+    /// The head is valid, and the segment starts within a commit that began in an earlier segment.
     WithinCommit,
     /// The head is valid and has an earlier format. Nothing more is appended to the file.
     Older,
@@ -112,14 +114,16 @@ pub(crate) struct Segment {
     pub file: Box<dyn File>,
     /// End of the frames: the written length, or the start of the footer.
     frames_end: AtomicU64,
-    /// Size of all records of revisions.
+    /// Size of all records of revisions; 0 until the segment has a footer.
     revision_bytes: AtomicU64,
     /// Size of the unused records, without `kept_tombstone_bytes`.
     unused_bytes: AtomicU64,
-    /// Size of the unused deletions that a rewrite has kept, because older files can contain records that they deleted.
+    /// Size of the unused tombstones that a rewrite has kept, because older files can still contain earlier records of
+    /// their keys.
     kept_tombstone_bytes: AtomicU64,
-    /// The last rewrite of this file removed all records that compactions up to this revision made unused, except the
-    /// deletions in `kept_tombstone_bytes`.
+    /// The compact revision of the rewrite that created this file. That rewrite removed all records that compactions up
+    /// to this revision made unused, except the tombstones in `kept_tombstone_bytes`. `i64::MIN` if no such rewrite is
+    /// known.
     cleaned_to: AtomicI64,
 }
 
@@ -146,7 +150,8 @@ impl Segment {
     /// Compares the head of the file with its name.
     ///
     /// # Errors
-    /// [`Error::Later`], and [`Error::Corrupt`] if the head is neither valid nor missing.
+    /// [`Error::Later`] if the file has a later format, and [`Error::Corrupt`] if the head is neither valid nor
+    /// missing.
     pub(crate) fn check_head(&self) -> Result<HeadState> {
         let mut head = [0; HEAD_BYTES];
         let read = self.file.read_at(&mut head, 0)?;
@@ -234,7 +239,8 @@ impl Segment {
         if self.unused_bytes() == 0 { i64::MAX } else { self.cleaned_to.load(Ordering::Relaxed) }
     }
 
-    /// Returns true if a sweep up to `revision` must rewrite this file. See [`crate::compact`] for sweeps.
+    /// Returns true if a sweep up to `revision` must rewrite this file. A sweep rewrites all files with unused records,
+    /// oldest first, so that kept tombstones can be removed ([`crate::compact`]).
     pub(crate) fn is_unswept(&self, revision: i64) -> bool {
         let has_unused = self.unused_bytes() + self.kept_tombstone_bytes() > 0;
         has_unused && self.cleaned_to.load(Ordering::Relaxed) < revision

@@ -1,8 +1,9 @@
 //! Sends requests to the members: chooses a connection, adds the headers, and decides whether to repeat a failed call.
 //! All requests of a [`Client`](crate::Client) use [`Caller::unary`] or one of the functions for streams.
 //!
-//! Reads are repeated if a member fails. Changes are repeated only if no member has processed them, because applying a
-//! change twice is worse than an error (etcd `client/v3/retry_interceptor.go`).
+//! Reads are repeated if a member fails. Changes are repeated only if they certainly had no effect: no member has
+//! processed them, or a member has rejected them, for example for an expired token. Applying a change twice is worse
+//! than an error (etcd `client/v3/retry_interceptor.go`).
 
 use crate::login::{Login, SentToken};
 use crate::method::Method;
@@ -21,12 +22,12 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 limits::limit! {
-    /// Pause before a call is repeated that has already failed at more than half of the endpoints. Without it, a client
-    /// would send thousands of requests while the members elect a leader.
+    /// Pause before a call is repeated. A unary call only pauses once its failed attempts exceed half the number of
+    /// endpoints. Without the pause, a client would send thousands of requests while the members elect a leader.
     const CALL_RETRY_DELAY: Duration = Duration::from_millis(25), least Duration::from_millis(1);
 
-    /// Maximum number of attempts of a call, as in etcd's clients. This also ends calls for which no timeout is set.
-    /// With fewer attempts, reads would fail during an election.
+    /// Maximum number of attempts of a unary call, as in etcd's clients. The limit also applies to calls without a
+    /// timeout. With a lower limit, reads would fail during an election.
     const CALL_ATTEMPTS_MAX: usize = 100, least 100;
 
     /// Maximum random deviation of a pause, in percent. Without it, clients that lose the same member would all retry
@@ -41,9 +42,13 @@ pub(crate) struct Caller {
     login: Arc<Login>,
     /// The headers of every request.
     headers: Arc<HeaderMap>,
+    /// The time limit of a call, including its retries; `None` for no limit.
     timeout: Option<Duration>,
+    /// Whether a member must end the streams of [`Caller::stream`] when it has no leader.
     requires_leader: bool,
+    /// Maximum size in bytes of the request of a unary call.
     request_max: usize,
+    /// Maximum size in bytes of the response of a unary call.
     response_max: usize,
 }
 
@@ -182,8 +187,8 @@ impl Caller {
             }
             tracing::debug!(method = method.path, endpoint = %connection.endpoint(), %error, "a call is sent again");
             *last_error = Some(error.to_string().into());
-            // There is no pause until more than half of the endpoints have failed. Then, the members may have to elect a
-            // leader first.
+            // Try the next endpoint at once until more than half of the endpoints have failed. After that, pause,
+            // because the members may have to elect a leader first.
             if attempts > self.pool.urls().len() / 2 {
                 sleep(jittered(CALL_RETRY_DELAY.get())).await;
             }
@@ -224,8 +229,8 @@ impl Caller {
         matches!(error.code(), Code::Internal | Code::Unknown) || self.is_retryable(error)
     }
 
-    /// Opens a stream at the next connected endpoint. If the settings require a leader, the member ends the stream when
-    /// it has none.
+    /// Opens a stream at the next connected endpoint. If `requires_leader` is set, the member ends the stream when it
+    /// has no leader.
     pub(crate) async fn stream(&self, path: &'static str) -> Result<Call, Failure> {
         self.open_stream(path, self.requires_leader).await
     }
@@ -262,6 +267,7 @@ impl Caller {
             }
         };
         let mut call = self.with_timeout(opening).await?;
+        // `true`: this is the last message of the request.
         call.send(frame, true).map_err(|failure| failure.error)?;
         Ok(call)
     }
@@ -271,8 +277,8 @@ impl Caller {
         self.login.can_renew()
     }
 
-    /// Called after a stream has failed with this error. Discards the token if it was invalid. Returns true if the
-    /// error concerns the authentication, and the next stream can succeed.
+    /// Handles the error of a failed stream: discards an invalid token, so that the next stream logs in again. Returns
+    /// true if the error concerns the authentication and the next stream can succeed.
     pub(crate) fn renew_token(&self, error: &Error) -> bool {
         let can_renew = error.is_invalid_token() && self.login.can_renew();
         if can_renew {
@@ -282,6 +288,7 @@ impl Caller {
         can_renew || (is_old && self.login.is_anonymous())
     }
 
+    /// Returns the headers of a request, and the token in them. Logs in on `connection` first if a token is needed.
     async fn headers(&self, connection: &Connection) -> Result<(HeaderMap, SentToken)> {
         let mut headers = HeaderMap::clone(&self.headers);
         let sent_token = self.login.token(connection, &self.headers).await?;
@@ -299,6 +306,7 @@ fn too_large(what: &str, bytes: usize, max: usize) -> Option<String> {
 
 /// Returns a pause with a random deviation, so that clients do not retry at the same time.
 pub(crate) fn jittered(pause: Duration) -> Duration {
+    // `jitter` is in thousandths. Each `RandomState` has other keys, so its hash serves as a random number.
     let jitter = 10 * RETRY_JITTER_PERCENT.get();
     let chance = RandomState::new().build_hasher().finish() % (2 * jitter + 1);
     let thousandths = u32::try_from(1000 + chance - jitter).unwrap_or(1000);

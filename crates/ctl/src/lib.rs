@@ -7,8 +7,8 @@
 //! the sub-commands of `quorate`.
 //!
 //! A command line passes through these modules: [`table`] lists the commands and flags, `parse` finds the command and
-//! its arguments, `connect` reads variables and creates the client, `commands` does the work, and `output` formats the
-//! response. The entry point is [`Program::run`].
+//! its arguments, `connect` reads the environment variables and creates the client, `commands` does the work, and
+//! `output` formats the response. The entry point is [`Program::run`].
 
 mod command;
 mod commands;
@@ -67,7 +67,7 @@ pub struct Program {
     pub root: &'static Command,
 }
 
-/// The command line for clusters.
+/// The program `quoratectl`, which replaces `etcdctl`.
 pub const QUORATECTL: Program = Program { name: "quoratectl", etcd_name: "etcdctl", root: &ROOT };
 
 /// Runs `quoratectl` with the arguments, variables and standard streams of this process.
@@ -76,7 +76,7 @@ pub fn program() -> ExitCode {
     QUORATECTL.main()
 }
 
-/// The hidden command that the scripts of `completion` call with the typed words.
+/// The hidden command that the shell scripts of `completion` call, with the words that the user has entered so far.
 const COMPLETE: &[u8] = b"__complete";
 
 impl Program {
@@ -107,7 +107,8 @@ impl Program {
         ExitCode::from(self.run_with(command_line, non_utf8_variables, Io::of_process()))
     }
 
-    /// Prints the possible completions of a line for a shell. Errors are not printed, as they would disturb the prompt.
+    /// Prints the possible completions of a command line for a shell, and returns the exit code. If the last word is a
+    /// key, the completions are read from the cluster. Errors are not printed, as they would disturb the prompt.
     fn complete(
         self,
         program: &'static str,
@@ -133,8 +134,8 @@ impl Program {
         self.run_with(command_line, Vec::new(), io)
     }
 
-    /// Does the same as [`Program::run`]. `non_utf8_variables` has the names of the variables whose values are not
-    /// valid UTF-8. Only a command that reads variables rejects them.
+    /// Does the same as [`Program::run`]. `non_utf8_variables` has the names of the `ETCDCTL_` environment variables
+    /// whose values are not valid UTF-8. They cause an error only in a command that reads environment variables.
     fn run_with(
         self,
         command_line: CommandLine,

@@ -12,6 +12,7 @@ use std::io::IoSlice;
 pub struct Buffer {
     /// The bytes before the tail.
     pieces: VecDeque<Bytes>,
+    /// Total number of bytes in `pieces`.
     pieces_len: usize,
     tail: BytesMut,
 }
@@ -28,7 +29,7 @@ impl Buffer {
         self.tail.extend_from_slice(bytes);
     }
 
-    /// Appends `bytes`, without a copy if they are long.
+    /// Appends `bytes`. They are copied only if they are shorter than `SHARED_BYTES_MIN`.
     pub fn put(&mut self, bytes: Bytes) {
         if bytes.len() < SHARED_BYTES_MIN.get() {
             self.tail.extend_from_slice(&bytes);
@@ -83,7 +84,7 @@ impl Buffer {
         queue.append(&mut self.pieces);
     }
 
-    /// Sets `slices` to the first bytes of the buffer. Returns the number of slices that were set.
+    /// Fills `slices` with the first slices of the buffer, for a vectored write. Returns the number of filled elements.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut set = 0;
         for (slice, bytes) in slices.iter_mut().zip(self.pieces()) {
@@ -129,11 +130,11 @@ impl Buffer {
 }
 
 limits::limit! {
-    /// Minimum size in bytes of a piece of a message that is sent without a copy. A copy of less is faster than another
-    /// piece.
+    /// Minimum size in bytes of a piece of a message that is sent without a copy. Copying a shorter piece is faster
+    /// than sending it as a separate slice.
     pub(crate) const SHARED_BYTES_MIN: usize = 4 << 10, least 1;
 
-    /// Maximum capacity in bytes for output that an idle connection keeps.
+    /// Maximum capacity in bytes that the tail keeps once the buffer is empty.
     const IDLE_OUTPUT_BYTES_MAX: usize = 64 << 10, least 1;
 }
 

@@ -16,6 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves an HTTP/2 connection until it ends.
 ///
+/// `handler` receives each call first. The calls that it does not handle itself go to `service`, each in its own task.
+///
 /// `already_read` contains the bytes that the caller has read from `stream` to detect the protocol.
 /// When `shutdown` completes, the client receives a GOAWAY, the open calls are finished, and the
 /// connection is closed. To close the connection earlier, drop the returned future. The future must
@@ -48,8 +50,8 @@ where
     let (waker, mut task_waker) = (Waker::from(Arc::clone(&shutdown_waker)), Waker::noop().clone());
     let mut is_shutting_down = false;
     let served = poll_fn(|cx| {
-        // The future `shutdown` has a waker of its own, and is polled only after that was called.
-        // Most wake-ups of this task have other reasons.
+        // Most wake-ups of this task are not caused by `shutdown`. So `shutdown` has a waker of its own, and is polled
+        // only at the start and after that waker was called.
         if !is_shutting_down && !task_waker.will_wake(cx.waker()) {
             task_waker.clone_from(cx.waker());
             shutdown_waker.task_waker().clone_from(&task_waker);
@@ -67,14 +69,15 @@ where
     if !matches!(result, Err(Error::Io(_))) {
         driver.close().await;
     }
-    // The calls are closed already. This call returns the tasks of the service.
+    // The calls are closed already. `close_all_calls` is only called again to get the service's tasks, which `shutdown`
+    // aborts and awaits.
     driver.close_all_calls().shutdown().await;
     result
 }
 
 /// The waker for the future `shutdown` of [`serve`]. It wakes the connection's task.
 struct ShutdownWaker {
-    /// `shutdown` must be polled.
+    /// Whether `shutdown` must be polled.
     woken: AtomicBool,
     /// The waker of the connection's task.
     task_waker: Mutex<Waker>,

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 
 limits::limit! {
-    /// Maximum size in bytes of a name in the result. Longer keys are only part of the total, so that the result needs
-    /// little memory.
+    /// Maximum size in bytes of a name in the result. A row with a longer name is omitted and only counts in the total,
+    /// so that the result needs little memory.
     const SIZE_NAME_BYTES_MAX: usize = 4 << 10, least 1;
 }
 
@@ -17,22 +17,23 @@ limits::limit! {
 pub struct SizeQuery {
     /// Only keys with this prefix.
     pub prefix: Bytes,
-    /// Keys form one row if they are equal up to this number of slashes after `prefix`. With 0, each key is a row.
+    /// Keys form one row if they are equal up to this number of slashes after `prefix`. A key with fewer slashes is a
+    /// row of its own. With 0, each key is a row.
     pub depth: usize,
     /// Maximum number of rows, at least 1.
     pub rows: usize,
 }
 
-/// The space that keys need.
+/// One row of the result: the space that a group of keys needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeySizes {
     /// The common prefix of the keys up to a slash, or a whole key.
     pub name: Vec<u8>,
-    /// Existing keys.
+    /// Number of existing keys.
     pub keys: u64,
     /// Bytes of their newest records. A record contains the key, the value, and numbers such as the revisions.
     pub bytes: u64,
-    /// Older revisions and deletions.
+    /// Number of replaced revisions and of tombstones.
     pub old_revisions: u64,
     /// Bytes of the records of the older revisions and deletions.
     pub old_bytes: u64,
@@ -61,9 +62,10 @@ impl KeySizes {
 }
 
 impl View {
-    /// Returns the rows that need the most space, and the sum of all rows. Returns `None` if `is_cancelled` returns true.
+    /// Returns the rows that need the most space, largest first, and the total of all keys with the prefix. Returns
+    /// `None` if `is_cancelled` returns true.
     ///
-    /// This visits all keys, which takes up to a second for each million.
+    /// This visits all keys with the prefix, which takes up to a second for each million.
     #[must_use]
     pub fn key_sizes(
         &self,
@@ -71,7 +73,8 @@ impl View {
         is_cancelled: impl Fn() -> bool,
     ) -> Option<(Vec<KeySizes>, KeySizes)> {
         let mut rows = Rows { rows: Vec::new(), max: query.rows, total: KeySizes::default() };
-        // Keys with the same name follow each other.
+        // The index is sorted, so the keys of a row follow each other. `is_folder` is true if the name of `row` is a
+        // prefix that further keys can share. The 0 below makes `visit` include keys of all revisions.
         let (mut row, mut is_folder) = (KeySizes::default(), false);
         let visited = self.scope().index.visit(KeyRange::From(&query.prefix), 0, |key, history| {
             if !key.starts_with(&query.prefix) || is_cancelled() {
@@ -116,7 +119,7 @@ impl Rows {
         if row.keys + row.old_revisions > 0 && row.name.len() <= SIZE_NAME_BYTES_MAX.get() {
             self.rows.push(row);
         }
-        // At most twice as many rows as necessary are in memory.
+        // Sort only from time to time: when there are twice as many rows as requested, and more than 64.
         if self.rows.len() > self.max.saturating_mul(2).max(64) {
             self.remove_surplus();
         }
@@ -133,6 +136,7 @@ mod tests {
     use super::*;
     use crate::testing::Member;
 
+    /// Returns each row, and then the total, as `<name> <keys> <old revisions>`.
     fn sizes(member: &Member, prefix: &'static str, depth: usize, rows: usize) -> Vec<String> {
         let query = SizeQuery { prefix: prefix.into(), depth, rows };
         let (rows, total) = member.mvcc.views().latest().key_sizes(&query, || false).unwrap();

@@ -65,7 +65,7 @@ impl Stream {
         Stream { kind: Kind::Tls(Box::new(stream.into())), certificate }
     }
 
-    /// Returns the data of the client's certificate, or `None` if the client has none.
+    /// Returns the data of the client's verified certificate, or `None` if there is no such certificate.
     #[must_use]
     pub fn client_certificate(&self) -> Option<&ClientCertificate> {
         self.certificate.as_ref()
@@ -114,7 +114,8 @@ macro_rules! each {
     };
 }
 
-// `#[inline]`, because this crate is not optimized in quick builds.
+// The methods are `#[inline]` so that they are compiled as part of the calling crate: quick builds do not optimize this
+// crate.
 impl AsyncRead for Socket {
     #[inline]
     fn poll_read(
@@ -169,7 +170,8 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().kind {
             Kind::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
-            // With TLS 1.3, the client receives the rejection of its certificate with the first read.
+            // With TLS 1.3, the client only learns in its first read that the server has rejected its certificate. So
+            // errors of reads are converted to Go's texts too.
             Kind::Tls(stream) => {
                 let read = ready!(Pin::new(stream.as_mut()).poll_read(cx, buf));
                 Poll::Ready(read.map_err(to_go_error))

@@ -1,6 +1,7 @@
 //! The transport stream of a client connection, which `connection.rs` passes to the HTTP servers.
-//! It records when the client reads responses, for the memory budget. It also limits the time for
-//! the header fields of HTTP/1 requests, because hyper's timeout would include idle time.
+//! It records when the client reads responses, because the memory budget (`budget.rs`) closes connections whose clients
+//! stop reading. It also limits the time in which the header fields of an HTTP/1 request must arrive, because hyper's
+//! timeout would include idle time.
 //!
 //! As in Go's server, an HTTP/1 connection may be idle for any time. The time for a request's
 //! header fields starts with its first byte.
@@ -10,8 +11,9 @@
 //! after the response to a GET was sent. For other methods, it reports the end immediately: the client has probably
 //! gone, and a call that waits, for example for a lock, must be cancelled.
 //!
-//! hyper does not read further input once it has received more than the request, for example a line feed that a script
-//! appends. So that a disconnected client is detected in this case too, the stream then reads ahead.
+//! hyper stops reading once it has received more than the request, for example a line feed that a script appends. It
+//! would then not notice that the client disconnects. So in this case, the stream reads ahead whenever hyper flushes
+//! it.
 
 use crate::body::{Body, BoxError, Response};
 use crate::budget::Connection;
@@ -30,11 +32,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 limits::limit! {
-    /// Time for the head of an HTTP/1 request, from its first byte.
+    /// Time limit for receiving the header fields of an HTTP/1 request, from its first byte.
     const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30), least Duration::from_secs(2);
 
-    /// Time for the response to an HTTP/1 client that has closed its side of the connection. Most such clients have
-    /// gone, and their connections must not stay open for long.
+    /// Time limit for sending the response to an HTTP/1 client that has closed its side of the connection. Most such
+    /// clients have disconnected completely, and their connections must not stay open for long.
     pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
 
     /// Maximum number of bytes after an HTTP/1 request that are read while it is processed, to detect that the client
@@ -48,9 +50,10 @@ pub(crate) struct ClientStream {
     connection: Arc<Connection>,
     /// Bytes that were read to detect the protocol or a disconnected client. They are returned by the next reads.
     buffered: BytesMut,
-    /// The HTTP server has read since the last flush, and waits for input. So this stream does not have to read ahead.
+    /// Whether the HTTP server has attempted a read since the last flush, and waits for input. If so, this stream does
+    /// not have to read ahead.
     server_reads: bool,
-    /// The end of the input was read in advance.
+    /// Whether reading ahead has reached the end of the input.
     has_ended: bool,
     /// Limits the time for header fields; only for HTTP/1.
     header_timeout: Option<HeaderTimeout>,
@@ -79,8 +82,8 @@ impl ClientStream {
         requests
     }
 
-    /// Handles the end of the input. Ready when the HTTP server may read it: at once, unless the
-    /// client can still receive a response.
+    /// Delays the end of the input. Returns `Ready` when the end may be reported to the HTTP server: during an HTTP/1
+    /// GET, after the response or `HALF_CLOSED_TIMEOUT`; otherwise at once.
     fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(HeaderTimeout { requests, .. }) = &self.header_timeout else {
             return Poll::Ready(());
@@ -97,8 +100,8 @@ impl ClientStream {
         self.half_closed_timer.get_or_insert_with(new_timer).as_mut().poll(context)
     }
 
-    /// Reads ahead if an HTTP/1 request is processed and the HTTP server does not read. Ready if the client has
-    /// disconnected and the time for its response has passed.
+    /// Reads ahead while an HTTP/1 request is processed and the HTTP server does not read. Returns `Ready` if the
+    /// client has disconnected: at once after a read error, or `HALF_CLOSED_TIMEOUT` after the end of the input.
     fn poll_disconnected(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let server_reads = std::mem::take(&mut self.server_reads);
         let requests = self.header_timeout.as_ref().map(|timeout| &timeout.requests);
@@ -137,8 +140,8 @@ pub(crate) struct RequestCounter(Arc<Requests>);
 #[derive(Debug, Default)]
 struct Requests {
     count: AtomicU64,
-    /// The last request is a GET without an upgrade. Its response is also for clients that have
-    /// closed their side of the connection.
+    /// Whether the last request is a GET without an upgrade. The response to such a request is sent even if the client
+    /// has closed its side of the connection.
     is_get: AtomicBool,
     /// The connection was upgraded to a WebSocket, which reads all input.
     is_upgraded: AtomicBool,
@@ -146,7 +149,7 @@ struct Requests {
     end_waker: AtomicWaker,
 }
 
-/// A request that is being processed, until this is dropped.
+/// A guard for a request that is being processed. Dropping it ends the request.
 #[derive(Debug)]
 pub(crate) struct OpenRequest {
     requests: RequestCounter,
@@ -227,8 +230,8 @@ impl http_body::Body for ResponseBody {
 /// Limits the time for the header fields of a request.
 struct HeaderTimeout {
     requests: RequestCounter,
-    /// The timer since the first byte of the header fields, with the value of [`RequestCounter`] at that
-    /// time.
+    /// The value of [`RequestCounter`] when the first byte of the header fields arrived, and the timer that started
+    /// then. `None` while no header fields are being received.
     timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
@@ -328,25 +331,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn request_headers_have_a_timeout_and_idle_connections_have_none() {
         let _limit = REQUEST_HEADER_TIMEOUT.set(Duration::from_millis(1900));
-        let (mut near, far) = duplex(100);
-        let mut stream = ClientStream::new(far.into(), Arc::default());
+        let (mut client, server) = duplex(100);
+        let mut stream = ClientStream::new(server.into(), Arc::default());
         let requests = stream.start_http1(Bytes::from_static(b"GET"));
         let mut read = [0; 100];
         for rest in ["/first", "/later"] {
             let head = stream.read(&mut read).await.expect("the buffered bytes");
             assert_eq!(&read[..head], b"GET");
-            near.write_all(rest.as_bytes()).await.expect("the pipe has space");
+            client.write_all(rest.as_bytes()).await.expect("the pipe has space");
             stream.read_exact(&mut read[..rest.len()]).await.expect("the rest of the head");
             // The body of the request arrives, and the response takes long.
             let open_request = requests.request_started(&Method::POST);
-            near.write_all(b"body").await.expect("the pipe has space");
+            client.write_all(b"body").await.expect("the pipe has space");
             stream.read_exact(&mut read[..4]).await.expect("the body");
             let next = timeout(Duration::from_secs(60), stream.read(&mut read)).await;
             assert!(next.is_err(), "no timeout while the request is processed");
             drop(open_request);
             let next = timeout(Duration::from_secs(3000), stream.read(&mut read)).await;
             assert!(next.is_err(), "no timeout for an idle connection");
-            near.write_all(b"GET").await.expect("the pipe has space");
+            client.write_all(b"GET").await.expect("the pipe has space");
         }
         stream.read_exact(&mut read[..3]).await.expect("the start of a head");
         let start = Instant::now();
@@ -364,8 +367,8 @@ mod tests {
             let connection = Arc::<Connection>::default();
             let share = budget.reserve(&connection, need).await.expect("free memory");
             share.prepared();
-            let (mut near, far) = duplex(1);
-            let mut stream = ClientStream::new(far.into(), Arc::clone(&connection));
+            let (mut client, server) = duplex(1);
+            let mut stream = ClientStream::new(server.into(), Arc::clone(&connection));
             let slow_response = async {
                 for _ in 0..10 {
                     let written = match is_vectored {
@@ -374,7 +377,7 @@ mod tests {
                     };
                     assert_eq!(written.expect("the client reads"), 1);
                     sleep(Duration::from_secs(4)).await;
-                    near.read_u8().await.expect("the byte was sent");
+                    client.read_u8().await.expect("the byte was sent");
                 }
             };
             let other = Arc::default();
@@ -391,15 +394,15 @@ mod tests {
     async fn messages_after_the_start_of_a_response_have_no_timeout() {
         let _limit = REQUEST_HEADER_TIMEOUT.set(Duration::from_millis(1900));
         for status in [StatusCode::OK, StatusCode::SWITCHING_PROTOCOLS] {
-            let (mut near, far) = duplex(100);
-            let mut stream = ClientStream::new(far.into(), Arc::default());
+            let (mut client, server) = duplex(100);
+            let mut stream = ClientStream::new(server.into(), Arc::default());
             let requests = stream.start_http1(Bytes::new());
             let mut response = Response::default();
             *response.status_mut() = status;
             let response = requests.request_started(&Method::GET).until_sent(response);
             // The response to an upgrade is complete, and the other one is still being sent.
             let _streamed = Some(response).filter(|response| response.status() == StatusCode::OK);
-            near.write_all(b"message").await.expect("the pipe has space");
+            client.write_all(b"message").await.expect("the pipe has space");
             let mut read = [0; 100];
             stream.read_exact(&mut read[..7]).await.expect("the message");
             let next = timeout(Duration::from_secs(60), stream.read(&mut read)).await;
@@ -417,13 +420,13 @@ mod tests {
             (Method::GET, upgraded, 60, 0),
             (Method::POST, StatusCode::OK, 60, 0),
         ] {
-            let (mut near, far) = duplex(100);
-            let mut stream = ClientStream::new(far.into(), Arc::default());
+            let (mut client, server) = duplex(100);
+            let mut stream = ClientStream::new(server.into(), Arc::default());
             let requests = stream.start_http1(Bytes::new());
             let mut response = Response::default();
             *response.status_mut() = status;
             let response = requests.request_started(&method).until_sent(response);
-            near.shutdown().await.expect("an open pipe");
+            client.shutdown().await.expect("an open pipe");
             let start = Instant::now();
             let respond = async {
                 sleep(Duration::from_secs(response_secs)).await;
@@ -451,17 +454,18 @@ mod tests {
         timeout(Duration::from_secs(60), std::future::poll_fn(flush)).await.ok()
     }
 
-    /// hyper does not read after such a line feed.
+    /// hyper stops reading after a line feed that follows the request, so the stream must detect the disconnection by
+    /// reading ahead.
     #[tokio::test(start_paused = true)]
     async fn a_disconnected_client_is_detected_after_bytes_that_follow_its_request() {
         let _limit = HALF_CLOSED_TIMEOUT.set(Duration::from_secs(3));
-        let (mut near, far) = duplex(100);
-        let mut stream = ClientStream::new(far.into(), Arc::default());
+        let (mut client, server) = duplex(100);
+        let mut stream = ClientStream::new(server.into(), Arc::default());
         let requests = stream.start_http1(Bytes::new());
         let response = requests.request_started(&Method::POST).until_sent(Response::default());
-        near.write_all(b"\n").await.expect("the pipe has space");
+        client.write_all(b"\n").await.expect("the pipe has space");
         assert!(flush_until_error(&mut stream).await.is_none(), "the client is connected");
-        near.shutdown().await.expect("an open pipe");
+        client.shutdown().await.expect("an open pipe");
         let start = Instant::now();
         let error = flush_until_error(&mut stream).await.expect("the client has disconnected");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
@@ -473,13 +477,13 @@ mod tests {
     /// hyper reads a line feed that arrives later than the request, and does not read again.
     #[tokio::test(start_paused = true)]
     async fn a_disconnected_client_is_detected_after_a_read_of_later_bytes() {
-        let (mut near, far) = duplex(100);
-        let mut stream = ClientStream::new(far.into(), Arc::default());
+        let (mut client, server) = duplex(100);
+        let mut stream = ClientStream::new(server.into(), Arc::default());
         let requests = stream.start_http1(Bytes::new());
         let _response = requests.request_started(&Method::POST).until_sent(Response::default());
-        near.write_all(b"\n").await.expect("the pipe has space");
+        client.write_all(b"\n").await.expect("the pipe has space");
         assert_eq!(stream.read_u8().await.expect("the line feed"), b'\n');
-        near.shutdown().await.expect("an open pipe");
+        client.shutdown().await.expect("an open pipe");
         let error = flush_until_error(&mut stream).await.expect("the client has disconnected");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     }
@@ -487,14 +491,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bytes_that_follow_a_request_need_limited_memory() {
         let _limit = READ_AHEAD_BYTES_MAX.set(1 << 10);
-        // A read returns up to 1 KiB.
+        // The limit is checked before each read of up to 1 KiB. So one more read follows 1023 bytes, and none follows
+        // 1024.
         for (first_len, expected) in [(1023, 2047), (1024, 1024)] {
-            let (mut near, far) = duplex(10_000);
-            let mut stream = ClientStream::new(far.into(), Arc::default());
+            let (mut client, server) = duplex(10_000);
+            let mut stream = ClientStream::new(server.into(), Arc::default());
             let requests = stream.start_http1(Bytes::new());
             let _response = requests.request_started(&Method::POST).until_sent(Response::default());
             for len in [first_len, 3000] {
-                near.write_all(&vec![b'x'; len]).await.expect("the pipe has space");
+                client.write_all(&vec![b'x'; len]).await.expect("the pipe has space");
                 let error = flush_until_error(&mut stream).await;
                 assert!(error.is_none(), "the client is connected");
             }
@@ -507,14 +512,14 @@ mod tests {
     async fn a_reset_connection_is_detected_immediately() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("a bound socket");
-        let near = TcpStream::connect(address).await.expect("it listens");
-        let (far, _) = listener.accept().await.expect("a connection");
-        let mut stream = ClientStream::new(far.into(), Arc::default());
+        let client = TcpStream::connect(address).await.expect("it listens");
+        let (server, _) = listener.accept().await.expect("a connection");
+        let mut stream = ClientStream::new(server.into(), Arc::default());
         let requests = stream.start_http1(Bytes::new());
         let _response = requests.request_started(&Method::POST).until_sent(Response::default());
         stream.write_all(b"x").await.expect("an open connection");
-        near.readable().await.expect("an open connection");
-        drop(near);
+        client.readable().await.expect("an open connection");
+        drop(client);
         let start = Instant::now();
         let error = flush_until_error(&mut stream).await.expect("the client has disconnected");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);

@@ -7,6 +7,9 @@
 //!      8     n  record: 08 <type> 10 <crc> [1a <length> <data>]
 //!    8+n     p  zeros, so that n + p is a multiple of 8
 //! ```
+//! The record is a protobuf message: the hex bytes 08, 10 and 1a are the tags of its fields. Its *header* is everything
+//! before `<data>`.
+//!
 //! `crc` is the CRC-32C of the data fields of all records since the log was created. It does not cover the rest of the
 //! frame, so the reader checks that part strictly: fields are in ascending order, each occurs once, none is unknown,
 //! varints have their shortest form, the header agrees with the length field, and the padding is zero. Every etcd from
@@ -155,9 +158,10 @@ impl Encoder {
     }
 
     pub(crate) fn push_entry(&mut self, entry: &Entry) {
-        // A configuration change v2 without a payload has the same bytes as a hard state with a
-        // flipped bit in its type. So the payload is written as present but empty (field 4, length 0), which every
-        // reader treats like an absent one.
+        // The CRC does not cover the record's type, and one flipped bit turns `Kind::State` into `Kind::Entry`. The
+        // data of a hard state could then be read as an `EntryConfChangeV2` without a payload, so `read_entry` rejects
+        // such an entry. A real one is written with a payload that is present but empty (field 4, length 0), which raft
+        // treats like an absent one.
         let needs_payload = entry.data.is_none() && entry.r#type() == EntryType::EntryConfChangeV2;
         let tail: &[u8] = if needs_payload { &[0x22, 0x00] } else { &[] };
         let size = prost::Message::encoded_len(entry) + tail.len();
@@ -197,9 +201,10 @@ impl Encoder {
         );
     }
 
-    /// Appends a frame. `data` is the size of the data, and a function that appends it. The CRC precedes the data that
-    /// it covers, and has a variable length. So the data is encoded at its position for a CRC of five bytes, which 15
-    /// of 16 records have, and moved if the CRC is shorter.
+    /// Appends a frame. `data` is the size of the data, and a function that appends the data.
+    ///
+    /// The CRC is a varint that precedes the data it covers, so its length is unknown while the data is encoded. This
+    /// function leaves five bytes for the CRC, which 15 of 16 CRCs need, and moves the data if the CRC is shorter.
     fn push_frame(&mut self, kind: Kind, data: Option<(usize, impl FnOnce(&mut Vec<u8>))>) {
         const CRC_BYTES_MAX: usize = 5;
         let frame = self.buffer.len();
@@ -303,6 +308,7 @@ mod tests {
     #[test]
     fn invalid_entries_are_rejected_with_the_reason() {
         let read = |bytes: &'static [u8]| read_entry(&bytes::Bytes::from_static(bytes));
+        // The protobuf tags are 0x08 for the type, 0x10 for the term, 0x18 for the index, and 0x22 for the data.
         let change = read(&[0x08, 1, 0x10, 2, 0x18, 3, 0x22, 1, b'x']).expect("an entry");
         assert_eq!(change.r#type(), EntryType::EntryConfChange);
         assert_eq!((change.term(), change.index(), change.data()), (2, 3, &b"x"[..]));

@@ -1,4 +1,4 @@
-//! Events of the calls on a connection.
+//! The events that reading from a connection produces for its gRPC calls: received messages, and the end of a call.
 
 use api::Code;
 use std::fmt;
@@ -8,6 +8,7 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     list: Vec<Event>,
+    /// The content of all messages in `list`, concatenated.
     bytes: Vec<u8>,
 }
 
@@ -23,9 +24,9 @@ pub(crate) struct Event {
 
 #[derive(Clone, Debug)]
 pub(crate) enum EventKind {
-    /// A message. [`Events::message`] returns its content for these two positions.
+    /// A received message, as its start and end offset. [`Events::message`] returns the content for these offsets.
     Message(usize, usize),
-    /// The length of a message, for calls that only count them.
+    /// The length in bytes of a received message, for calls that discard the content of their messages.
     Counted(u64),
     /// The end of the call. No other event follows.
     Ended(Result<(), Failure>),

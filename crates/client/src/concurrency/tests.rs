@@ -1,4 +1,4 @@
-//! Tests of locks and transactions with a server that fails or responds late on request.
+//! Tests of locks and transactions with a fake server, which a test can make fail or respond late.
 
 use super::retrying_store::REPEAT_PAUSE;
 use super::{CancelReason, Error, Events, Lock, Result, Session, Store, steps};
@@ -33,6 +33,7 @@ async fn a_lock_is_released_although_the_server_is_overloaded() {
     sleep(millis(1)).await;
     let lock = timeout(millis(10_000), second.lock("a")).await;
     let _lock = lock.expect("the first session has released it").expect("the server responds");
+    // The release was repeated after `REPEAT_PAUSE`.
     assert_eq!(start.elapsed(), millis(70));
 }
 
@@ -49,10 +50,11 @@ async fn a_session_that_has_stopped_waiting_can_wait_again() {
     let (lock, unlocked) = tokio::join!(waiting, held.unlock());
     unlocked.expect("the first session had the lock");
     let lock = lock.expect("the lock is free").expect("the server responds");
-    // The key of the first attempt was deleted, and not that of the second one.
+    // The cleanup of the canceled attempt must not have deleted the key of the second attempt.
     lock.unlock().await.expect("the second session has the lock");
 }
 
+/// Another client changes both keys while the server delays the second read. Both reads must return the old values.
 #[tokio::test(start_paused = true)]
 async fn concurrent_first_reads_of_a_transaction_have_the_same_revision() {
     let server = FakeServer::default();
@@ -91,20 +93,24 @@ enum Access {
 #[derive(Debug, Default)]
 struct Owners {
     present: Vec<Access>,
-    /// The highest number of an exclusive owner, and of any owner.
-    last: (i64, i64),
+    /// The highest [`Lock::revision`] of an exclusive owner so far.
+    last_exclusive: i64,
+    /// The highest [`Lock::revision`] of any owner so far.
+    last_any: i64,
 }
 
 impl Owners {
+    /// Adds an owner whose lock has the revision `number`. Checks that only shared owners overlap, and that the
+    /// revision exceeds those of all earlier owners that exclude this one.
     fn add(&mut self, access: Access, number: i64) {
         let is_shared = access == Access::Shared && !self.present.contains(&Access::Exclusive);
         assert!(self.present.is_empty() || is_shared, "{access:?} with {:?}", self.present);
-        let before = if access == Access::Shared { self.last.0 } else { self.last.1 };
+        let before = if access == Access::Shared { self.last_exclusive } else { self.last_any };
         assert!(number > before, "a lock has the number {number} after {before}");
         self.present.push(access);
-        self.last.1 = self.last.1.max(number);
+        self.last_any = self.last_any.max(number);
         if access == Access::Exclusive {
-            self.last.0 = number;
+            self.last_exclusive = number;
         }
     }
 
@@ -114,7 +120,8 @@ impl Owners {
     }
 }
 
-/// Attempts to acquire a lock. Returns `None` if another session owns it, or if the attempt was canceled.
+/// Attempts to acquire a lock in a random way: a read-write lock if `is_read_write` is true, otherwise a mutex. Returns
+/// `None` if another session owns the lock, or if the attempt was canceled.
 async fn acquire(
     session: &Session,
     is_read_write: bool,
@@ -140,7 +147,7 @@ async fn compete(client: &Client, is_read_write: bool, owners: &RefCell<Owners>,
     let session = Session::new(client, 60).await.expect("the server responds");
     for _ in 0..8 {
         sleep(millis(random.below(10))).await;
-        // A lock or its release can fail, but never with the result that the lock stays locked.
+        // Acquiring and releasing can fail. The test checks at its end that no such failure has left a key behind.
         let Ok(Some((lock, access))) = acquire(&session, is_read_write, &mut random).await else {
             continue;
         };
@@ -193,6 +200,7 @@ async fn a_lock_that_could_not_be_released_is_released_later() {
     let first = Session::new(&client, 60).await.expect("the server responds");
     let second = Session::new(&client, 60).await.expect("the server responds");
     let lock = first.lock("a").await.expect("the lock is free");
+    // The client repeats the release after the first error, and `unlock` returns the second error.
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoLeader));
     server.set_next_outcome("Txn", Outcome::FailWith(crate::Code::Cancelled, "a proxy stops"));
     lock.unlock().await.expect_err("the server does not respond to this request");
@@ -200,7 +208,8 @@ async fn a_lock_that_could_not_be_released_is_released_later() {
     lock.expect("the lock is free").unlock().await.expect("the session has the lock");
 }
 
-/// The lock service of a member waits for clients whose leases it does not renew.
+/// A member's lock service calls `steps::lock` for a client, and does not renew the client's lease. So the lease can
+/// expire during the wait.
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_expires_during_the_wait_gets_no_lock() {
     let server = FakeServer::default();
@@ -299,7 +308,7 @@ async fn a_response_without_events_does_not_end_the_wait_for_a_lock() {
     let _lock = lock.expect("the lock is free").expect("the server responds");
 }
 
-/// A store whose watches end without an error, as on a member that stops.
+/// A store whose watches end without an error, as they do on a member that is stopping.
 struct StoppingStore(Client);
 
 struct EndedWatch;
@@ -353,7 +362,7 @@ async fn a_wait_ends_with_its_watch() {
     assert_eq!(client.get("a/").prefix().await.expect("the server responds").count, 1);
 }
 
-/// It is a fault of the server, so the client must not panic.
+/// A faulty server can omit the results of a transaction's operations. The client must not panic then.
 #[tokio::test(start_paused = true)]
 async fn a_response_that_does_not_match_its_request_is_an_error() {
     let server = FakeServer::default();

@@ -29,12 +29,12 @@ pub struct Service {
     pub request_timeout: Duration,
     /// The time between two pings, and the timeout of a ping.
     pub keepalive: (Duration, Duration),
-    /// The files of the client certificate, its key, and the CA certificates for the service.
+    /// The paths of the client certificate, its key, and the CA certificates for the service. Each is empty if unset.
     pub files: [String; 3],
     /// Whether endpoints without a scheme are used without TLS. It has no effect if `files` contains a path or
     /// `insecure_skip_verify` is set: such endpoints then use TLS.
     pub insecure_transport: bool,
-    /// Accepts any certificate.
+    /// Whether any certificate of the service is accepted, without verification.
     pub insecure_skip_verify: bool,
     /// The name and password of a user; empty for none.
     pub user: (String, String),
@@ -61,6 +61,7 @@ limits::limit! {
 impl Service {
     fn connect(&self) -> client::Result<Client> {
         let [cert, key, cacert] = &self.files;
+        // The ping interval is at least 5 seconds, because servers close a connection with more frequent pings.
         let mut config = Config::new(&self.endpoints)
             .connect_timeout(self.dial_timeout)
             .timeout(self.request_timeout)
@@ -81,7 +82,7 @@ impl Service {
             });
         }
         let (user, password) = &self.user;
-        // Compat: as in etcd, the name can contain the password too.
+        // Compat: as in etcd, the name can have the form `name:password`.
         let (user, password) = user.split_once(':').unwrap_or((user, password));
         if !user.is_empty() {
             config = config.user(user, password);
@@ -93,7 +94,8 @@ impl Service {
         format!("/_etcd/registry/{}/{rest}", self.token)
     }
 
-    /// Registers this member, and waits until all members are registered.
+    /// Registers this member with its `advertised` peer URLs, and waits until all members are registered. Failed
+    /// requests are retried without limit.
     pub(super) async fn join(
         &self,
         name: &str,
@@ -118,7 +120,8 @@ impl Service {
         }
     }
 
-    /// Returns all members once they are registered, or `None` if this member is not one of them.
+    /// Registers this member by putting `urls` at `key`, unless that key exists or the cluster is full. Returns all
+    /// members once they are registered, or `None` if this member is not one of them.
     async fn wait_for_members(
         &self,
         client: &Client,

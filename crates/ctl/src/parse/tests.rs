@@ -12,7 +12,7 @@ fn parsed(line: &str) -> Parsed {
 }
 
 /// Returns the error message for an invalid command line.
-fn wrong(line: &str) -> String {
+fn error_text(line: &str) -> String {
     match parsed(line) {
         Parsed::UnknownCommand(text) | Parsed::InvalidArguments(_, text) => text,
         other => panic!("{line}: {other:?}"),
@@ -24,6 +24,7 @@ fn flags_can_be_anywhere() {
     for line in [
         "get a -w json --limit 5",
         "--write-out=json get --limit=5 a",
+        // `ge` is an abbreviation of `get`.
         "-wjson ge a --limit 0x5",
         "-w=json get --limit 5 -- a",
     ] {
@@ -59,7 +60,7 @@ fn help_pages_are_shown_for_help_flags_and_groups() {
 
 #[test]
 fn invalid_arguments_are_rejected() {
-    let check = |line, want: &str| assert_eq!(wrong(line), want, "{line}");
+    let check = |line, want: &str| assert_eq!(error_text(line), want, "{line}");
     check("get a --bogus", "unknown flag: --bogus");
     check("get -x", "unknown shorthand flag: 'x' in -x");
     check("get a --limit", "flag needs an argument: --limit");
@@ -85,7 +86,7 @@ fn flag_names_are_unique() {
             assert!(seen.insert(flag.name.to_owned()), "{path:?}: {}", flag.name);
             assert!(flag.short.is_none_or(|short| seen.insert(short.to_string())), "{}", flag.name);
         }
-        // This also parses all defaults.
+        // `Flags::new` parses the default of each flag, so this also checks that all defaults are valid.
         assert_eq!(Flags::new(accepted_flags(path)).values().count(), accepted_flags(path).count());
         for command in path.last().expect("there is one").commands {
             path.push(command);

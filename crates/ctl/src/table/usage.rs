@@ -1,4 +1,5 @@
-//! The commands for the load and the space by prefix, client and user. etcdctl does not have them.
+//! The definitions of the commands `top`, which shows the load by client, prefix or user, and `usage`, which shows the
+//! used space by prefix. etcdctl does not have these commands.
 
 use super::cluster::CLUSTER;
 use crate::command::Command;

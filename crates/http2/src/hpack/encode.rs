@@ -1,5 +1,5 @@
-//! Encodes header blocks with literals and the static table. The peer does not have to store any
-//! field.
+//! Encodes header blocks with literals and the static table. The encoder uses neither the dynamic table nor Huffman
+//! coding.
 
 use super::{integer, table};
 
@@ -23,11 +23,11 @@ fn encode_string(block: &mut Vec<u8>, text: &[u8]) {
     block.extend_from_slice(text);
 }
 
-/// A size update that announces an empty dynamic table to a peer that wants a smaller one (RFC
-/// 7541, section 4.2).
+/// A dynamic table size update to 0. The encoder must send an update after the peer has reduced the maximum size of the
+/// table (RFC 7541, section 4.2).
 pub(crate) const TABLE_UNUSED: u8 = 0x20;
 
-/// `:status: 200` and `content-type: application/grpc`.
+/// The encoded fields `:status: 200` and `content-type: application/grpc`, which start a gRPC response.
 pub(crate) const GRPC_HEAD: &[u8] = b"\x88\x0f\x10\x10application/grpc";
 
 #[cfg(test)]

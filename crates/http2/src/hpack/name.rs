@@ -8,7 +8,7 @@
 pub(crate) struct Name(pub(super) u8);
 
 impl Name {
-    /// Any other valid name.
+    /// A valid name that has no constant here and is not in [`crate::Options::names`].
     pub(crate) const OTHER: Self = Self(0);
     pub(crate) const AUTHORITY: Self = Self(1);
     pub(crate) const METHOD: Self = Self(2);
@@ -24,7 +24,8 @@ impl Name {
     /// Invalid in HTTP/2: connection-specific fields, pseudo-header fields that a request cannot
     /// have, and names with invalid characters.
     pub(crate) const ILLEGAL: Self = Self(12);
-    /// The first name of [`crate::Options::names`].
+    /// The identifier of the first name in [`crate::Options::names`], the further fields that the application reads.
+    /// The other names of that list have the following numbers.
     const LISTED: Self = Self(16);
 
     /// Returns the identifier of the name at position `index` of [`crate::Options::names`].
@@ -38,7 +39,7 @@ impl Name {
         (Self::AUTHORITY.0..=Self::SCHEME.0).contains(&self.0)
     }
 
-    /// Returns the identifier of a name.
+    /// Returns the identifier of a name. `listed` is [`crate::Options::names`].
     pub(super) fn of(text: &[u8], listed: &[&str]) -> Self {
         match text {
             b":authority" => Self::AUTHORITY,

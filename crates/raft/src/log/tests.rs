@@ -21,6 +21,9 @@ fn log(terms: &[u64], stable: usize) -> RaftLog<MemoryStorage> {
 
 #[test]
 fn an_append_matches_conflicts_or_is_rejected() {
+    // The log has the terms 1, 2 and 3, and the commit index 1. `prev` and `new` are the (index, term) of the entry
+    // before the append and of its entries, and `commit` is the leader's commit index. `want` is (last index of the
+    // append, last index of the log, commit index), or `None` if the append is rejected.
     let check = |prev: (u64, u64), new: &[(u64, u64)], commit, want: Option<(u64, u64, u64)>| {
         let mut log = log(&[1, 2, 3], 2);
         log.commit_to(1);
@@ -62,6 +65,7 @@ fn replaced_entries_are_not_stable() {
 #[test]
 fn the_conflict_hint_skips_terms() {
     let log = log(&[2, 2, 5, 5, 5], 3);
+    // Returns (index, term) of the last entry up to `index` whose term is at most `term`.
     let hint = |index, term| log.find_conflict_by_term(index, term);
     assert_eq!(hint(100, 2), (100, 0)); // beyond the end of the log
     assert_eq!(hint(5, 6), (5, 5));
@@ -92,6 +96,7 @@ fn slices_cross_from_storage_into_memory_and_obey_the_limit() {
 fn only_stable_entries_are_returned_by_default() {
     let mut log = log(&[1, 1, 1], 1);
     log.commit_to(2);
+    // The boolean argument of these methods is `allow_unstable`. The 8 below is an arbitrary size in bytes.
     assert_eq!(log.next_committed_entries(false).len(), 1);
     assert_eq!(log.next_committed_entries(true).len(), 2);
     log.accept_applying(2, 8, true);
@@ -105,6 +110,7 @@ fn only_stable_entries_are_returned_by_default() {
     assert_eq!((log.applied, log.unstable.offset), (2, 4));
 }
 
+/// If the size limit has cut off committed entries, the log returns no more until some returned entries are applied.
 #[test]
 fn truncated_entries_wait_for_earlier_ones() {
     let mut log = log(&[1, 1, 1], 3);
@@ -124,6 +130,8 @@ fn truncated_entries_wait_for_earlier_ones() {
     assert_eq!(log.next_committed_entries(true), [entry(4, 1)]);
 }
 
+/// Entries 2 and 3 are replaced while they are being written. The end of that write must not mark the new entry 2 as
+/// stable.
 #[test]
 fn late_writes_of_replaced_entries_are_ignored() {
     let mut log = log(&[1, 1, 1], 0);
@@ -139,7 +147,7 @@ fn late_writes_of_replaced_entries_are_ignored() {
 #[test]
 fn all_pages_of_unapplied_entries_are_searched() {
     let mut log = log(&[1, 1, 1], 3);
-    // Each page contains a single entry.
+    // `any_unapplied` reads the log in pages of this size in bytes, so each page contains a single entry.
     log.applying_size_max = 1;
     log.commit_to(2);
     assert!(log.any_unapplied(|entry| entry.index() == 2));

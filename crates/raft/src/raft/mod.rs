@@ -13,6 +13,8 @@
 //!
 //! This file contains the state, its transitions, and the code that all roles share. Invariants: the term never
 //! decreases; a vote never changes within a term; a leader only appends to its log.
+//!
+//! `planted::is` enables a deliberate bug that the simulator must find. In ordinary builds, it returns false.
 
 mod candidate;
 mod election;
@@ -40,18 +42,21 @@ use tracing::{debug, info};
 pub(crate) struct Raft<S> {
     pub(crate) id: u64,
     pub(crate) term: u64,
+    /// The node for which this node has voted in `term`, or `NONE`.
     pub(crate) vote: u64,
     pub(crate) state: StateType,
+    /// The leader in `term`, or `NONE` if it is unknown.
     pub(crate) lead: u64,
     pub(crate) is_learner: bool,
     pub(crate) log: RaftLog<S>,
     pub(crate) tracker: ProgressTracker,
     /// Messages that can be sent immediately.
     pub(crate) messages: Vec<Message>,
-    /// Messages that can be sent, or delivered to this node itself, only after all entries that are unstable now and
-    /// the hard state are durable.
+    /// Messages that must wait until the hard state and all entries that are unstable now are durable. Some of them are
+    /// addressed to this node itself.
     pub(crate) messages_after_append: Vec<Message>,
     pub(crate) read_states: Vec<ReadState>,
+    /// The node to which this leader is transferring its leadership, if any.
     pub(crate) lead_transferee: Option<u64>,
     /// The log can contain an unapplied membership change up to this index. No other change may be proposed before this
     /// index is applied.
@@ -65,7 +70,8 @@ pub(crate) struct Raft<S> {
     /// Ticks since the election timer was reset; for a leader, since its last quorum check.
     election_elapsed: u32,
     heartbeat_elapsed: u32,
-    /// In `[election_tick, 2 * election_tick)`. Drawn whenever the node becomes follower, candidate or leader.
+    /// In ticks, in `[election_tick, 2 * election_tick)`. Chosen at random whenever the node becomes follower,
+    /// candidate or leader.
     randomized_election_timeout: u32,
     rand: Rand,
     pub(crate) config: Config,
@@ -142,8 +148,8 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Returns true if entries can be applied before they are durable on this node. Without asynchronous storage
-    /// writes, the application stores the entries of a `Ready` before it applies them. With asynchronous storage
-    /// writes, the application must enable this explicitly.
+    /// writes, this is always safe, because the application stores the entries of a `Ready` before it applies them.
+    /// With asynchronous storage writes, the application must set `apply_unstable`.
     pub(crate) fn allow_unstable(&self) -> bool {
         !self.config.async_storage_writes || self.config.apply_unstable
     }
@@ -193,8 +199,9 @@ impl<S: Storage> Raft<S> {
             let in_lease = self.config.check_quorum
                 && self.lead != NONE
                 && self.election_elapsed < self.config.election_tick;
-            // A node that hears from its leader does not vote for other candidates (thesis section
-            // 4.2.3).
+            // A node that has heard from its leader within the election timeout does not vote for other candidates
+            // (thesis section 4.2.3). The exception is an election that the leader has requested, to transfer its
+            // leadership.
             if in_lease && !forced {
                 info!(
                     id = %Hex(self.id),
@@ -220,9 +227,10 @@ impl<S: Storage> Raft<S> {
     fn respond_to_lower_term(&mut self, message: Message, kind: MessageType) {
         let from = message.from();
         match kind {
-            // This node has a higher term than its leader, for example because it started elections while it was
-            // disconnected. It cannot follow that leader. With `check_quorum` or `pre_vote`, other nodes may ignore or
-            // reject its vote requests, so only this response informs the leader of the higher term.
+            // This node has a higher term than the leader that sent the message, for example because it started
+            // elections while it was disconnected. It cannot follow that leader. With `check_quorum` or `pre_vote`,
+            // other nodes may ignore or reject this node's vote requests, so only this response informs the leader of
+            // the higher term.
             MessageType::MsgApp | MessageType::MsgHeartbeat
                 if self.config.check_quorum || self.config.pre_vote =>
             {
@@ -304,6 +312,8 @@ impl<S: Storage> Raft<S> {
         self.applied_to(snapshot.index(), 0);
     }
 
+    /// Records that the entries up to `index` are applied. `size` is the encoded size in bytes of the newly applied
+    /// entries. A leader then proposes to leave a joint configuration, if that is automatic and due.
     fn applied_to(&mut self, index: u64, size: u64) {
         let applied = index.max(self.log.applied);
         self.log.applied_to(applied, size);
@@ -356,6 +366,7 @@ impl<S: Storage> Raft<S> {
         info!(id = %Hex(self.id), term = self.term, "became leader");
     }
 
+    /// Sets the term, and clears the state of the previous role. Keeps the vote if the term does not change.
     fn reset(&mut self, term: u64) {
         if self.term != term {
             self.term = term;

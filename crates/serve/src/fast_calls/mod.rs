@@ -44,7 +44,8 @@ pub(crate) struct Calls {
     resources: Resources,
     /// The client, without the token of a call.
     caller: Caller,
-    /// The last token with its caller. The next call usually has the same token.
+    /// The token of the latest unary call that had one, and the `Caller` for that token. This is a cache: the next call
+    /// usually has the same token.
     last_caller: Option<(Box<[u8]>, Arc<Caller>)>,
     counts: ConnectionCounter,
 }
@@ -53,9 +54,9 @@ pub(crate) struct Calls {
 pub(crate) struct Call {
     method: Method,
     kind: Kind,
-    /// The caller, if it differs from that of the connection.
+    /// The caller of a unary call, if it differs from that of the connection. A stream keeps its caller in `kind`.
     caller: Option<Arc<Caller>>,
-    /// Set when the call has started. A unary call starts with its message.
+    /// Set once the metrics count the call as started. For a unary call, that is when its request arrives.
     started: Option<StartedCall>,
     /// The API version of the client, for metrics.
     version: VersionId,
@@ -74,7 +75,9 @@ impl Calls {
         Self { resources, caller, last_caller: None, counts: ConnectionCounter::new(metrics) }
     }
 
-    /// Returns the caller of a call with its own credentials, if authentication is enabled.
+    /// Returns the caller of a unary call, or `None` if the connection's caller applies. The two differ only if
+    /// authentication is enabled, and the call has a token or was forwarded by a JSON gateway. A gateway's certificate
+    /// does not identify the user of the call.
     fn caller_of(&mut self, head: &Head<'_>) -> Option<Arc<Caller>> {
         if !self.resources.server().is_auth_enabled() {
             return None;
@@ -83,8 +86,8 @@ impl Calls {
             let is_behind_gateway = self.caller.is_behind_gateway(header_names(head));
             return is_behind_gateway.then(|| Arc::new(self.caller.without_certificate()));
         };
-        if let Some((last_caller, caller)) = &self.last_caller
-            && **last_caller == *token
+        if let Some((last_token, caller)) = &self.last_caller
+            && **last_token == *token
         {
             return Some(Arc::clone(caller));
         }
@@ -93,7 +96,8 @@ impl Calls {
         Some(caller)
     }
 
-    /// Returns the caller of a stream. Authentication can be enabled while the stream is open.
+    /// Returns the caller of a stream. Unlike `caller_of`, this also reads the token while authentication is disabled,
+    /// because it can be enabled while the stream is open.
     fn caller_of_stream(&self, head: &Head<'_>, needs_leader: bool) -> Caller {
         let caller = match TOKENS.iter().find_map(|index| head.named(*index)) {
             Some(token) => self.caller.with_token(token),
@@ -120,8 +124,8 @@ impl Calls {
         call::Call::admit_frequent(&self.resources, caller, call.method, serializable)
     }
 
-    /// Starts a unary call: decodes its request, checks the call, and passes both to `then`. If
-    /// this fails, responds with the error.
+    /// Starts a unary call: decodes its request, checks that the call is allowed, and passes the call and the request
+    /// to `then`. If decoding or the check fails, responds with the error instead.
     fn start<T: Message + Default + Traced>(
         &self,
         call: &mut Call,

@@ -1,5 +1,5 @@
-//! The method RangeStream, which returns a range in several responses ("chunks"). Each chunk keeps
-//! its share of the memory budget until the transport requests the next chunk.
+//! The method RangeStream, which returns a range in several responses ("chunks"). A large chunk reserves a share of the
+//! member's memory budget for responses (`budget.rs`), and keeps the share until the transport requests the next chunk.
 
 use crate::budget::{Connection, MemoryShare};
 use crate::grpc::call::Call;
@@ -15,7 +15,7 @@ use mvcc::{Chunk, RangeStream};
 use server::{Identity, Server};
 use std::sync::Arc;
 
-/// Reads keys in chunks.
+/// Checks the request and the caller's permissions, and returns the chunks of the range.
 pub(crate) async fn range_stream(
     call: Call<'_>,
     request: RangeRequest,
@@ -29,12 +29,12 @@ pub(crate) async fn range_stream(
     server.auth().check_read(identity.info(), &request.key, &request.range_end)?;
     let chunk_bytes = server.config().max_request_bytes;
     let mut chunks = server.view().stream(apply::range_query(&request), chunk_bytes);
-    // An error in the first chunk fails the call instead of the stream.
+    // Read the first chunk now, so that an error such as a compacted revision fails the call before a stream exists.
     let share = call.resources().reserve(chunks.next_bytes(), &caller.connection).await?;
     let first = chunks.next_chunk().map_err(|error| read_status(&error))?;
     let (resources, connection) = (call.resources().clone(), Arc::clone(&caller.connection));
     let prefix = request.key.slice_ref(range_prefix(&request));
-    // `ChunkStream::next` adds the keys and bytes of each chunk.
+    // Count one read with 0 keys and 0 bytes. `ChunkStream::next` adds the keys and bytes of each chunk.
     resources.usage.read(sender(&connection, &identity), &prefix, 0, 0);
     let chunks_left = ChunkStream { resources, identity, connection, prefix, chunks, first, share };
     let responses = stream::unfold(Some(chunks_left), |chunks_left| async {
@@ -49,6 +49,7 @@ pub(crate) async fn range_stream(
     Ok(responses.boxed())
 }
 
+/// The state of a call between two chunks.
 struct ChunkStream {
     resources: Resources,
     identity: Identity,
@@ -56,7 +57,9 @@ struct ChunkStream {
     /// The prefix of the range, for the request statistics (crate `usage`).
     prefix: Bytes,
     chunks: RangeStream,
+    /// The chunk that `range_stream` has read in advance, until it is sent.
     first: Option<Chunk>,
+    /// The memory that is reserved for the latest chunk; `None` if that chunk is small.
     share: Option<MemoryShare>,
 }
 
@@ -65,8 +68,8 @@ impl ChunkStream {
         let chunk = match self.first.take() {
             Some(chunk) => Some(chunk),
             None => {
-                // Streams that keep a share while they wait for the next one could block each
-                // other.
+                // Release the old share first: streams that keep a share while they wait for the next one could block
+                // each other.
                 self.share = None;
                 self.share =
                     self.resources.reserve(self.chunks.next_bytes(), &self.connection).await?;
@@ -89,6 +92,7 @@ impl ChunkStream {
     }
 }
 
+/// Converts a chunk to a response. Only the last chunk has the header, `count` and `more`.
 fn chunk_response(server: &Server, chunk: Chunk) -> RangeStreamResponse {
     let kvs = chunk.records.into_iter().map(apply::decode_record).collect();
     let mut response = RangeResponse { kvs, ..RangeResponse::default() };
@@ -110,10 +114,10 @@ mod tests {
     use api::etcdserverpb::AuthRoleAddRequest;
     use server::Config;
 
-    /// Otherwise, two streams that each have a half of the memory would wait for each other.
+    /// If a stream kept its memory, two streams with half of the budget each would wait for each other.
     #[tokio::test]
     async fn a_chunk_releases_its_memory_before_the_next_one_is_read() {
-        // Each chunk needs all of the memory.
+        // The budget is 1 KiB and no chunk counts as small, so each chunk needs the whole budget.
         let _limits = [RESPONSE_BUDGET_KIB.set(1), SMALL_RESPONSE_BYTES.set(1)];
         let member = Member::start().await;
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {

@@ -5,8 +5,8 @@
 //! [`RequestMetrics::received`], [`RequestMetrics::sent`] and [`RequestMetrics::finished`]. The metrics page contains
 //! the sum.
 //!
-//! Invariants: counting a request needs no lock and no allocation, and clients cannot add metrics
-//! without limit.
+//! Invariants: counting a request needs no lock and no allocation, except for the first request with a new client
+//! version. Clients cannot add metrics without limit.
 //!
 //! Source: Go's `grpc-ecosystem/go-grpc-middleware/providers/prometheus`; etcd
 //! `server/etcdserver/api/v3rpc/{codec,metrics}.go`.
@@ -85,13 +85,17 @@ struct AllConnections {
 #[derive(Debug)]
 struct MethodMetrics {
     started: Counter,
+    /// Number of received messages.
     received: Counter,
+    /// Number of sent messages.
     sent: Counter,
+    /// Number of completed calls, by gRPC code.
     handled: [Counter; CODES.len()],
     /// The duration of calls, if it is measured.
     handling: Option<Histogram>,
 }
 
+/// The numbers of requests from clients with one API version. `name` is unset while this entry of the list is free.
 #[derive(Debug, Default)]
 struct Version {
     name: OnceLock<Box<str>>,
@@ -100,7 +104,7 @@ struct Version {
 }
 
 impl RequestMetrics {
-    /// Creates metrics with the value 0. `extensive` measures the duration of every call.
+    /// Creates metrics with the value 0. If `extensive` is true, the duration of every call is measured too.
     #[must_use]
     pub fn new(extensive: bool) -> Self {
         let method_metrics = |_| MethodMetrics {
@@ -112,7 +116,7 @@ impl RequestMetrics {
         };
         let versions: Vec<Version> =
             (0..CLIENT_VERSIONS_MAX.get()).map(|_| Version::default()).collect();
-        // Further versions count as this one when the list is full.
+        // Entry 0 is `unknown`. It also counts new versions once the list is full.
         let unknown = versions[0].name.set(UNKNOWN.into());
         debug_assert!(unknown.is_ok(), "a new version has no name");
         Self {
@@ -148,7 +152,7 @@ impl RequestMetrics {
         self.tracer.get()?.start(method.name(), server, parent()).map(Box::new)
     }
 
-    /// Adds a connection with its own counts.
+    /// Adds a connection. Returns its number for `remove_connection`, and the counts for its fast calls.
     pub(super) fn add_connection(&self) -> (u64, Arc<ConnectionCounts>) {
         let mut connections = self.connections();
         let (number, counts) = (connections.next, Arc::<ConnectionCounts>::default());
@@ -181,7 +185,8 @@ impl RequestMetrics {
         if method.is_unary() { version.unary.inc() } else { version.stream.inc() }
     }
 
-    /// Returns the index of a client's API version.
+    /// Returns the index of a client's API version, and registers the version if it is new. Returns the index of
+    /// `unknown` if `name` is `None` or the list is full.
     #[must_use]
     pub fn version(&self, name: Option<&str>) -> VersionId {
         let name = name.unwrap_or(UNKNOWN);
@@ -190,13 +195,13 @@ impl RequestMetrics {
         VersionId(self.versions.iter().position(gets_name).unwrap_or_default())
     }
 
-    /// Counts received messages and their bytes, without prefixes and compression.
+    /// Counts received messages and their uncompressed bytes, without gRPC's length prefixes.
     pub fn received(&self, method: Method, messages: u64, bytes: u64) {
         self.methods[method.index()].received.add(messages);
         self.received_bytes.add(bytes);
     }
 
-    /// Counts sent messages and their bytes, without prefixes and compression.
+    /// Counts sent messages and their uncompressed bytes, without gRPC's length prefixes.
     pub fn sent(&self, method: Method, messages: u64, bytes: u64) {
         self.methods[method.index()].sent.add(messages);
         self.sent_bytes.add(bytes);
@@ -217,7 +222,7 @@ impl RequestMetrics {
         self.methods[0].handling.is_some()
     }
 
-    /// Returns the counts of all connections.
+    /// Returns the counts of the fast calls of all open and closed connections.
     fn totals(&self) -> Totals {
         let connections = self.connections();
         let mut totals = connections.closed.clone();
@@ -327,7 +332,7 @@ impl RequestMetrics {
             let (index, kind) = (method.index(), method.kind());
             let fast = totals.methods.get(index).copied().unwrap_or_default();
             let mut handled = method_metrics.handled.each_ref().map(Counter::get);
-            // The first code is OK.
+            // Index 0 is the code OK.
             handled[0] += fast.ok;
             let started = method_metrics.started.get() + fast.started;
             if index >= ALWAYS_SHOWN_METHODS && started == 0 {
@@ -361,7 +366,7 @@ impl RequestMetrics {
     }
 }
 
-/// The metrics of a method, including those of connections.
+/// The metrics of a method, including its fast calls.
 struct MethodSample<'a> {
     labels: [(&'static str, &'static str); 3],
     started: u64,

@@ -1,6 +1,11 @@
-//! The machine's disk, with fail points for tests of a full, read-only or failing disk. `diskGrow` fails operations
-//! that need more space, `diskWrite` all that change a file or directory, and `diskSync` syncs. The value of a fail
-//! point is the name of the system's error, as in `return("ENOSPC")`.
+//! The real file system, with fail points for tests of a full, read-only or failing disk:
+//!
+//! - `diskGrow` fails operations that need more space.
+//! - `diskWrite` fails all operations that change a file or directory.
+//! - `diskSync` fails syncs.
+//!
+//! The value of a fail point is the name of the error, as in `return("ENOSPC")`. Names other than `ENOSPC`, `EDQUOT`
+//! and `EROFS` cause `EIO`.
 //!
 //! Ordinary builds contain no fail points, and use [`OsFs`] directly.
 
@@ -10,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use vfs::{Error, File, Fs, OpenMode, Operation, OsFs, Result};
 
-/// Returns the machine's disk.
+/// Returns the real file system, with fail points if this build has them.
 pub(super) fn disk() -> Arc<dyn Fs> {
     if failpoint::ENABLED { Arc::new(FailpointFs) } else { Arc::new(OsFs) }
 }

@@ -23,7 +23,7 @@ impl Counter {
         self.0.fetch_add(increment, Ordering::Relaxed);
     }
 
-    /// Sets the total. For a number that a single thread already counts in a variable of its own.
+    /// Replaces the total. Use this if a single thread already keeps the count in a variable of its own.
     pub fn set_total(&self, total: u64) {
         self.0.store(total, Ordering::Relaxed);
     }
@@ -60,13 +60,13 @@ impl Gauge {
 /// A histogram. Usually, each bucket is twice as wide as the previous one.
 #[derive(Debug)]
 pub struct Histogram {
-    /// The upper bound of each bucket, in the smallest unit.
+    /// The inclusive upper bound of each bucket, in the recorded unit: nanoseconds for durations.
     bounds: Box<[u64]>,
     /// Whether each bound is twice the previous one, so that the bucket of a number can be computed.
     is_exponential: bool,
-    /// Number of smallest units in one exported unit.
+    /// Number of recorded units in one exported unit, such as 1e9 for a histogram that is exported in seconds.
     scale: f64,
-    /// A count for each bucket, and one for larger numbers.
+    /// A count for each bucket, and a last one for numbers above the highest bound.
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
 }
@@ -87,17 +87,18 @@ const SECOND: f64 = 1e9;
 const MILLISECOND: f64 = 1e6;
 
 impl Histogram {
-    /// Creates a histogram of durations that are exported in seconds.
+    /// Creates a histogram of durations that are exported in seconds. `start` is the upper bound of the first bucket,
+    /// and each further bound is twice the previous one.
     pub fn seconds(start: Duration, buckets: usize) -> Self {
         Self::new(nanos(start), SECOND, buckets)
     }
 
-    /// Creates a histogram of durations that are exported in milliseconds.
+    /// Like [`Histogram::seconds`], but the durations are exported in milliseconds.
     pub fn milliseconds(start: Duration, buckets: usize) -> Self {
         Self::new(nanos(start), MILLISECOND, buckets)
     }
 
-    /// Creates a histogram of integers.
+    /// Creates a histogram of integers, with the upper bounds `start`, `2 * start`, `4 * start` and so on.
     pub fn integers(start: u64, buckets: usize) -> Self {
         Self::new(start, 1.0, buckets)
     }
@@ -122,11 +123,12 @@ impl Histogram {
         self.observe(nanos(duration));
     }
 
-    /// Records a number in the smallest unit, which is a nanosecond for durations.
+    /// Records a number. A duration must be in nanoseconds.
     pub fn observe(&self, number: u64) {
         // A number belongs to the first bucket whose bound is at least as large.
         let bucket = if self.is_exponential {
-            // The bounds are start, 2 start, 4 start: the index of the bucket is the number of bits of this quotient.
+            // Bucket `i` has the bound `start << i`. So the index of the bucket is the number of significant bits of
+            // `(number - 1) / start`.
             let bits = u64::BITS - (number.saturating_sub(1) / self.bounds[0]).leading_zeros();
             (bits as usize).min(self.bounds.len())
         } else {
@@ -136,7 +138,7 @@ impl Histogram {
         self.sum.fetch_add(number, Ordering::Relaxed);
     }
 
-    /// Returns the sum of all observations in the smallest unit, which is a nanosecond for durations.
+    /// Returns the sum of all observations, in nanoseconds for durations.
     pub(crate) fn total(&self) -> u64 {
         self.sum.load(Ordering::Relaxed)
     }
@@ -168,6 +170,7 @@ mod tests {
     #[test]
     fn a_bound_belongs_to_its_bucket() {
         let check = |number: u64, bucket: Option<usize>| {
+            // The bounds are 10, 20 and 40.
             let histogram = Histogram::integers(10, 3);
             histogram.observe(number);
             let reading = histogram.read();

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
 
-/// The local member, as the transport calls it. The reference is weak, because the member owns the transport.
+/// The transport's access to the local member. The reference is weak, because the member owns the transport.
 pub(crate) struct RaftHandler {
     pub(crate) shared: Weak<Shared>,
 }
@@ -23,20 +23,21 @@ impl RaftHandler {
     /// Passes a report to the driver.
     fn report(&self, input: Input) {
         if let Some(shared) = self.shared.upgrade() {
-            // If the queue is full, the report of an unreachable peer is lost. The next failure
-            // causes another report.
+            // If the queue is full, the report of an unreachable peer is lost, and the next failure causes another
+            // report. The queue always accepts the result of a snapshot transfer.
             let _ = shared.inbox.try_send(input);
         }
     }
 }
 
 limits::limit! {
-    /// Maximum number of parts of a received snapshot that wait to be written. At this limit, the sender of the
-    /// snapshot waits, because more parts would only use memory.
+    /// Maximum number of parts of a received snapshot that wait to be written. At this limit, the peer that sends the
+    /// snapshot must wait. A higher limit would only use more memory.
     const RECEIVED_PARTS_MAX: usize = 16, least 1;
 }
 
-/// Reads the parts of a snapshot that a task receives. Reading blocks the thread until the next part arrives.
+/// A blocking reader for the thread that saves a snapshot. The task that receives the snapshot sends the parts through
+/// a channel, and a read blocks until the next part arrives.
 struct SnapshotReader {
     parts: mpsc::Receiver<io::Result<Bytes>>,
     /// The unread rest of the last part.
@@ -111,7 +112,7 @@ impl peer::Raft for RaftHandler {
             });
             while let Some(part) = body.next().await {
                 if parts.send(part).await.is_err() {
-                    // The thread has failed. It returns the reason below.
+                    // The thread has failed. `saving` returns its error below.
                     break;
                 }
             }
@@ -202,7 +203,7 @@ mod tests {
         let shared = single.member.shared();
         let receive = |from| shared.receive(Message { from: Some(from), ..Message::default() });
         assert_eq!(receive(removed.id), Err("the sender was removed"));
-        // A new member can be unknown to a member that lags behind.
+        // The unknown id 77 is accepted too: a member that lags behind may not know a new member yet.
         assert_eq!([receive(present.id), receive(77)], [Ok(()); 2]);
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let is_removed = [removed.id, present.id, 77].map(|id| handler.is_id_removed(id));

@@ -9,10 +9,12 @@ limits::limit! {
     pub(super) const FORWARDED_RENEWALS_MAX: usize = 4096, least 1;
 }
 
-/// A renewal for the next request. The sender is dropped if the lease must be renewed individually.
+/// A renewal that waits for the next batch.
 #[derive(Debug)]
 pub(crate) struct ForwardedRenewal {
+    /// The id of the lease.
     pub id: i64,
+    /// Sends the lease's time to live in seconds. It is dropped instead if the lease must be renewed individually.
     pub renewed: oneshot::Sender<i64>,
 }
 
@@ -20,7 +22,7 @@ pub(crate) struct ForwardedRenewal {
 #[derive(Debug)]
 pub(crate) struct Renewals {
     sender: mpsc::Sender<ForwardedRenewal>,
-    /// The last leader that identified itself as Quorate, or 0.
+    /// The id of the leader if it has identified itself as Quorate, otherwise 0. Only Quorate accepts batches.
     quorate_leader: AtomicU64,
 }
 

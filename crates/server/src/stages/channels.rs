@@ -1,4 +1,7 @@
-//! The channels between the stages of a member.
+//! The channels between the stages of a member: the driver, which runs raft, and the stages that write the log, apply
+//! entries, and write the store.
+//!
+//! A *nudge* is a notification without data. Its channel has a capacity of one, so repeated nudges are merged.
 
 use crate::stages::driver::{APPLIES_MAX, Input};
 use crate::stages::inputs::{ApplyRequest, Inbox, Results, StoreRequest, WalSnapshot};
@@ -9,8 +12,8 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 limits::limit! {
-    /// Maximum number of requests for the state of leases, snapshots and backups that wait for the apply stage; further
-    /// ones are rejected.
+    /// Maximum number of requests that wait for the apply stage, such as those for the state of a lease, a snapshot or
+    /// a backup. Further requests are rejected.
     pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, least 1;
     /// Maximum number of requests to sync, defragment or replace the store that wait for its thread; further ones fail.
     pub(crate) const STORE_REQUESTS_MAX: usize = 64, least 2;
@@ -20,6 +23,7 @@ limits::limit! {
 pub(crate) struct Senders {
     /// Requests, messages and reports for the driver.
     pub inbox: Inbox,
+    /// Requests to the apply stage, other than to apply entries.
     pub apply: WakingSender<ApplyRequest>,
     /// Results of the log and the apply stage for the driver.
     pub results: Results,
@@ -42,7 +46,9 @@ pub(crate) struct DriverPorts {
     pub results: Receiver<Input>,
     /// Notified after each input and result. A notification that arrives while the driver is busy is kept.
     pub wake: Arc<Notify>,
+    /// Entries and hard states for the log to write.
     pub appends: WakingSender<Message>,
+    /// Committed entries for the apply stage.
     pub applies: WakingSender<Message>,
     /// Closes when the member stops.
     pub stop: oneshot::Receiver<()>,
@@ -67,6 +73,7 @@ pub(crate) struct StageReceivers {
 /// The ends of the channels that the tasks of a member, such as
 /// [`SnapshotTask`](crate::stages::snapshot::SnapshotTask), use.
 pub(crate) struct TaskPorts {
+    /// Requests to record a snapshot in the log.
     pub wal: WakingSender<WalSnapshot>,
     pub store: WakingSender<StoreRequest>,
     /// Notifications that a leader's term has started.
@@ -128,8 +135,8 @@ pub(crate) fn create() -> (Senders, DriverPorts, StageReceivers, TaskPorts) {
     (senders, ports, receivers, task_ports)
 }
 
-/// Creates the channel from the driver to the log. The driver limits the number of appends in it (`APPENDS_MAX`). A
-/// bounded channel would allocate the memory for all of them at the start.
+/// Creates the channel from the driver to the log. It is unbounded, because a bounded channel would allocate the memory
+/// for its whole capacity at the start. The driver limits the number of appends in it (`APPENDS_MAX`).
 #[allow(clippy::disallowed_methods, reason = "the driver limits the number of appends")]
 fn appends_channel() -> (Sender<Message>, Receiver<Message>) {
     unbounded()

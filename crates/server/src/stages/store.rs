@@ -1,5 +1,8 @@
 //! The store stage, which writes the store's files on its own thread. It writes the changes of applied entries once
 //! these entries are durable in the log, and rewrites segments whose records are mostly unused.
+//!
+//! A *step* is one iteration of [`run`]: it writes the records that are due, handles at most one request, and runs a
+//! part of a rewrite.
 
 use crate::Fatal;
 use crate::shared::Shared;
@@ -13,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// The shortest time between two steps.
+/// The shortest pause between two steps. A request ends a pause early.
 const PERIOD: Duration = Duration::from_millis(5);
 
 /// Time between two steps while records or a rewrite wait for a sync of the log or the store.
@@ -24,8 +27,8 @@ const RETRY_PERIOD: Duration = Duration::from_millis(250);
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
 limits::limit! {
-    /// Bytes of old files that one step of a rewrite reads, every 5 ms: at most 50 MB/s. More would delay the syncs of
-    /// the log, which use the same disk.
+    /// Bytes of old files that one step of a rewrite reads, every 5 ms: about 50 MB/s. A higher limit would delay the
+    /// syncs of the log, which use the same disk.
     const REWRITE_STEP_BYTES: u64 = 256 << 10, least 1;
 }
 
@@ -42,10 +45,11 @@ pub(crate) struct StoreStage {
     pub is_rewriting: bool,
     /// Whether a rewrite waits for a sync, or for its next attempt after a failure.
     rewrite_waits: bool,
-    /// Requests to reclaim space, each with the index that must be synced first.
+    /// Pending defragmentation requests, each with the applied index at its arrival. The store must be synced up to
+    /// that index before the reply is sent.
     defragmenting: Vec<(u64, oneshot::Sender<()>)>,
-    /// Whether the next rewrite must start with a sync, because a request to reclaim space was added. A segment is only
-    /// rewritten after a later one is synced.
+    /// Whether the next rewrite must start with a sync, because a defragmentation was requested. A segment is only
+    /// rewritten after a later segment is synced.
     sync_due: bool,
 }
 
@@ -81,7 +85,8 @@ impl ClosedStoreStage {
 }
 
 impl StoreStage {
-    /// Closes the store. The next one has no unused space, so the requests to reclaim it are complete.
+    /// Closes the store. The store that replaces it has no unused space, so pending defragmentations are reported as
+    /// complete.
     pub(crate) fn close(self) -> ClosedStoreStage {
         for (_, reply) in self.defragmenting {
             // The receiver may have been dropped.
@@ -98,8 +103,8 @@ impl StoreStage {
         if let Some(wake_at) = self.flusher.wake_at() {
             return wake_at.saturating_sub(self.shared.now()).max(PERIOD);
         }
-        // The published index does not show all unwritten records: the apply stage adds them before it publishes their
-        // index, and they are not written before that.
+        // Comparing the indexes is not sufficient: the apply stage adds records before it publishes their index as
+        // `applied_index`, and the flusher does not write them until then.
         let is_complete = !self.flusher.has_unwritten()
             && self.flusher.synced_index() >= self.shared.applied_index();
         if is_complete && !self.rewrite_waits { IDLE_PERIOD } else { RETRY_PERIOD }
@@ -111,7 +116,7 @@ impl StoreStage {
         let applied = self.shared.applied_index();
         let durable = self.durable.load(Ordering::Acquire).min(applied);
         let has_records = self.flusher.wake_at().is_some();
-        // The failpoints around a write of etcd's database.
+        // Trigger the failpoints that etcd has around a commit of its database, under the same names.
         let hit = |name| {
             if has_records {
                 failpoint::hit(name)
@@ -131,7 +136,8 @@ impl StoreStage {
         Ok(self.flusher.synced_index())
     }
 
-    /// Rewrites all segments with unused records, and then notifies `reply`.
+    /// Starts a defragmentation: the following steps also rewrite segments with only a small share of unused records.
+    /// `reply` is notified when no such segment remains.
     pub(crate) fn defragment(&mut self, reply: oneshot::Sender<()>) {
         self.compactor.set_thorough(true);
         self.defragmenting.push((self.shared.applied_index(), reply));
@@ -164,7 +170,7 @@ impl StoreStage {
 
 /// The apply stage's access to the store stage, which runs on another thread, or in simulations on the same thread.
 pub(crate) trait StoreHandle: Send {
-    /// Closes the store, and continues with the one that `next` opens.
+    /// Closes the store, and continues with the store that `next` opens.
     fn replace(&mut self, next: &mut OpenNext<'_>) -> Result<(), Fatal>;
 
     /// See [`StoreStage::defragment`].
@@ -190,10 +196,12 @@ impl StoreHandle for WakingSender<StoreRequest> {
     }
 }
 
-/// Runs until all senders of requests are dropped. Then all records that may be written are durable.
+/// Runs the stage until all senders of requests are dropped. Before it returns, it syncs all records that may be
+/// written.
 ///
-/// `nudges` receives a notification when there are new records. While the thread writes at intervals, the notification
-/// stays in the channel. The channel is then full, so further batches do not wake the thread.
+/// The apply stage sends a notification to `nudges` when it adds records. The thread only takes the notification during
+/// a pause longer than `RETRY_PERIOD`. During shorter pauses, the channel stays full, so further batches do not wake
+/// the thread.
 pub(crate) fn run(
     mut stage: StoreStage,
     (requests, nudges): (&Receiver<StoreRequest>, &Receiver<()>),
@@ -253,7 +261,7 @@ mod tests {
         assert_eq!([(); 4].map(request), [true, true, true, false]);
     }
 
-    /// An idle thread would otherwise write the records ten seconds later.
+    /// Without a notification, an idle thread would write the records only after `IDLE_PERIOD`.
     #[tokio::test]
     async fn new_records_wake_the_thread() {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -262,7 +270,7 @@ mod tests {
         assert!(server.ready().await);
         let store = lock(&server.running).as_ref().expect("it runs").store.clone();
         for _ in 0..3 {
-            // Then the thread has nothing to write.
+            // After this sync, the thread has nothing to write and becomes idle.
             let (reply, synced) = oneshot::channel();
             assert!(store.try_send(StoreRequest::Sync(reply)).is_ok());
             synced.await.expect("the disk works");
@@ -283,6 +291,7 @@ mod tests {
         single.sync_store();
         let before = single.member.applied();
         single.put("key", "value");
+        // Simulate the moment at which the apply stage has added the records, but not yet published their index.
         single.member.shared().applied.send_replace(before);
         for _ in 0..2 {
             single.with_store(StoreStage::write).expect("the disk works");
@@ -292,20 +301,22 @@ mod tests {
         assert!(single.with_store(|store| store.pause()) < IDLE_PERIOD);
     }
 
-    /// Returns the number of steps that rewrite six frames, if a step reads the given number of frames, and `more` bytes.
-    fn rewrite_steps(frames: u64, more: u64) -> usize {
+    /// Returns the number of steps in which a defragmentation rewrites the frames of six puts. The limit of a step is
+    /// the size of `frames` frames plus `extra_bytes`.
+    fn rewrite_steps(frames: u64, extra_bytes: u64) -> usize {
         let mut single = SingleMember::start(Config::default());
         for value in ["one", "two", "six", "ten", "old", "new"] {
             single.put("key", value);
         }
         let view = single.member.view();
+        // The puts start at revision 2. The limit of 9 changes includes all six.
         let past = view.history(KeyRange::From(b""), 2, view.revision(), 9).expect("it is there");
-        // Each frame has one record, and 44 other bytes.
+        // Each frame has one record, a head of 24 bytes and a trailer of 20 bytes.
         let frame = u64::from(past.changes[0].location.len) + 44;
         assert!(past.changes.iter().all(|change| u64::from(change.location.len) + 44 == frame));
         drop(view);
         single.compact();
-        let _limit = REWRITE_STEP_BYTES.set(frames * frame + more);
+        let _limit = REWRITE_STEP_BYTES.set(frames * frame + extra_bytes);
         let (reply, mut done) = oneshot::channel();
         let request = ApplyRequest::Defragment { reply };
         assert!(single.member.shared().apply.try_send(request).is_ok());
@@ -325,7 +336,8 @@ mod tests {
         assert_eq!([rewrite_steps(2, 0), rewrite_steps(2, 1)], [6, 5]);
     }
 
-    /// Only files before the last synced one are rewritten.
+    /// The compactor only rewrites files before the last synced one, so a defragmentation must start with a sync even
+    /// if no record is unwritten.
     #[test]
     fn a_defragmentation_without_recent_writes_includes_the_newest_file() {
         let mut single = SingleMember::start(Config::default());

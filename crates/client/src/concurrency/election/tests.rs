@@ -9,6 +9,7 @@ use std::future::{pending, ready};
 use testkit::Rng;
 use tokio::time::{sleep, timeout};
 
+/// Waits for the next value of a leader that the observer reports.
 async fn value(observer: &mut Observer<Client>) -> String {
     let next = timeout(millis(10_000), observer.next()).await.expect("there is a value");
     let (_, kv) = next.expect("the server responds");
@@ -73,7 +74,7 @@ async fn observers_see_the_latest_value_despite_failures() {
     }
 }
 
-/// The key must be deleted, because the client can keep its lease alive.
+/// The candidate's key must be deleted. The client can keep its lease alive, so the key might never expire.
 #[tokio::test(start_paused = true)]
 async fn a_candidate_that_stops_waiting_leaves_no_key() {
     let server = FakeServer::default();
@@ -91,7 +92,7 @@ async fn a_candidate_that_stops_waiting_leaves_no_key() {
     assert!(matches!(second, Err(Error::Gone(CancelReason::DeadlineExceeded))), "{second:?}");
     let keys = client.get("e/").prefix().await.expect("the server responds").kvs;
     assert_eq!(keys.iter().map(|kv| &kv.key).collect::<Vec<_>>(), [&first.key]);
-    // The same candidate replaces its value.
+    // A second campaign of the leader only replaces its value.
     let again = campaign(&client, &prefix, leases[0], "three".into(), never()).await;
     assert_eq!(again.expect("it is the leader already").0, first);
     let (_, kv) = leader(&client, &prefix).await.expect("there is a leader");
@@ -109,6 +110,8 @@ async fn a_candidate_whose_new_value_is_rejected_resigns() {
     let (prefix, never) = (queue::prefix(b"e"), pending::<CancelReason>);
     let lease = client.grant(10).await.expect("the server responds").id;
     campaign(&client, &prefix, lease, "one".into(), never()).await.expect("there is no other");
+    // The first transaction of the campaign succeeds and finds the existing key. The second one, which replaces the
+    // value, fails.
     server.set_next_outcome("Txn", Outcome::Delay(std::time::Duration::ZERO));
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
     let error = campaign(&client, &prefix, lease, "two".into(), never()).await;

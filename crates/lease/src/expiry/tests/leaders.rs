@@ -1,10 +1,15 @@
-//! Leases whose leader changes. Checkpoints of the previous leader can be rejected, or lost with its leadership.
+//! Tests of lease expiry across changes of the leader. Checkpoints of the previous leader can be rejected, or lost with
+//! its leadership.
+//!
+//! A checkpoint records the remaining time of a lease in the log. There are two kinds: etcd's, which need
+//! `Options::checkpoints`, and term checkpoints (`term_checkpoint.rs`). The argument 9 of `due` and `due_checkpoints`
+//! is the maximum number of results, and exceeds the number of leases in each test.
 
 use super::*;
 use std::collections::{BTreeSet, VecDeque};
 use testkit::Rng;
 
-/// The time to live of each lease, by id.
+/// The id of each lease, and its time to live in seconds.
 const TTLS: [(i64, i64); 3] = [(1, 2), (2, 9), (3, 40)];
 
 /// An entry of the log.
@@ -12,6 +17,7 @@ const TTLS: [(i64, i64); 3] = [(1, 2), (2, 9), (3, 40)];
 enum Entry {
     Grant(Lease),
     Revoke(i64),
+    /// The id of a lease and its `remaining_ttl`. A `remaining_ttl` of 0 removes the checkpoint.
     Checkpoint(i64, i64),
 }
 
@@ -30,8 +36,9 @@ struct Cluster {
     promised: BTreeMap<i64, Duration>,
     /// Leases whose renewal waits for the removal of a checkpoint.
     waiting: BTreeSet<i64>,
-    /// Numbers of renewals that had to remove a checkpoint, and of leases that expired.
+    /// Number of renewals that had to remove a checkpoint.
     removals: u64,
+    /// Number of expirations that a leader has reported.
     expired: u64,
 }
 
@@ -143,7 +150,8 @@ impl Cluster {
         }
     }
 
-    /// Another or the same member leads. The last entries of its predecessor can be lost.
+    /// Starts a new term with a random leader, which can be the same member. The last proposals of the previous leader
+    /// can be lost.
     fn change_leader(&mut self) {
         let kept = self.rng.below(self.proposed.len() + 1);
         (0..kept).for_each(|_| self.apply_next());
@@ -163,8 +171,8 @@ impl Cluster {
         self.members[follower].load(self.stored.values().copied());
     }
 
-    /// Checks that all renewals finish, that the members know exactly the stored leases, and that all of them expire
-    /// without clients.
+    /// Checks that all renewals finish, that the followers know exactly the stored leases, and that all leases expire
+    /// once no client renews them.
     fn finish(&mut self) {
         for _ in 0..1000 {
             self.apply_next();
@@ -212,7 +220,7 @@ fn a_lease_lives_for_its_whole_time_after_each_renewal() {
     assert!(removals > 500 && expired > 500, "{removals} {expired}");
 }
 
-/// Returns the member of a cluster with the feature gate that leads in `terms`, with one lease.
+/// Returns the leader of `terms.current`, with one lease and with the feature gate for etcd's checkpoints enabled.
 fn leader_with_gate(terms: Terms, lease: Lease) -> Expiry {
     let mut expiry = Expiry::new(Options { checkpoints: true });
     expiry.load([lease]);
@@ -232,9 +240,9 @@ fn the_last_checkpoint_of_a_long_lease_remains() {
             remaining_ttl = remaining;
         }
     }
-    // The checkpoints of etcd are after 300, 600 and 900 seconds.
+    // etcd's checkpoints are recorded after 300, 600 and 900 seconds. The last one is 1000 + 1 (`EXTENSION`) - 900.
     assert_eq!(remaining_ttl, 101);
-    // Each later leader, also one of etcd, uses it and does not replace it.
+    // Each later leader, even one that runs etcd, starts from this checkpoint and does not replace it.
     for current in 6..9 {
         let terms = Terms { current, previous: current - 1 };
         let mut next = leader_with_gate(terms, Lease { id: 1, ttl: 1000, remaining_ttl });
@@ -252,7 +260,8 @@ fn a_checkpoint_that_was_lost_with_the_leadership_shortens_no_lease() {
     let mut expiry = leader_with_gate(Terms { current: 5, previous: 3 }, lease(1, 400));
     assert_eq!(expiry.due_checkpoints(s(301), 9), [(1, 100)]);
     expiry.start_term(Terms { current: 6, previous: 5 });
-    // The leader of term 6 has renewed the lease, which is not in the log.
+    // The checkpoint above never entered the log. The leader of term 6 can have renewed the lease, because renewals are
+    // not logged. So the lease must get its full time in term 7.
     expiry.start_term(Terms { current: 7, previous: 6 });
     expiry.promote(EXTENSION, s(310));
     assert_eq!(expiry.remaining(1, s(310)), Ok(TimeToLive { granted: 400, remaining: 401 }));
@@ -267,7 +276,8 @@ fn an_idle_lease_expires_although_the_leader_often_changes() {
         let mut leader = leader_of(terms, [Lease { id: 1, ttl: 60, remaining_ttl }]);
         for millis in (0..3000).step_by(500) {
             if !leader.due(ms(millis), 9).is_empty() {
-                // Two of three seconds are recorded in each term.
+                // Each term lasts three seconds, and its last checkpoint is after two. So the 60 seconds of the lease
+                // take about 90.
                 assert!((s(80)..s(95)).contains(&now), "{now:?}");
                 return;
             }
@@ -287,7 +297,7 @@ fn a_new_term_ends_the_measurement_of_time() {
     expiry.start_term(Terms { current: 6, previous: 5 });
     assert_eq!(expiry.renew(1, s(1)), Err(ExpiryError::NotPrimary));
     assert_eq!((expiry.due(s(99), 9), expiry.next_timer()), (vec![], None));
-    // The first renewal under the new leader makes the deadline earlier.
+    // The promotion sets the deadline to 5 + 10 + 1 (`EXTENSION`). The first renewal shortens it to 5 + 10.
     expiry.promote(EXTENSION, s(5));
     assert_eq!(expiry.renew(1, s(5)), Ok(Renewal::Renewed(10)));
     assert_eq!(expiry.due(s(15), 9), [1]);

@@ -1,7 +1,8 @@
 //! Restores keys as they were at a revision.
 //!
 //! The changes are written in transactions of limited size, like those of a client: with the same checks, limits and
-//! permissions. Each one compares the revisions of its keys, so it never overwrites a change of another client.
+//! permissions. Each transaction compares the revisions of its keys, so it never overwrites a concurrent change of
+//! another client. The undo as a whole is not atomic: after an error, the earlier transactions remain.
 
 use super::{KEYS_PAGE_BYTES, KEYS_PAGE_ENTRIES, Reader, signed};
 use crate::grpc::call::Call;
@@ -22,15 +23,15 @@ use prost::Message as _;
 use std::collections::HashSet;
 
 limits::limit! {
-    /// Memory that is reserved for an undo: for the locations of a million old values, and for the values that are being
-    /// written. It also limits how many undos run at the same time.
+    /// Bytes that an undo reserves from the memory budget for responses: for the locations of a million old values, and
+    /// for the values that are being written. The reservation also limits how many undos run at the same time.
     const UNDO_BYTES: u64 = 16 << 20, least 1;
 }
 
 /// Bytes of a transaction that are reserved for its header.
 const TXN_HEADER_BYTES: usize = 4 << 10;
 
-/// Memory of an entry of the response in addition to its key.
+/// Estimated bytes of an entry of the response, in addition to its key.
 const ENTRY_BYTES: u64 = 128;
 
 /// Maximum number of attempts to write a transaction while leases of its keys expire.
@@ -73,7 +74,7 @@ struct Undo<'a> {
     call: Call<'a>,
     reader: Reader,
     dry_run: bool,
-    /// The request has a range of keys, and not a single one.
+    /// Whether the request has a range of keys, and not a single key.
     is_range: bool,
     /// The changes that were made so far.
     response: UndoResponse,
@@ -88,9 +89,11 @@ impl Undo<'_> {
         let bytes_max = config.max_request_bytes.saturating_sub(TXN_HEADER_BYTES) as u64;
         let view = self.call.server().view();
         let mut header = self.call.server().headers().at(view.revision());
+        // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
             let UndoRequest { key, range_end, revision, unchanged_since, .. } = request;
-            // 0 means that the client requests no check. No key can have changed after the current revision.
+            // Reject the undo if a key has changed after `unchanged_since`. The check is skipped for 0, which disables
+            // it, and from the current revision on, after which no key can have changed.
             let changed = (1..view.revision())
                 .contains(&unchanged_since)
                 .then(|| view.changed_after(KeyRange::new(&key, &range_end), unchanged_since));
@@ -132,8 +135,9 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Rejects a user who may not write all keys of the leases to which restored keys are attached again. The transactions
-    /// require this permission, so without this check, the undo could be denied after a part of it was written.
+    /// Checks the permissions for the leases to which deleted keys will be attached again. A put with a lease requires
+    /// write permission for all keys of that lease. Without this check in advance, the undo could be denied after a
+    /// part of it was written.
     async fn check_leases(&self, restoration: Restoration) -> Result<Restoration, Status> {
         let server = self.call.server();
         if server.auth().check_admin(self.reader.identity.info()).is_ok() {
@@ -193,9 +197,11 @@ impl Undo<'_> {
         }
     }
 
-    /// Returns the previous leases of deleted keys, as far as they still exist. If a range is restored, removes the keys of
-    /// all other previous leases, such as locks, from `changes`: they belonged to a process that has ended, and would stay
-    /// forever without a lease.
+    /// Returns those previous leases of the deleted keys in `changes` that still exist.
+    ///
+    /// If a range is restored, also removes the deleted keys whose lease no longer exists from `changes`. Such a key,
+    /// for example a lock, belonged to a process that has ended, and would stay forever without a lease. A single
+    /// requested key is restored without its lease.
     async fn existing_leases(&self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
         let needed: HashSet<i64> = changes.iter().filter_map(Change::old_lease).collect();
         if needed.is_empty() {
@@ -211,7 +217,8 @@ impl Undo<'_> {
         Ok(leases)
     }
 
-    /// Returns the key that another client has changed, after a transaction has failed for this reason.
+    /// Returns the first key that another client has changed, after a comparison has failed. Returns an empty key if no
+    /// change is visible.
     fn changed_key<'a>(&self, changes: &'a [Change]) -> &'a [u8] {
         let view = self.call.server().view();
         let is_changed = |change: &&Change| {
@@ -220,7 +227,7 @@ impl Undo<'_> {
         changes.iter().find(is_changed).map_or(b"", |change| &change.key)
     }
 
-    /// Adds a change to the response.
+    /// Counts a change in the response, and lists it there unless the list has reached its limit of entries or bytes.
     fn record(&mut self, change: &Change) {
         match &change.old {
             Some(_) => self.response.puts += 1,
@@ -236,7 +243,7 @@ impl Undo<'_> {
         self.changes_bytes = bytes;
     }
 
-    /// Adds the number of restored keys to an error, if there are any.
+    /// Adds the number of keys that were already restored to an error's message, unless that number is 0.
     fn interrupted(&self, status: Status) -> Status {
         let UndoResponse { puts, deletes, .. } = self.response;
         if self.dry_run || puts + deletes == 0 {
@@ -265,7 +272,8 @@ impl Change {
         Ok(Self { key, present_revision, old })
     }
 
-    /// Returns the previous lease of a deleted key. A key that exists keeps its present lease.
+    /// Returns the previous lease of a deleted key, if it had one. Returns `None` for a key that exists, because such a
+    /// key keeps its present lease.
     fn old_lease(&self) -> Option<i64> {
         let old = self.old.as_ref().filter(|_| self.present_revision == 0)?;
         Some(old.lease).filter(|lease| *lease != 0)
@@ -337,7 +345,7 @@ mod tests {
             present_revision,
             old: None,
         };
-        // The present revisions are 2 and 3.
+        // `a` has revision 2 and `b` has revision 3, so both transactions expect a wrong revision for `b`.
         for changes in [[delete("a", 2), delete("b", 2)], [delete("a", 2), delete("b", 0)]] {
             let status = undo.write(&mut changes.into()).await;
             let status = status.expect_err("another client has changed b");
@@ -351,7 +359,7 @@ mod tests {
         assert_eq!(undo.write(&mut too_many).await, Err(api::Error::TooManyOps.into()));
         let mut changes = vec![delete("a", 2), delete("b", 3)];
         assert_eq!(undo.write(&mut changes).await, Ok(Some(4)));
-        // The lease of a lock has expired since the check.
+        // Lease 9 does not exist, so the deleted lock is not restored, and no transaction is written.
         let old = KeyValue { key: "lock".into(), lease: 9, ..KeyValue::default() };
         let lock = Change { old: Some(old), ..delete("lock", 0) };
         assert_eq!(undo.write(&mut vec![lock]).await, Ok(None));

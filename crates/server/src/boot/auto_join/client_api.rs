@@ -1,6 +1,7 @@
-//! Admission to a cluster whose leader runs etcd. Such a leader has no request for this, so the entry of this member is
-//! changed with the JSON form of the client API, at the client URLs in the list of members. This fails if these URLs
-//! need another certificate than the peer URLs, or if the cluster has users.
+//! Lets a member without data join a cluster whose leader runs etcd. Such a leader does not support Quorate's request
+//! for admission. So this member changes its own entry in the list of members, as `etcdctl member remove` and
+//! `member add` would. It sends these requests in the JSON form of the client API to the client URLs of the other
+//! members. This fails if those URLs need another certificate than the peer URLs, or if authentication is enabled.
 
 use super::search::{KnownCluster, Search};
 use hyper::Method;
@@ -10,14 +11,17 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Time that a member without data waits for a membership change of etcd.
+/// Time limit of one request for a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum size of a response in bytes. It contains all members.
+/// Maximum size of a response in bytes. A response lists all members.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Returns all members, once all members that reply list this one with the same id, and none knows that it was active.
-/// Until then, changes its entry and returns an error.
+/// Makes one attempt to be admitted. `clusters` has the list of members that each responding member has reported.
+///
+/// Returns the list of members if all reports contain this member with the same id, and none shows that it has run
+/// before. Otherwise, returns an error so that the caller tries again. Before that, it removes the entry of this member
+/// if the member has run before and lost its data, or adds the member as a learner if no report contains it.
 pub(super) async fn admission(
     search: &Search<'_>,
     clusters: &[&KnownCluster],
@@ -26,7 +30,8 @@ pub(super) async fn admission(
         let own = cluster.members.iter().find(|member| search.is_own(member));
         own.map(|own| (own.id, search.was_active(own, cluster.version)))
     };
-    // There is one element if all members have the same entry for this one.
+    // Each element is the (id, was active) of this member in a report, or `None` if a report lacks this member. So the
+    // set has a single element if all reports agree.
     let entries: BTreeSet<Option<(u64, bool)>> = clusters.iter().map(entry).collect();
     if let Some((id, _)) = entries.iter().flatten().find(|(_, was_active)| *was_active) {
         change(search, clusters, "remove", &json!({ "ID": id.to_string() })).await?;
@@ -43,7 +48,8 @@ pub(super) async fn admission(
     Ok(clusters[0].members.clone())
 }
 
-/// Sends a membership change to the client URLs of the other members, until one of them accepts it.
+/// Sends a membership change to the client URLs of the other members, until one of them accepts it. `kind` is `add` or
+/// `remove`.
 async fn change(
     search: &Search<'_>,
     clusters: &[&KnownCluster],
