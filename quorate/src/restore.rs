@@ -27,7 +27,8 @@ fn run(call: &mut Call) -> Result<(), Exit> {
     restore_and_report(call, data_dir, wal_dir).map_err(|error| Exit::from_error(&*error))
 }
 
-/// Restores the snapshot, and prints the result.
+/// Restores the snapshot, and prints the result. Without `data_dir`, the directory is `<name>.etcd`. Without `wal_dir`,
+/// the log is inside the data directory.
 fn restore_and_report(call: &Call, data_dir: Option<&str>, wal_dir: Option<&str>) -> Result<()> {
     let bump_revision = u64::try_from(call.number("bump-revision"))?;
     ensure!(

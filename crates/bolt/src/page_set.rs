@@ -1,7 +1,7 @@
 //! Tracks the pages that a [`Cursor`](crate::Cursor) has read, so that reading stops if the pages of a damaged file
 //! form a cycle.
 
-/// A set of pages, with one bit for each page of the file. So the length of the file limits its size in memory.
+/// A set of page ids, with one bit for each page of the file. So its memory is bounded by the length of the file.
 #[derive(Debug, Default)]
 pub(crate) struct PageSet {
     words: Vec<u64>,
@@ -9,8 +9,8 @@ pub(crate) struct PageSet {
 }
 
 impl PageSet {
-    /// Adds `pages` pages, starting with `first`. Returns false if one of them is already in the set. `mark` is the
-    /// number of pages in the file, and all ids of pages are below it.
+    /// Adds `pages` consecutive pages, starting with the id `first`. Stops and returns false at a page that is already
+    /// in the set. `mark` is bbolt's high-water mark: all valid page ids are below it.
     pub(crate) fn insert(&mut self, first: u64, pages: u64, mark: u64) -> bool {
         assert!(first + pages <= mark, "the caller checks pages against the mark");
         let words = usize::try_from(mark.div_ceil(64)).expect("the set fits in memory");

@@ -21,7 +21,7 @@ impl Client {
     /// Returns the status of the contacted member, with its version, size, leader and alarms.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn status(&self) -> Result<pb::StatusResponse> {
         self.caller().unary(STATUS, &pb::StatusRequest {}).await
     }
@@ -29,7 +29,7 @@ impl Client {
     /// Releases unused disk space of the contacted member.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn defragment(&self) -> Result<pb::DefragmentResponse> {
         self.caller().unary(DEFRAGMENT, &pb::DefragmentRequest {}).await
     }
@@ -37,7 +37,7 @@ impl Client {
     /// Returns the active alarms.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn alarms(&self) -> Result<pb::AlarmResponse> {
         let request = pb::AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
         self.caller().unary(ALARM, &request).await
@@ -46,7 +46,7 @@ impl Client {
     /// Deactivates an alarm of a member.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn disarm(&self, alarm: pb::AlarmMember) -> Result<pb::AlarmResponse> {
         let pb::AlarmMember { member_id, alarm } = alarm;
         let action = AlarmAction::Deactivate.into();
@@ -56,13 +56,13 @@ impl Client {
     /// Returns the hash of all data of the contacted member.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn hash(&self) -> Result<pb::HashResponse> {
         self.caller().unary(HASH, &pb::HashRequest {}).await
     }
 
     /// Returns the hash of the contacted member's keys up to a revision; 0 means the latest one. Members with the same
-    /// data have the same hash.
+    /// data and the same compact revision have the same hash.
     ///
     /// # Errors
     /// [`Error::Refused`](crate::Error::Refused), if the revision was compacted or does not exist yet.
@@ -95,7 +95,7 @@ impl Client {
     /// snapshot restore`.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn snapshot(&self) -> Result<Snapshot> {
         Ok(Snapshot(Download::start(self.caller(), SNAPSHOT, &pb::SnapshotRequest {}).await?))
     }
@@ -103,7 +103,7 @@ impl Client {
     /// Reads a range in parts, for more keys than fit into memory. Servers support this since etcd 3.7.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any [`Error`](crate::Error) of a call, for example a timeout.
     pub async fn range_stream(&self, request: pb::RangeRequest) -> Result<RangeStream> {
         Ok(RangeStream(Download::start(self.caller(), RANGE_STREAM, &request).await?))
     }

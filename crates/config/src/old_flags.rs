@@ -2,8 +2,9 @@
 //!
 //! etcd 3.7 exits with an error if one is set. Quorate accepts them, so that it can replace a member of these versions
 //! with the same command line. A flag with a successor is read as the successor, also as an environment variable or as
-//! a key in a file. Other flags are ignored, with a line in the log. Only `--discovery` and `--proxy` are rejected
-//! unless they have their defaults, because the member would start differently without them.
+//! a key in a file. Other flags are ignored, with a line in the log unless they have their defaults. The exceptions are
+//! `--discovery` and `--proxy`: values other than their defaults are rejected, because ignoring them would change how
+//! the member starts.
 
 use super::table::Flag;
 
@@ -14,9 +15,9 @@ pub(super) enum Successor {
     Renamed(Flag),
     /// A feature gate replaces the flag.
     Gate(&'static str),
-    /// The flag has no effect. Contains its default, and the reason why other values have no effect either.
+    /// The flag has no effect. Contains its default, and the reason that is logged for any other value.
     Ignored(&'static str, &'static str),
-    /// The feature was removed. Contains the default, which is still accepted, and the replacement.
+    /// The feature was removed. Contains the default, which is still accepted, and the error text for any other value.
     Rejected(&'static str, &'static str),
 }
 
@@ -89,7 +90,7 @@ pub(super) const OLD_VALUES: &[(Flag, &str, &str)] = &[
 ];
 
 impl Successor {
-    /// Returns the present meaning of the flag with this name.
+    /// Returns the row of `OLD_FLAGS` with this name.
     pub(super) fn find(name: &str) -> Option<(&'static str, Self)> {
         OLD_FLAGS.iter().find(|(old_name, _)| *old_name == name).copied()
     }

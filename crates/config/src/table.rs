@@ -4,8 +4,9 @@
 //! ```text
 //! Variant: Kind, "flag-name" = "default", "help", key "key.in.a.file", effect Ignored("value", "reason");
 //! ```
-//! Names, defaults and groups are etcd's. The last two parts are optional: by default, the key equals the name of the
-//! flag, and the setting is applied.
+//! Names, defaults and groups are etcd's, except for flags that etcd lacks. `key` and `effect` are optional: by
+//! default, the key in a configuration file equals the name of the flag, and the setting is applied. `key ""` means
+//! that a configuration file cannot set the flag.
 //!
 //! Invariant: each value is applied, rejected with an error that names the flag, or accepted with a line in the log
 //! that explains why it has no effect.
@@ -20,7 +21,7 @@ use std::fmt;
 /// A row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Row {
-    /// The name without dashes. The environment variable is `ETCD_` and the name in capitals.
+    /// The name without the leading `--`. For `data-dir`, the environment variable is `ETCD_DATA_DIR`.
     pub name: &'static str,
     /// The type of the value.
     pub kind: Kind,
@@ -41,8 +42,8 @@ pub(super) struct Row {
 pub(super) enum Effect {
     /// The setting is applied.
     Applied,
-    /// The setting has no effect. The first field is the value that describes the server's actual behaviour, for which
-    /// the log needs no line. The second one is the reason that is logged for all other values.
+    /// The setting has no effect. The first field is the value that describes what the server does anyway, or "" if no
+    /// value does. The second field is the reason that is logged if the flag is set to any other value.
     Ignored(&'static str, &'static str),
 }
 
@@ -83,7 +84,7 @@ macro_rules! flags {
 }
 
 impl Flag {
-    /// Returns the name without dashes.
+    /// Returns the name without the leading `--`.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.row().name

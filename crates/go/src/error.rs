@@ -6,7 +6,7 @@ use std::error::Error;
 use std::io;
 use std::path::Path;
 
-/// The error of a text that a function cannot parse, with Go's message.
+/// An error of this crate's parsers. The message is that of the corresponding Go function.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ParseError {
@@ -36,8 +36,8 @@ pub fn io_error_text(error: &io::Error) -> String {
     first.to_lowercase() + rest
 }
 
-/// Returns the messages of an error and its causes. A cause is omitted if the text already contains it, and so are the
-/// numbers of system errors.
+/// Returns the messages of an error and its causes, joined with `: `. Omits a cause that the text already contains, and
+/// suffixes such as `(os error 2)`.
 #[must_use]
 pub fn error_text(error: &dyn Error) -> String {
     let mut text = without_system_numbers(error);
@@ -90,7 +90,7 @@ mod tests {
         let text = "open x: No such file or directory";
         assert_eq!(error_text(&named), text);
         assert_eq!(error_text(&TestError::Plain(Box::new(named))), format!("no member: {text}"));
-        // A cause after a repeated one is shown, and so is each cause after the first.
+        // The second "no member" is omitted, but its cause is still shown. Both error numbers are removed.
         let cause = TestError::Named(io::Error::other("x (os error 1) and y (os error 2)"));
         let nested = TestError::Plain(Box::new(TestError::Plain(Box::new(cause))));
         assert_eq!(error_text(&nested), "no member: open x: x and y");

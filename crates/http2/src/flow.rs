@@ -2,7 +2,7 @@
 //!
 //! - A window never exceeds 2^31-1. A send window can become negative when the peer reduces
 //!   SETTINGS_INITIAL_WINDOW_SIZE.
-//! - WINDOW_UPDATE frames are sent for at least half a window, not for each frame.
+//! - A WINDOW_UPDATE is only sent once half of the receive window has been consumed, not for each DATA frame.
 
 /// The receive window: the bytes that a peer may still send.
 #[derive(Debug, Clone, Copy)]
@@ -21,7 +21,7 @@ impl ReceiveWindow {
         Self { available: size, consumed: 0, size }
     }
 
-    /// Counts `len` received bytes. Returns false if they exceed the window.
+    /// Counts `len` received bytes. If they exceed the window, returns false and leaves the window unchanged.
     #[must_use]
     pub(crate) fn receive(&mut self, len: usize) -> bool {
         let available = self.available.checked_sub(len);
@@ -29,7 +29,8 @@ impl ReceiveWindow {
         available.is_some()
     }
 
-    /// Counts `len` consumed bytes. Returns the increment for a WINDOW_UPDATE, if one is due.
+    /// Counts `len` received bytes as consumed: the server has processed or dropped them, so the peer may send as many
+    /// again. Returns the increment for a WINDOW_UPDATE, if one is due.
     #[must_use]
     pub(crate) fn consume(&mut self, len: usize) -> Option<u32> {
         self.consumed += len;
@@ -45,7 +46,7 @@ impl ReceiveWindow {
         Some(u32::try_from(update).expect("a window is smaller than 2^31"))
     }
 
-    /// Reopens the window for all received bytes, including those that were not consumed.
+    /// Counts all received bytes as consumed. Returns the increment for a WINDOW_UPDATE, if one is due.
     #[must_use]
     pub(crate) fn consume_all(&mut self) -> Option<u32> {
         self.consumed = 0;
@@ -72,7 +73,7 @@ impl SendWindow {
         self.0 -= len as i64;
     }
 
-    /// Changes the window by `difference` bytes. Returns false if it exceeds the largest window.
+    /// Changes the window by `difference` bytes. Returns false if the window then exceeds `WINDOW_MAX`.
     #[must_use]
     pub(crate) fn adjust(&mut self, difference: i64) -> bool {
         self.0 += difference;

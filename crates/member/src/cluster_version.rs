@@ -17,8 +17,8 @@ pub struct Downgrade {
     pub target: Option<Version>,
 }
 
-/// The cluster cannot be downgraded to the target of the current downgrade. Members check a target before they propose
-/// a downgrade, so this is not expected.
+/// The error if the target of the current downgrade is not allowed. Members check a target before they propose a
+/// downgrade, so this error is not expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid downgrade target")]
 pub struct InvalidDowngradeTarget;
@@ -30,7 +30,7 @@ pub fn min_server_version(servers: impl IntoIterator<Item = Option<Version>>) ->
 }
 
 /// Returns the cluster version that the leader should propose, or `None` if the current one remains. `cluster` is the
-/// current one, and `servers` the result of [`min_server_version`].
+/// current one, or `None` if a new cluster has none yet. `servers` is the result of [`min_server_version`].
 ///
 /// # Errors
 /// [`InvalidDowngradeTarget`].
@@ -61,7 +61,7 @@ pub fn decide_cluster_version(
 }
 
 impl Downgrade {
-    /// Formats the state as JSON, in the same form as Go.
+    /// Formats the state as JSON, in the same form as etcd.
     #[must_use]
     pub fn to_json(&self) -> String {
         let target = self.target.map(|target| target.to_string()).unwrap_or_default();
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_cluster_version_follows_the_servers() {
-        // Cluster version, lowest server version and downgrade target, and the version to propose.
+        // Cluster version, lowest server version, downgrade target, and the version to propose. "" means `None`.
         let table = [
             ("", "", "", Ok("3.0.0")),
             ("", "3.7.1", "", Ok("3.7.0")),

@@ -1,4 +1,5 @@
-//! Planted bugs, which the simulator must find.
+//! Planted bugs: deliberate defects that can be enabled to prove that the simulator detects them. They exist only with
+//! the feature `planted-bugs`.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
@@ -12,8 +13,8 @@ failpoint::planted_bugs! {
         /// A start removes a deletion that has the compact revision, because it is the only revision of its key (etcd
         /// issue 19179).
         StartDropsDeletion,
-        /// A compaction removes such a deletion, and the next start uses the last remaining change as the current
-        /// revision (etcd issue 17780).
+        /// A compaction removes a deletion that has the compact revision, and the next start uses the last remaining
+        /// change as the current revision. So the revision decreases (etcd issue 17780).
         RevisionFromRemainingChanges,
     }
 }

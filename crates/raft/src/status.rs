@@ -24,8 +24,8 @@ pub struct BasicStatus {
 pub struct Status {
     /// The state without the members.
     pub basic: BasicStatus,
-    /// The members.
+    /// The voters and learners.
     pub config: Config,
-    /// The progress of each member; empty unless this node is the leader.
+    /// The replication progress of each member; empty unless this node is the leader.
     pub progress: ProgressMap,
 }

@@ -1,8 +1,8 @@
 //! Serves one client connection, from `accept.rs` or from a client in the same process. The first
 //! bytes show whether the connection uses HTTP/2 or HTTP/1.
 //!
-//! - The `http2` crate serves HTTP/2. It passes the frequent gRPC calls to `fast_calls`, and all
-//!   other requests to [`RequestRouter`].
+//! - The `http2` crate serves HTTP/2. It passes the frequent gRPC calls to the module `fast_calls`,
+//!   and all other requests to [`RequestRouter`].
 //! - hyper serves HTTP/1. It passes all requests to [`RequestRouter`].
 //!
 //! [`RequestRouter`] passes gRPC calls to `grpc/transport.rs`, and all other requests to `http`. A
@@ -43,7 +43,7 @@ limits::limit! {
     /// server.
     const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
 
-    /// Time for the remaining requests of a client when the server stops.
+    /// Time in which the open requests of a connection may finish when the server stops. Then the connection is closed.
     pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 }
 
@@ -154,7 +154,7 @@ impl Api {
         self.with_http(http)
     }
 
-    /// Compat: returns the name of the traffic in etcd's log.
+    /// Returns the protocols that this API serves. Compat: the names are those in etcd's log.
     #[must_use]
     pub fn traffic(&self) -> &'static str {
         match (&self.grpc, &self.http) {
@@ -164,8 +164,8 @@ impl Api {
         }
     }
 
-    /// Serves a connection until it ends, or until `stopping` becomes true and the open requests
-    /// are finished.
+    /// Serves a connection until it ends. Once `stopping` becomes true, open requests have a short time
+    /// (`CLIENT_STOP_TIMEOUT`) to finish, and then the connection is closed.
     pub async fn serve(
         &self,
         stream: impl Into<Stream>,
@@ -175,8 +175,8 @@ impl Api {
         self.serve_with_permit(None, stream.into(), client, stopping).await;
     }
 
-    /// Serves a connection like [`Api::serve`]. `permit` counts the connection towards the limit of
-    /// `limits.rs`. A WebSocket keeps the permit after this function has returned.
+    /// Serves a connection like [`Api::serve`]. `permit` counts it towards the maximum number of connections
+    /// (`limits.rs`). A connection that was upgraded to a WebSocket keeps the permit after this function has returned.
     pub(crate) async fn serve_with_permit(
         &self,
         permit: Option<OwnedSemaphorePermit>,
@@ -290,7 +290,7 @@ async fn serve_http1(
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
-        // This timeout would also limit the time between two requests. `ClientStream` has its own.
+        // hyper's timeout would also limit the idle time between two requests. `ClientStream` has its own timeout.
         .header_read_timeout(None::<Duration>)
         // Compat: some scripts search for header names with Go's capitalization.
         .title_case_headers(true);
@@ -325,7 +325,7 @@ fn options(max_request_bytes: usize, limits: Http2Limits) -> http2::Options {
     }
 }
 
-/// Routes the requests of a connection, except for fast calls.
+/// The router for the requests of a connection, except for those that the module `fast_calls` serves.
 #[derive(Clone)]
 struct RequestRouter {
     api: Api,
@@ -382,7 +382,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silent_clients_are_disconnected() {
         let _limit = FIRST_BYTES_TIMEOUT.set(Duration::from_millis(900));
-        // The client sends nothing, a part of the preface, or no acknowledgement of the settings.
+        // The client sends nothing; or a part of the preface; or the preface and an empty SETTINGS frame, but no
+        // acknowledgement of the server's settings.
         let settings = b"\0\0\0\x04\0\0\0\0\0";
         for sent in [b"".to_vec(), PREFACE[..20].to_vec(), [&PREFACE[..], settings].concat()] {
             let (mut client, far) = duplex(1000);
@@ -407,7 +408,7 @@ mod tests {
             let end = async {
                 sleep(Duration::from_millis(100)).await;
                 stop.send_replace(stops);
-                // The other case drops the client.
+                // If the server does not stop, drop the client's end of the connection.
                 Some(client).filter(|_| stops)
             };
             let (_client, ()) = tokio::join!(end, api.serve(far, Client::default(), stopping));
@@ -427,28 +428,29 @@ mod tests {
     fn grpc_range() -> Vec<u8> {
         let path = b"/etcdserverpb.KV/Range";
         let path_len = [u8::try_from(path.len()).expect("a short path")];
-        // POST, http, the path, and the content type.
+        // In HPACK: `:method` POST, `:scheme` http, `:path`, and `content-type`.
         let fields = [b"\x83\x86\x04", &path_len[..], path, b"\x0f\x10\x10application/grpc"];
         let message = b"\0\0\0\0\x03\x0a\x01a";
         let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
             let len = u8::try_from(payload.len()).expect("a short frame");
             [&[0, 0, len, kind, flags, 0, 0, 0, stream], payload].concat()
         };
+        // SETTINGS, HEADERS with END_HEADERS, and DATA with END_STREAM.
         let frames =
             [frame(4, 0, 0, b""), frame(1, 4, 1, &fields.concat()), frame(0, 1, 1, message)];
         [&PREFACE[..], &frames.concat()].concat()
     }
 
-    /// Otherwise, one client could use the memory for all large responses forever.
+    /// All large responses share one memory budget. A client that never reads its response must not occupy it forever.
     #[tokio::test]
     async fn a_client_that_stops_reading_is_disconnected_if_others_need_the_memory() {
         let _limit = STALLED_CLIENT_TIMEOUT.set(Duration::from_millis(50));
         let member = Member::start().await;
-        // This exceeds the buffers of the connection.
+        // A value of 1 MB exceeds the buffers of the connection.
         member.put("a", 1_000_000).await;
         let (budget, api) = (member.resources().budget(), api_of(&member));
         let json = b"POST /v3/kv/range HTTP/1.1\r\nhost: a\r\ncontent-length: 14\r\n\r\n{\"key\":\"YQ==\"}";
-        // A handshake, and a masked frame.
+        // A WebSocket handshake, and a masked frame with the same request.
         let web_socket = b"GET /v3/kv/range HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\n\
             upgrade: websocket\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n\
             \x81\x8e\0\0\0\0{\"key\":\"YQ==\"}";
@@ -465,6 +467,7 @@ mod tests {
                 }
             };
             timeout(Duration::from_secs(20), reserved).await.expect("a large response");
+            // Another connection requests the whole budget.
             let other = Arc::default();
             let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
             drop(all.expect("the client has lost its connection and its memory"));
@@ -473,7 +476,7 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// A watch over HTTP/1 would otherwise delay the stop forever.
+    /// The response to a watch over HTTP/1 never ends, so it would delay the stop forever without the timeout.
     #[tokio::test]
     async fn a_stopping_server_closes_open_responses_after_a_timeout() {
         let _limit = CLIENT_STOP_TIMEOUT.set(Duration::from_millis(20));
@@ -500,10 +503,12 @@ mod tests {
         member.server.stop().await;
     }
 
+    /// The server stops after 100 ms. The HTTP/2 client keeps the connection open, so the server waits the full 600 ms.
     #[tokio::test(start_paused = true)]
     async fn a_stopping_server_waits_for_open_requests() {
         let _limit = CLIENT_STOP_TIMEOUT.set(Duration::from_millis(600));
         let (mut client, far) = duplex(1000);
+        // The preface, an empty SETTINGS frame, and the acknowledgement of the server's settings.
         let start = [&PREFACE[..], b"\0\0\0\x04\0\0\0\0\0", b"\0\0\0\x04\x01\0\0\0\0"].concat();
         client.write_all(&start).await.expect("the pipe has space");
         let (stop, stopping) = watch::channel(false);
@@ -528,7 +533,7 @@ mod tests {
         assert_eq!(grpc.with(http.clone()).traffic(), "grpc+http");
         assert_eq!(neither.with_http(http).traffic(), "http");
         assert!(neither.calls().is_none() && neither.grpc_service().is_none());
-        // The text contains neither keys nor credentials.
+        // The `Debug` output contains neither keys nor credentials.
         assert_eq!(format!("{:?}", grpc.calls()), "Some(GrpcService { .. })");
         member.server.stop().await;
     }

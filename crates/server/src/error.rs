@@ -89,7 +89,7 @@ pub enum Fatal {
         /// The error.
         reason: String,
     },
-    /// The member has other keys than the other members.
+    /// The member's keys differ from those of the other members.
     #[error("{member} found data inconsistency with peers")]
     Inconsistent {
         /// The member's id, as in log lines.
@@ -164,12 +164,12 @@ impl Fatal {
         move |error| Self::Image { path: path.to_owned(), source: error.into() }
     }
 
-    /// Converts the reason why a part of the data directory cannot be used to [`Fatal::Lost`].
+    /// Converts an error to [`Fatal::Lost`], with the error's text as the reason.
     pub(crate) fn lost<E: Display>(path: &Path) -> impl FnOnce(E) -> Self {
         move |reason| Self::Lost { path: path.to_owned(), reason: reason.to_string() }
     }
 
-    /// Converts the error of a channel to a stage that has exited.
+    /// Converts a channel error or a `JoinError`, which shows that the thread or task `stage` has exited.
     pub(crate) fn ended<E>(stage: &'static str) -> impl FnOnce(E) -> Self {
         move |_| Self::Ended { stage }
     }

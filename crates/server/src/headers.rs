@@ -1,5 +1,5 @@
-//! Creates the header that each response of the client API contains: the ids, the revision and the
-//! term of the member.
+//! Creates the header that each response of the client API contains: the cluster id, the member id,
+//! a revision, and the member's current raft term.
 
 use crate::Server;
 use crate::shared::PublishedRaftState;

@@ -59,7 +59,7 @@ impl Server {
             move || check_for_log(&config, &dirs)
         });
         let is_restart = is_restart.await.map_err(Fatal::ended("start"))??;
-        // The identity of a new member in an existing cluster. `None` for all other members.
+        // `Some` if this member starts for the first time and joins an existing cluster: its identity in that cluster.
         let joined = match (is_restart, config.new_cluster) {
             (true, _) => None,
             (false, true) if config.auto_join => auto_join::find_cluster(&config, &dialer).await?,
@@ -89,7 +89,8 @@ impl Server {
         has_log(&Dirs::new(config, &Arc::default()))
     }
 
-    /// Starts the threads and tasks of a member. `joined_version` is the version of the cluster that a new member joins.
+    /// Starts the threads and tasks of a member. `joined_version` is the version of the cluster, if this member has
+    /// just joined it and the version is known.
     fn run(
         config: Config,
         booted: Booted,
@@ -137,7 +138,8 @@ impl Server {
         let mut tasks = server.start_tasks(joined_version, task_ports.terms);
         tasks.spawn(boxed(snapshots.run()));
         tasks.spawn(boxed(renewals::forward_batches(server.clone_for_task(), renewal_queue)));
-        // If the member has other keys than the cluster, the comparison returns an error, which stops the member.
+        // A store of Quorate's first version is compared with the other members (`corruption/unchecked.rs`). If the
+        // keys differ, the comparison returns an error, which stops the member.
         let comparison = corruption::compare_unchecked(server.clone_for_task());
         tasks.spawn(boxed(async move { reporter.report("keys", comparison.await) }));
         let running = Running {

@@ -5,7 +5,7 @@ use crate::{File, Fs, OpenMode, Result, UNSYNCED_COPY_BYTES};
 use std::path::{Path, PathBuf};
 
 limits::limit! {
-    /// Bytes of an unreadable file that are copied at once. A part that contains only zeros takes no space.
+    /// Size in bytes of the parts in which `copy_remains` copies a file. A part with only zeros is not written.
     const ASIDE_COPY_BYTES: usize = 1 << 20, least 1;
 }
 
@@ -30,7 +30,7 @@ pub struct PeriodicSync {
 }
 
 impl PeriodicSync {
-    /// Counts `bytes` that were written to `file`, and syncs the file after `UNSYNCED_COPY_BYTES`.
+    /// Counts `bytes` that were written to `file`, and syncs the file once `UNSYNCED_COPY_BYTES` are unsynced.
     ///
     /// # Errors
     /// Returns the error of the sync.

@@ -7,14 +7,14 @@
 //! +------+------+------+------+  +-------------------------+  +----------------+
 //!                                   offset ^   segment_bytes ^
 //! ```
-//! A cut finishes the current segment, and gives the prepared file its name as the next one. [`Wal::release_lock_to`]
+//! A cut finishes the current segment, and renames the prepared file to become the next one. [`Wal::release_lock_to`]
 //! unlocks the oldest finished segments, so that [`crate::purge`] can delete them.
 //!
 //! Invariants:
 //! - The bytes up to `offset` are complete records. All bytes after it are zeros.
 //! - Each earlier segment ends with its last record, and was synced before the next segment got its name.
-//! - Preparing the next file is optional. If it cannot be created, or no space can be reserved, the log continues
-//!   without it.
+//! - Preparing the next file is optional. If it cannot be created, the current segment grows beyond `segment_bytes`.
+//!   If no space can be reserved for it, it grows with each write.
 //! - After a failed write or sync, nothing is written or synced again. Every call returns the first error, because the
 //!   state of the data on disk is unknown. The process should exit.
 //!
@@ -47,12 +47,14 @@ pub struct Options {
 pub const SEGMENT_BYTES: u64 = LOG_SEGMENT_BYTES.in_release();
 
 limits::limit! {
-    /// Bytes of a log segment, after which the next one starts. It is etcd's value; a start opens all segments at once.
+    /// Size of a log segment in bytes, as in etcd. A starting member opens all segments that it needs at once, so
+    /// smaller segments would need more file descriptors.
     const LOG_SEGMENT_BYTES: u64 = 64_000_000, least 64 << 10;
     /// After a failure to create the next log segment, the log tries again once it has written the size of a segment
-    /// divided by this number. More attempts would slow down writes on a full disk.
+    /// divided by this number. A higher number would mean more attempts, which slow down writes on a full disk.
     const SEGMENT_RETRY_PARTS: u64 = 16, least 1;
-    /// Bytes after the end of the log that a start checks for the remains of writes. If there are any, it keeps a copy.
+    /// Number of bytes after the end of the log that are checked when the log is opened. If one is not zero, the
+    /// segment is copied to a `.broken` file before these bytes are erased.
     const LOG_REMAINS_BYTES: usize = 256 << 10, least 1;
 }
 
@@ -83,7 +85,7 @@ pub struct Wal {
     prepared: Option<Prepared>,
     /// Number of files prepared so far. Their names alternate between `0.tmp` and `1.tmp`.
     prepared_count: u64,
-    /// After a failure to prepare the next segment: the offset at which to try again.
+    /// After a failure to prepare the next segment: the offset at which to try again. 0 without such a failure.
     prepare_from: u64,
     /// The first failure. The log returns it from every later call.
     failure: Option<Error>,
@@ -106,8 +108,9 @@ pub struct Locked {
 
 impl Locked {
     /// Reads the log and opens it for appending, like [`Wal::open`]. The caller has already applied the entries up to
-    /// `applied`. If these are large, the oldest of them are returned without their data. The third value is the index
-    /// up to which data can be missing; for these entries, only the terms are useful.
+    /// `applied`. To save memory, the oldest of these are returned without their data if their total size exceeds
+    /// `REPLAYED_BYTES_MAX`. The third value is the index up to which data can be missing; for these entries, only the
+    /// terms are useful.
     ///
     /// # Errors
     /// The same as [`Wal::open`], except [`Error::Locked`].
@@ -191,7 +194,7 @@ impl Wal {
         Ok(wal)
     }
 
-    /// Opens the log in `dir` for appending, and returns its contents after the snapshot `start`. This is one of
+    /// Opens the log in `dir` for appending, and returns its contents after the snapshot `start`. `start` is one of
     /// [`crate::valid_snapshot_entries`], or index 0 and term 0 for the start of the log. All segments from there on
     /// are locked. Remains of torn writes after the end of the log are overwritten with zeros.
     ///
@@ -328,7 +331,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns true if [`Wal::prepare_segment`] should be called, because more than half of the segment is used.
+    /// Returns true if [`Wal::prepare_segment`] should be called: more than half of the segment is used, no file is
+    /// prepared, and the delay after a failed attempt is over.
     #[must_use]
     pub fn wants_segment(&self) -> bool {
         let from = (self.options.segment_bytes / 2).max(self.prepare_from);
@@ -426,8 +430,8 @@ impl Wal {
                 return Err("entry of an earlier term than the one before it");
             }
         }
-        // The term of the last entry is known, so an entry that follows it can be checked. The term
-        // before a replaced entry is known only to a reader.
+        // Only the term of the last entry is kept in memory. So the first term cannot be checked if `entries` replaces
+        // earlier entries; only a reader of the log knows the term of their predecessor.
         if first.index() == self.last_index + 1 && first.term() < self.last_term {
             return Err("entry of an earlier term than the last one");
         }
@@ -493,8 +497,8 @@ impl Wal {
     }
 
     /// Starts the next segment. Before the new file gets its name, the old segment is truncated to its records and
-    /// synced, and the head of the new segment is written and synced. So a reader finds either a complete segment or
-    /// none.
+    /// synced, and the first records of the new segment (CRC, metadata, hard state) are written and synced. So a reader
+    /// finds either a valid new segment or none.
     fn begin_segment(&mut self) -> Result<()> {
         self.prepare(Reservation::Optional)?;
         self.tail().file.set_len(self.offset)?;
@@ -531,7 +535,7 @@ enum Reservation {
 }
 
 fn new_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
-    // The file can exist with a head in it, if a crash interrupted an earlier cut. So it is
+    // If a crash interrupted an earlier cut, the file exists and can contain the first records of a segment. So it is
     // truncated.
     let file = fs.open(path, OpenMode::Truncate)?;
     segment::lock(&*file, path)?;

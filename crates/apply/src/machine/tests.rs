@@ -1,4 +1,5 @@
-//! Entries and stores that stop a member, and requests without a visible effect.
+//! Tests of the state machine: invalid entries and unreadable stores, which stop a member, and requests that change
+//! nothing.
 
 mod effects;
 
@@ -23,12 +24,14 @@ fn put(key: &'static str) -> PutRequest {
     PutRequest { key: key.into(), value: "value".into(), ..PutRequest::default() }
 }
 
+/// Returns a request with the id 7, in which `change` sets the operation.
 fn request(change: impl FnOnce(&mut InternalRaftRequest)) -> InternalRaftRequest {
     let mut request = InternalRaftRequest { id: 7, ..InternalRaftRequest::default() };
     change(&mut request);
     request
 }
 
+/// `replace` installs another store, as after a snapshot. Results of the old store must not be delivered afterwards.
 #[test]
 fn pending_changes_and_events_are_discarded_with_the_previous_state() {
     let mut machine = machine();
@@ -90,7 +93,7 @@ fn some_requests_change_nothing() {
     let test = DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
     let reply = machine.apply_request(&request(|its| its.downgrade_version_test = Some(test)));
     assert_eq!(reply.reply, Ok(Reply::Done));
-    // Only the member whose client waits reads the keys.
+    // A range in the log is only executed by the member whose client waits for it. Here, no client waits for request 7.
     let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
     let range = request(|its| its.range = Some(range));
     let entry = machine.next_entry(range.encode_to_vec());
@@ -113,7 +116,8 @@ fn another_cluster_version_cancels_a_downgrade() {
     }
 }
 
-/// Fills a store with the key `a`, whose lease does not exist, and an alarm that is not a message.
+/// Returns a disk whose store has two defects: the lease 9 of the key `a` does not exist, and an alarm is not valid
+/// protobuf.
 fn disk() -> Arc<MemFs> {
     let disk = Arc::new(MemFs::new());
     let opened = open(&disk);

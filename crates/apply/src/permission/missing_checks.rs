@@ -1,6 +1,6 @@
-//! Tests the permission checks with the requests of a user who has few permissions. For each check, also tests that at
-//! least one result is wrong without it. etcd lacked some of these checks; comments in the list of requests name its
-//! security advisories (GHSA).
+//! Tests the permission checks with the requests of a user who has few permissions. A second test disables each check
+//! in turn (`planted.rs`), and verifies that at least one request then has a wrong result. etcd lacked some of these
+//! checks; comments in the list of requests name its security advisories (GHSA).
 
 use super::planted::{Bug, plant};
 use super::tests::{add_user, apply, permit, put, request, with_guest};
@@ -61,6 +61,7 @@ fn nested_in(txn: TxnRequest) -> TxnRequest {
 }
 
 /// Returns requests of the guest, with `true` if they are permitted. Each rejected request violates only one rule.
+/// The number in a put is the id of a lease, or 0 for none. The flag of `delete` is `prev_kv`.
 fn requests() -> Vec<(InternalRaftRequest, bool)> {
     let txn = |txn| request!(txn: txn);
     let root = || "root".to_owned();

@@ -1,6 +1,6 @@
 //! `rw-heatmaps`: measures the reads and writes per second of a server for combinations of the ratio of reads to
-//! writes, the value size and the number of connections. Writes them to a table, and draws the table or a comparison of
-//! two.
+//! writes, the value size and the number of connections. Writes the results to a CSV file, and draws them as two SVG
+//! heat maps. With CSV files as arguments, measures nothing: it draws one file, or compares two.
 
 mod draw;
 mod measure;
@@ -49,7 +49,7 @@ fn read(path: &Path) -> Result<Table> {
     Ok(table)
 }
 
-/// Appends to a file name. An extension within the name is kept.
+/// Appends `suffix` to a file name. Unlike `Path::with_extension`, this keeps an existing extension.
 fn append(path: &Path, suffix: &str) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(suffix);

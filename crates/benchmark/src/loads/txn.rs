@@ -66,7 +66,7 @@ pub(crate) fn rates(mut bench: Bench, flags: &TxnMixed) -> Result<[f64; 2]> {
     Ok(rates)
 }
 
-/// Puts all keys once.
+/// Fills the store for `rw-heatmaps`: runs the transactions of `txn-put` without measuring them.
 pub(crate) fn fill(mut bench: Bench, flags: &TxnPut) -> Result<()> {
     let value = Rng::new(VALUE_SEED).bytes(flags.val_size);
     bench.prepare(&mut Puts { flags: flags.clone(), value }, FILLERS, flags.total)?;
@@ -105,6 +105,7 @@ impl Load for Puts {
         });
         let txn = TxnRequest { success: success.collect(), ..TxnRequest::default() };
         txn.encode(message).expect("writing to a vector succeeds");
+        // 0: `txn-put` has only one recorder.
         Call::new(Method::Txn, 0)
     }
 
@@ -116,6 +117,7 @@ impl Load for Puts {
 impl Load for Mixed {
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call {
         let ratio = self.flags.rw_ratio;
+        // `ratio` is the number of reads per write, and `share` returns a random number in `0.0..1.0`.
         let is_read = self.rng.share() < ratio / (1.0 + ratio);
         let op = if is_read {
             let end = self.flags.end_key.as_bytes();

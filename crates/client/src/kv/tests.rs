@@ -62,7 +62,7 @@ async fn watches_contain_all_options() {
         fragment: true,
     };
     assert_eq!(watch.no_put().no_delete().fragment().into_request(), expected);
-    // The same methods exist for views.
+    // A `Namespace` has the same methods.
     let view = Namespace::new(client, "n/");
     assert_eq!(view.watch("a").from_key().into_request().range_end, "\0");
 }

@@ -35,7 +35,7 @@ impl<K> Watch<K> {
 
     range_options!();
 
-    /// Starts with the events of this revision. The default is to report only later changes.
+    /// Starts with the events of this revision. By default, and with 0, the watch reports only changes after its start.
     pub fn revision(mut self, revision: i64) -> Self {
         self.request.start_revision = revision;
         self

@@ -1,11 +1,13 @@
-//! A priority queue with keys of the form `<name>/<priority>/<number>`, which are removed in ascending order.
+//! A priority queue with keys of the form `<name>/<priority>/<number>`, which are removed in ascending order. The
+//! number orders the items of one priority. Both parts are padded with zeros, so that the keys sort numerically.
 
 use super::{revision_of, take_first, wait_for_first};
 use crate::pb::range_request::{SortOrder, SortTarget};
 use crate::{Compare, Kv, Put, Result};
 use bytes::Bytes;
 
-/// A queue that returns the item with the lowest priority number first, and the oldest of several equal ones.
+/// A queue that returns the item with the lowest priority number first. Items of equal priority are returned in the
+/// order in which they were added.
 #[derive(Debug, Clone)]
 pub struct PriorityQueue<K> {
     store: K,
@@ -29,7 +31,8 @@ impl<K: Kv> PriorityQueue<K> {
             let last = self.store.get(&*items_prefix).prefix();
             let last = last.sort(SortTarget::Key, SortOrder::Descend).limit(1).await?;
             let number = last.kvs.first().map_or(0, |kv| number(&kv.key) + 1);
-            // Each push changes this key, so that concurrent pushes cannot use the same number.
+            // Each push with this priority also writes the marker key `base`. If the marker has changed since the read
+            // above, a concurrent push may have taken the number. The transaction then fails, and the loop retries.
             let base = [b"__", &prefix[..]].concat();
             let unchanged = Compare::mod_revision(&*base).less(revision_of(&last) + 1);
             let key = [&items_prefix, format!("{number:016}").as_bytes()].concat();
@@ -57,7 +60,7 @@ impl<K: Kv> PriorityQueue<K> {
     }
 }
 
-/// Returns the number at the end of a key.
+/// Returns the number after the last slash of a key, or 0 if there is no valid number.
 fn number(key: &[u8]) -> u64 {
     let digits = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).unwrap_or_default()

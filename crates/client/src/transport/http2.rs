@@ -34,10 +34,10 @@ pub struct Pings {
 
 /// Starts an HTTP/2 connection, and waits for the first bytes from the member. The returned future runs the connection.
 ///
-/// A connection without received bytes may be unusable for two reasons. The operating system accepts connections even
-/// if the process of the member does not respond. With TLS 1.3, a server can reject the client's certificate after the
-/// client's handshake has finished. If the client had sent a request by then, it could not find out whether the request
-/// was processed.
+/// Until the member has sent bytes, the connection may be unusable, for two reasons. First, the operating system
+/// accepts connections even if the process of the member does not respond. Second, with TLS 1.3, a server can reject
+/// the client's certificate after the client's handshake has finished. In both cases, a client that had already sent a
+/// request could not find out whether the request was processed.
 ///
 /// # Errors
 /// The member has closed the connection, or does not speak HTTP/2.
@@ -73,7 +73,8 @@ pub async fn connect(
     Ok((sender, Pings { pings, has_received }, connection))
 }
 
-/// The number of active calls on a connection, which needs pings only while there are calls. Clones share the number.
+/// The number of active calls on a connection. Its owner uses it to omit pings while the connection is idle. Clones
+/// share the number.
 #[derive(Debug, Clone, Default)]
 pub struct ActiveCalls(Arc<AtomicUsize>);
 
@@ -92,7 +93,7 @@ impl ActiveCalls {
     }
 }
 
-/// An active call.
+/// A guard that counts as one call in [`ActiveCalls`] until it is dropped.
 #[derive(Debug)]
 pub struct ActiveCall(ActiveCalls);
 
@@ -102,9 +103,9 @@ impl Drop for ActiveCall {
     }
 }
 
-/// Returns when the member has neither replied to a ping nor sent other data for `limit`. The time between two pings is
-/// `interval`. A ping is omitted if `is_needed` returns false at its time, because servers close a connection that sends
-/// too many.
+/// Sends pings, and returns once the member has neither replied to a ping nor sent other data for `limit`, or a ping
+/// has failed. Before each ping, waits for `interval()`. Omits the ping if `is_needed` then returns false, because
+/// servers close a connection that sends too many pings.
 pub async fn unresponsive(
     pings: Pings,
     limit: Duration,

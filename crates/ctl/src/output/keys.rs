@@ -160,6 +160,7 @@ impl Printable for WatchEvents<'_> {
     }
 
     fn json(&self, json: &mut Json) {
+        // Compat: the names are those of Go's `clientv3.WatchResponse`, which etcdctl prints, not those of protobuf.
         let pb::WatchResponse { header, events, compact_revision, canceled, created, .. } = self.0;
         json.object(|object| {
             object.field("Header", &header.unwrap_or_default());
@@ -184,7 +185,7 @@ impl Printable for WatchEvents<'_> {
     }
 }
 
-/// The changes of a key. The format `simple` has one line for each change, and the other formats are those of a watch.
+/// The changes of a key. The format `simple` has one line for each change. All other formats equal `WatchEvents`.
 pub(crate) struct KeyHistory<'a>(pub(crate) &'a pb::WatchResponse);
 
 impl Printable for KeyHistory<'_> {

@@ -1,5 +1,5 @@
-//! Formats of responses that unit tests of the commands do not request. `tests/commands` compares all formats with those
-//! of etcdctl.
+//! Tests of the output formats that the unit tests of the commands do not cover. `tests/commands` compares all formats
+//! with those of etcdctl.
 
 use super::*;
 use api::etcdserverpb as pb;
@@ -20,6 +20,7 @@ fn kv(key: &'static str, value: &'static str) -> KeyValue {
     KeyValue { key: key.into(), value: value.into(), ..KeyValue::default() }
 }
 
+/// With `--hex`, JSON has hexadecimal ids only for responses that set `has_hex_ids`.
 #[test]
 fn only_ids_of_members_are_hexadecimal_in_json() {
     let header = Some(ResponseHeader { member_id: 255, ..ResponseHeader::default() });
@@ -106,6 +107,7 @@ fn the_role_root_has_all_permissions() {
     assert_eq!(show("other"), "Role other\nKV Read:\nKV Write:\n");
 }
 
+/// A remaining TTL of 0 means less than a second. The server reports an expired lease with a TTL of -1.
 #[test]
 fn a_lease_has_not_expired_in_its_last_second() {
     let show = |granted_ttl, ttl| {
@@ -124,7 +126,7 @@ fn a_lease_has_not_expired_in_its_last_second() {
     assert_eq!(show(0, -1), format!("{lease} already expired\n"));
 }
 
-/// As etcdctl, the command encodes only the header of the remaining time of a lease.
+/// Tests `-w protobuf`. For `lease timetolive`, the output contains only the response header, as in etcdctl.
 #[test]
 fn encoded_responses_can_be_decoded() {
     let expected = ResponseHeader { revision: 7, ..ResponseHeader::default() };

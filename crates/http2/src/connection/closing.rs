@@ -37,7 +37,7 @@ pub(super) struct HalfClosed {
 }
 
 impl ClosingStreams {
-    /// Returns true if frames of this stream are ignored.
+    /// Returns true if late frames of this stream are dropped, and are no protocol error.
     pub(super) fn ignores(&self, id: u32) -> bool {
         id <= self.ignored_up_to
             || self.reset.contains(&id)
@@ -81,7 +81,7 @@ impl<T: StreamData> Connection<T> {
         self.closing.half_closed.push_back(HalfClosed { id, receive_window, dropped: 0, deadline });
     }
 
-    /// Handles DATA of a closed stream. The caller updates the connection's window.
+    /// Drops a DATA frame of a stream that is half-closed or closed. The caller updates the connection's window.
     pub(super) fn late_data(&mut self, head: FrameHead) -> Result<(), Violation> {
         let id = head.id;
         let Some(mut stream) = self.closing.take_half_closed(id) else {
@@ -117,8 +117,8 @@ impl<T: StreamData> Connection<T> {
         }
     }
 
-    /// Resets the oldest half-closed stream. NO_ERROR requests that the client stops sending, but
-    /// keeps the response (RFC 9113, section 8.1).
+    /// Resets the half-closed stream with the earliest deadline. With NO_ERROR, the client must stop sending, but must
+    /// not discard the response (RFC 9113, section 8.1).
     fn reset_oldest_half_closed(&mut self) {
         let stream = self.closing.half_closed.pop_front().expect("the caller has found one");
         self.put_reset(stream.id, Reason::NO_ERROR);
@@ -127,12 +127,12 @@ impl<T: StreamData> Connection<T> {
 }
 
 limits::limit! {
-    /// Maximum number of half-closed streams, and of reset streams, that a connection remembers. A client cannot make a
-    /// connection keep more.
+    /// Maximum length of each of the two lists in `ClosingStreams`. It bounds the memory that a client can occupy. If a
+    /// list is full, its first stream is reset (`half_closed`) or forgotten (`reset`).
     pub(super) const CLOSING_STREAMS_MAX: usize = 1000, least 1;
 
-    /// Maximum number of bytes of a request that are received after its response. It is enough for any JSON request
-    /// within the default limits.
+    /// Maximum number of bytes of a request that are received after its response. If the client sends more, the stream
+    /// is reset. The value is enough for any JSON request within the default limits.
     pub(super) const LATE_BODY_BYTES_MAX: usize = 8 << 20, least 1;
 
     /// Time for which a client may send nothing before its half-closed stream is reset.

@@ -14,7 +14,8 @@ impl Counters {
         self.watchers.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// Counts the additional recipients of an event that a member has sent once.
+    /// Counts a watch response that a member sent once and that several watches share. `others` is the number of these
+    /// watches minus one. The number of events in the response does not matter.
     pub(super) fn add_shared_events(&self, others: usize) {
         self.events.fetch_add(others as u64, Ordering::Relaxed);
     }

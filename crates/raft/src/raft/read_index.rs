@@ -14,10 +14,9 @@ impl<S: Storage> Raft<S> {
         if self.has_committed_in_term() || planted::is(Bug::ReadBeforeCommit) {
             self.start_read(request);
         } else {
-            // A new leader does not know yet which entries its predecessors committed. Etcd serves
-            // the read immediately if the leader is the only voter. That is unsafe: a change of only
-            // the commit index is not synced, so after a crash it can be lower than the index of an
-            // earlier read.
+            // A new leader does not know yet which entries its predecessors committed, so the read waits. etcd serves
+            // it immediately if the leader is the only voter. That is unsafe: a write that changes only the commit
+            // index is not synced, so after a crash the commit index can be lower than the index of an earlier read.
             self.pending_reads.push(request);
         }
     }
@@ -33,9 +32,9 @@ impl<S: Storage> Raft<S> {
 
     fn start_read(&mut self, request: Message) {
         let commit = self.log.committed;
-        // The only voter needs no confirmation. A leader that was removed does: it remains leader
-        // until another one is elected, but the only remaining voter may already be the new leader.
-        // Etcd serves the read immediately in this case too.
+        // A leader that is the only voter needs no confirmation. A leader that was removed from the voters needs one,
+        // even if only one voter remains: that voter may already be the new leader, without this node knowing it.
+        // etcd serves the read immediately in this case too.
         let is_voter =
             self.tracker.config.voters.contains(self.id) || planted::is(Bug::ReadByRemovedLeader);
         let is_only_voter = self.tracker.is_singleton() && is_voter;
@@ -57,7 +56,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Records a follower's confirmation, and serves the reads that a quorum has confirmed.
+    /// Records a follower's response to a heartbeat, and serves the reads that a quorum has confirmed. `context` is the
+    /// number of the latest read that the heartbeat covered (`read_only.rs`), or empty if no read was waiting.
     pub(super) fn confirm_reads(&mut self, from: u64, context: &[u8]) {
         if self.lease_based_reads() || context.is_empty() {
             return;
@@ -100,7 +100,8 @@ mod tests {
         MessageType, Snapshot, SnapshotMetadata,
     };
 
-    /// Entry 3 was committed and read, but the durable commit index is still 2.
+    /// Before a crash, entry 3 was committed and read, but the durable commit index is still 2. So a read must wait for
+    /// the first entry of the new term, which has the index 4.
     #[test]
     fn a_restarted_single_voter_serves_no_stale_read() {
         let conf_state = Some(ConfState { voters: vec![1], ..ConfState::default() });
@@ -188,6 +189,7 @@ mod tests {
         assert_eq!(served_reads(&mut node), 1);
     }
 
+    /// Reads are numbered from 1, and a heartbeat response contains the number in 8 bytes.
     #[test]
     fn only_the_number_of_the_read_confirms_it() {
         let mut node = leader_of_two();

@@ -1,8 +1,8 @@
-//! The maximum lengths of responses to deletions and transactions, for which memory is reserved before the request is
-//! executed (`resources.rs`).
+//! Estimates the size of responses to deletions and transactions. `resources.rs` reserves this much of the memory
+//! budget for large responses before the request is executed.
 //!
-//! A request can contain many ranges, and counting the records of each takes long. Invariant: nothing is counted for a
-//! user who may not read these records. Such a request is rejected when it is applied or read.
+//! A request can contain many ranges, and adding up the sizes of their records takes long. Invariant: nothing is
+//! counted for a user who may not read these records. Such a request is rejected later, when it is executed.
 
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use apply::Permissions;
@@ -10,7 +10,8 @@ use mvcc::RangeQuery;
 use server::{Identity, Server};
 
 pub(super) trait ResponseSize: Sync {
-    /// Returns the maximum length of the response for this user.
+    /// Returns the approximate size of the response in bytes, for the current state of the store. Returns 0 if the
+    /// response is known to be small, or if the user lacks a permission.
     fn response_bytes(&self, server: &Server, identity: &Identity) -> u64;
 }
 
@@ -54,7 +55,7 @@ mod tests {
     use api::etcdserverpb::{RangeRequest, RequestOp};
     use server::Config;
 
-    /// Any client can send a request with many ranges, and counting their records takes long.
+    /// Counting the records of many ranges takes long, so a client without permission must not be able to cause it.
     #[tokio::test]
     async fn records_are_counted_only_for_users_who_may_read_them() {
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };

@@ -12,6 +12,7 @@ use std::fmt::Write as _;
 /// The page under construction.
 #[derive(Debug, Default)]
 pub(in crate::metrics) struct Page {
+    /// The name and the complete text of each family.
     families: Vec<(&'static str, String)>,
 }
 
@@ -24,7 +25,7 @@ pub(in crate::metrics) struct Family {
 }
 
 impl Page {
-    /// Adds a family, unless it has no samples.
+    /// Adds a family with the samples that `fill` adds, unless there are none. `kind` is its Prometheus type.
     pub(in crate::metrics) fn family(
         &mut self,
         name: &'static str,
@@ -79,7 +80,8 @@ impl Family {
         self.samples.push((labels, line));
     }
 
-    /// Adds the total of a summary without other labels than `quantile`. The suffix is `_sum` or `_count`.
+    /// Adds the `_sum` or `_count` line (`suffix`) of a summary. The line has no labels, so the summary must have none
+    /// except `quantile`.
     pub(in crate::metrics) fn summary_total(&mut self, suffix: &str, number: f64) {
         let line = format!("{}{suffix} {}\n", self.name, float(number));
         // This sort key places the totals after the quantiles, because `~` is greater than all letters.
@@ -120,7 +122,7 @@ fn escape(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// The lowest positive exponent with which numbers are written in exponential notation.
+/// Numbers from 1e6 on are written in exponential notation, as are numbers below 1e-4. Both limits are Go's.
 const EXPONENTIAL_FROM: i32 = 6;
 
 fn float(number: f64) -> String {

@@ -1,12 +1,14 @@
-//! Compares peer URLs from flags with those of members. One side can have a host name, and the other its address.
+//! Compares the peer URLs from flags with those that the cluster has recorded for a member. Two URLs also match if one
+//! has a host name, and the other has an IP address of that host.
 //!
-//! Source: etcd `pkg/netutil/netutil.go: URLStringsEqual`. Compat: the name `localhost` is not looked up.
+//! Source: etcd `pkg/netutil/netutil.go: URLStringsEqual`. Compat: as in etcd, the name `localhost` is not looked up,
+//! so it does not match `127.0.0.1`.
 
 use net::{Address, Endpoint};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs as _};
 
-/// Compares lists of peer URLs. Looks up each host name once, and only if the URLs can be equal.
+/// A comparer of lists of peer URLs. It looks up each host name at most once, and only if schemes and ports match.
 pub(crate) struct PeerUrlMatcher {
     lookup: fn(&str) -> Vec<IpAddr>,
     addresses: BTreeMap<String, Vec<IpAddr>>,
@@ -26,7 +28,7 @@ impl PeerUrlMatcher {
         Self { lookup, addresses: BTreeMap::new() }
     }
 
-    /// Returns true if both lists have the same URLs in any order, or URLs with the same addresses.
+    /// Returns true if both lists have the same URLs in any order. Two hosts are the same if they share an IP address.
     pub(crate) fn is_same(&mut self, left: &[String], right: &[String]) -> bool {
         if is_same_text(left, right) {
             return true;
@@ -57,7 +59,8 @@ impl PeerUrlMatcher {
         left.iter().any(|address| right.contains(address))
     }
 
-    /// Returns the addresses of a URL's host, or none for a unix socket.
+    /// Returns the IP addresses of a URL's host. Returns none for a unix socket, for `localhost`, and if the lookup
+    /// fails.
     fn addresses_of(&mut self, url: &Address) -> Vec<IpAddr> {
         let host = url.host();
         if matches!(url.endpoint, Endpoint::Unix(_)) || host == "localhost" {
@@ -81,7 +84,8 @@ pub(crate) fn is_same_text(left: &[String], right: &[String]) -> bool {
     sorted(left) == sorted(right)
 }
 
-/// Returns the part of a URL that must be equal whatever its host is. For a unix socket, this is the whole URL.
+/// Returns the parts of a URL that must be equal whatever its host is: whether it uses TLS, and the port. For a unix
+/// socket, the name of the socket replaces the port.
 fn scheme_and_port(url: &Address) -> (bool, String) {
     let port = match &url.endpoint {
         Endpoint::Tcp(authority) => authority.rsplit(':').next().unwrap_or_default().to_owned(),
@@ -94,7 +98,7 @@ fn scheme_and_port(url: &Address) -> (bool, String) {
 mod tests {
     use super::*;
 
-    /// The name `a` has two addresses, and `b` one.
+    /// Compares in both directions. The host `a` has two addresses, and `b` has one. An unexpected lookup panics.
     fn is_same(left: &[&str], right: &[&str]) -> bool {
         let lookup = |host: &str| {
             let addresses: &[[u8; 4]] = match host {
@@ -141,7 +145,8 @@ mod tests {
 
     #[test]
     fn the_system_looks_up_host_names() {
-        // This is a name for the matcher, and an address for the system, which then queries no name server.
+        // Rust does not parse `127.1` as an IP address, so the matcher looks it up. The system's resolver reads it as
+        // `127.0.0.1`, and so queries no name server.
         let [name, address] = ["http://127.1:1", "http://127.0.0.1:1"].map(|url| [url.to_owned()]);
         assert!(PeerUrlMatcher::new().is_same(&name, &address));
     }

@@ -1,6 +1,7 @@
 //! The connections of a simulated member to the other members, and membership changes.
 //!
-//! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it.
+//! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it. For snapshots,
+//! `take_images` makes this check.
 
 use super::Member;
 use crate::boot::bootstrap::has_log;
@@ -30,7 +31,7 @@ pub(crate) struct Mailbox(Arc<Mutex<MailboxState>>);
 #[derive(Debug, Default)]
 struct MailboxState {
     messages: Vec<Message>,
-    /// The other members, as last applied here.
+    /// The other members, according to the entries that this member has applied.
     peers: BTreeSet<u64>,
     /// Members that are not in the applied entries, but have sent a message, or were listed when this member joined.
     remotes: BTreeSet<u64>,
@@ -112,7 +113,7 @@ impl Member {
         (self.shared().cluster_id, self.cluster().members().cloned().collect())
     }
 
-    /// Returns the members, as last applied here.
+    /// Returns the members, according to the entries that this member has applied.
     #[must_use]
     pub fn cluster(&self) -> Arc<Cluster> {
         self.shared().cluster()
@@ -134,13 +135,14 @@ impl Member {
         }
     }
 
-    /// Returns true if another member was removed, as last applied here.
+    /// Returns true if this member has applied the removal of the member `id`.
     #[must_use]
     pub fn is_removed(&self, id: u64) -> bool {
         self.cluster().is_removed(id)
     }
 
-    /// Returns the snapshots to send, each with the state for its database.
+    /// Returns the snapshot messages to send, each with the image of the store. A snapshot for a member that is not a
+    /// peer is dropped, and reported to raft as failed.
     pub fn take_images(&mut self) -> Vec<(Message, Image)> {
         let images = std::mem::take(&mut self.ready_images);
         let (known, unknown): (Vec<_>, Vec<_>) =
@@ -164,13 +166,14 @@ impl Member {
         *self.shared().stopping.borrow()
     }
 
-    /// Returns true if the member is a learner, as last applied here.
+    /// Returns true if the member is a learner, according to the entries that it has applied.
     #[must_use]
     pub fn is_learner(&self) -> bool {
         self.cluster().member(self.id()).is_some_and(|own| own.is_learner)
     }
 
-    /// Stops a removed member: after its delay, or because another member reports the removal.
+    /// Stops a removed member. The simulation calls this after [`REMOVED_EXIT_DELAY`], or when another member reports
+    /// the removal.
     pub fn removed(&self) {
         self.shared().stop_removed();
     }

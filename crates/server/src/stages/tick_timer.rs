@@ -1,9 +1,11 @@
-//! Determines when the driver ticks, and when its thread must wake up for this.
+//! Determines when the driver (the stage that runs raft) ticks, and when its thread must wake up for this.
 //!
-//! A follower receives a heartbeat about as often as it ticks. So its ticks wait for the next message, and need no wake-up of
-//! their own, which would be half of the work of an idle follower. If no message arrives, the thread wakes up one period late
-//! and makes both ticks. From then on, ticks are punctual, so an election starts as early as without the delay. They are
-//! also punctual as soon as the member has no leader, because the members then campaign in turn, one tick apart.
+//! A follower receives a heartbeat about as often as it ticks. A separate wake-up for each tick would be half of the
+//! work of an idle follower. So a follower delays a due tick until the next message wakes its thread.
+//!
+//! If no message arrives, the thread wakes up one period late, and runs the delayed tick and the next one. Later ticks
+//! are on time, so an election starts as early as without the delay. Ticks are also on time while the member has no
+//! leader, because the members then campaign in turn, one tick apart.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,7 +17,8 @@ pub(crate) struct TickTimer {
     due: Instant,
     /// Whether a message has arrived since the last tick.
     has_received: bool,
-    /// Whether the next tick waits for a message, because one had arrived before the last tick.
+    /// Whether a follower may delay the next tick until a message arrives. True if a message arrived between the last
+    /// two ticks, so that another one can be expected.
     waits_for_message: bool,
 }
 
@@ -29,7 +32,8 @@ impl TickTimer {
         self.has_received = true;
     }
 
-    /// Returns the number of ticks that are due. After a pause of the process, the missed ticks are skipped.
+    /// Returns the number of ticks that are due (0 to 2), and schedules the next tick. A delay of two periods or more
+    /// means that the process was paused. The result is then 1: the missed ticks are skipped.
     pub(crate) fn take_due(&mut self, now: Instant) -> u32 {
         if now < self.due {
             return 0;
@@ -45,7 +49,8 @@ impl TickTimer {
         ticks
     }
 
-    /// Returns the time at which the thread must wake up for the next tick. `is_follower` is true if another member leads.
+    /// Returns the time at which the thread must wake up for the next tick. `is_follower` is true if this member knows
+    /// a leader other than itself.
     pub(crate) fn wake_at(&self, is_follower: bool) -> Instant {
         if self.waits_for_message && is_follower { self.due + self.period } else { self.due }
     }
@@ -55,7 +60,7 @@ impl TickTimer {
 mod tests {
     use super::*;
 
-    /// Returns a timer with a period of 100 ms, and a function for the time after its start.
+    /// Returns a timer with a period of 100 ms, and a function that converts milliseconds since its start to instants.
     fn timer() -> (TickTimer, impl Fn(u64) -> Instant) {
         let start = Instant::now();
         let at = move |millis| start + Duration::from_millis(millis);
@@ -71,7 +76,7 @@ mod tests {
         assert_eq!(timer.take_due(at(230)), 1);
         assert_eq!(timer.wake_at(true), at(400));
         assert_eq!(timer.wake_at(false), at(300), "the leader is lost");
-        // Without a leader's messages, no tick is lost.
+        // No further message arrives. The delayed tick of 300 ms runs together with the tick of 400 ms.
         assert_eq!(timer.take_due(at(400)), 2);
         assert_eq!(timer.wake_at(true), at(500));
     }
@@ -84,7 +89,7 @@ mod tests {
         assert_eq!(timer.wake_at(false), at(200));
     }
 
-    /// Otherwise, a member would start an election after each pause.
+    /// If a member ran all ticks that it missed during a pause of its process, it would start an election at once.
     #[test]
     fn ticks_during_a_pause_are_skipped() {
         let (mut timer, at) = timer();

@@ -13,8 +13,8 @@ impl Server {
     /// Checks the password of a user, and returns a new token.
     ///
     /// # Errors
-    /// [`api::Error::AuthNotEnabled`], `AuthFailed`, `NoPasswordUser`, `TooManyRequests`; as
-    /// [`Server::propose`].
+    /// [`api::Error::AuthNotEnabled`], `AuthFailed`, `NoPasswordUser`, `TooManyRequests`, and the
+    /// errors of [`Server::propose`].
     pub async fn log_in(&self, name: &str, password: String) -> Result<String, Error> {
         self.linearizable().await?;
         let password: Arc<str> = password.into();
@@ -26,7 +26,7 @@ impl Server {
                 AuthToken::Simple => self.issue_token(name).await?,
                 AuthToken::Jwt(jwt) => {
                     let (jwt, user) = (jwt.clone(), name.to_owned());
-                    // A signature takes no longer than a put, so do not wait for an idle processor.
+                    // A signature takes no longer than a put, so it need not wait for an idle processor (timeout 0).
                     let sign = move || jwt.sign(&user, revision);
                     let signed =
                         self.shared.passwords.run_in_turn(name, Duration::ZERO, sign).await?;
@@ -57,7 +57,8 @@ impl Server {
         token.ok_or_else(|| api::Error::AuthFailed.into())
     }
 
-    /// Checks a password, unless the same one was correct before. Logs a wrong one.
+    /// Checks a password. Skips the slow bcrypt comparison if the cache shows that this password matches the user's
+    /// current hash. Logs a warning for a wrong password or user.
     async fn check_password(
         &self,
         auth: Arc<AuthStore>,
@@ -76,7 +77,7 @@ impl Server {
                     })
                     .await?
             }
-            // Without a hash, nothing is computed, so this need not wait in the queue.
+            // The user does not exist, or authentication is disabled. This check needs no bcrypt, and so no queue.
             None => auth.check_password(name, password),
         };
         match (checked, hash) {
@@ -148,7 +149,8 @@ mod tests {
             ..RequestHeader::default()
         };
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
-        // It is not the turn of the login before this check ends.
+        // This work blocks the queue of root until `go` is dropped. So the login reads the old password hash, but
+        // compares it only after the change.
         let earlier = server.shared.passwords.run_in_turn(auth::ROOT, Duration::ZERO, move || {
             // The sender is dropped, and nothing is sent.
             let _ = wait.recv();
@@ -205,7 +207,7 @@ mod tests {
         let (_dir, server) = start(AuthToken::default()).await;
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
         let hour = Duration::from_secs(3600);
-        // This work keeps the thread that only runs on an idle processor.
+        // This work occupies the idle-priority thread, so `hash_password` must wait for `idle_timeout`.
         let mut other =
             Box::pin(server.shared.passwords.run_in_turn("ann", hour, move || wait.recv().is_ok()));
         assert!((&mut other).now_or_never().is_none());

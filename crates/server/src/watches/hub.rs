@@ -3,7 +3,10 @@
 //! A watcher is *synced* if it has received all events up to the present revision. New changes are then matched against
 //! it directly. A watcher that starts at an old revision, or whose stream had no space, *lags*. It receives past
 //! events, which are read from the store one part at a time, in turn with the other lagging watchers. So no events are
-//! kept in memory for a slow client, except for those in its outbox.
+//! kept in memory for a slow client, except for those in its *outbox*, the bounded queue of responses of its stream.
+//!
+//! In this file, `id` is the id of a stream, and `watch_id` the id of a watcher within its stream. A `WatcherKey` is
+//! the pair of both.
 //!
 //! Invariants:
 //! - a watcher receives each matching change since its start revision once, and in order;
@@ -46,30 +49,33 @@ pub(crate) struct Hub<O> {
     ranges: WatchedRanges,
     /// Lagging watchers, in the order of their turns.
     lagging: VecDeque<WatcherKey>,
-    /// The past events that were read last, while watchers lag.
+    /// A cache of the batch of past events that was read last. `flush` clears it once no watcher lags.
     past: Option<PastEvents>,
     /// The number of watchers of all streams.
     watchers: usize,
+    /// The revision up to which the hub has processed changes. The store can be ahead of it.
     revision: i64,
+    /// The compact revision: earlier revisions can no longer be read.
     compacted: i64,
 }
 
 struct Stream<O> {
     outbox: O,
-    /// Responses to requests for which the outbox had no space. They are sent before all later ones. Their number has
-    /// no limit here: see [`WatchOutbox`].
+    /// Responses other than events and progress for which the outbox had no space. They are sent before all later
+    /// responses. Their number has no limit here, because the caller stops reading requests: see [`WatchOutbox`].
     waiting: VecDeque<WatchItem>,
     watchers: BTreeMap<i64, Watcher>,
+    /// The first id to try for a watcher whose client has chosen none (`watch_id` 0).
     next_id: i64,
 }
 
-/// The synced watchers of changed keys. The watchers of a range share one list of changes, because a list for each would
-/// exhaust the memory if a transaction deletes many keys that many clients watch.
+/// The synced watchers of changed keys. The watchers of a range share one list of changes, because a list for each
+/// watcher would exhaust the memory if a transaction deletes many keys that many clients watch.
 #[derive(Default)]
 struct Matches {
-    /// Indexes of changes.
+    /// Lists of indexes into `Changes::list`: one for each watched key or range that has changed.
     lists: Vec<Vec<usize>>,
-    /// The watchers in order, each with the number of its list.
+    /// The sorted watchers, each with the index of its list in `lists`.
     watchers: Vec<(WatcherKey, usize)>,
 }
 
@@ -102,8 +108,8 @@ impl<O: WatchOutbox> Hub<O> {
         !self.streams.is_empty()
     }
 
-    /// Continues at a later revision. Called only without streams: the changes before this revision are then not
-    /// needed.
+    /// Skips ahead to `revision`. The caller does this only while there are no streams, so no watcher needs the skipped
+    /// changes.
     pub(crate) fn start_at(&mut self, revision: i64, compacted: i64) {
         self.revision = self.revision.max(revision);
         self.compacted(compacted);
@@ -136,7 +142,7 @@ impl<O: WatchOutbox> Hub<O> {
         !self.lagging.is_empty()
     }
 
-    /// Returns true if the response to a request waits for its client.
+    /// Returns true if a stream has responses that wait for space in its outbox.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.blocked.is_empty()
     }
@@ -265,7 +271,7 @@ impl<O: WatchOutbox> Hub<O> {
     /// one.
     pub(crate) fn changed(&mut self, changes: &Changes, view: &View) {
         if changes.revision <= self.revision {
-            // The first stream has started from a state that already contains these changes.
+            // `start_at` has skipped these changes when the first stream was opened.
             return;
         }
         self.revision = changes.revision;
@@ -313,7 +319,7 @@ impl<O: WatchOutbox> Hub<O> {
     /// [`Hub::changed`]. So synced watchers become lagging ones, which read these events from the new store.
     pub(crate) fn replaced(&mut self, revision: i64, compacted: i64) {
         if revision < self.revision {
-            // The first stream has started from a state after the snapshot.
+            // `start_at` has skipped to a revision after the snapshot when the first stream was opened.
             return;
         }
         let first_missed = self.revision + 1;
@@ -387,9 +393,10 @@ impl<O: WatchOutbox> Hub<O> {
                     // A damaged record cannot be sent, and neither can later events.
                     tracing::error!(%error, watch_id, "a watch ends");
                 }
-                // Compat: the watcher is not removed, so its id remains in use until the client cancels it too, and
-                // receives a second response. Until then, the stream sends no progress notification for all watchers.
-                // A compact revision of 0 would mean that the client has canceled the watcher.
+                // Compat: the watcher is not removed, so its id remains in use until the client also cancels it. The
+                // client then receives a second response. Until then, the watcher is not synced, so the stream's
+                // progress requests get no response.
+                // Send at least 1, because a compact revision of 0 means that the client has canceled the watcher.
                 let compact_revision = compacted.max(1);
                 stream.send(WatchItem::Canceled { watch_id, revision: 0, compact_revision });
                 if !stream.waiting.is_empty() {
@@ -454,7 +461,7 @@ impl<O: WatchOutbox> Hub<O> {
 }
 
 impl<O: WatchOutbox> Stream<O> {
-    /// Sends a response after all waiting ones. It also waits if the outbox has no space.
+    /// Sends a response after all waiting ones. If the outbox has no space, adds the response to `waiting`.
     fn send(&mut self, item: WatchItem) {
         if self.flush() {
             if let Err(item) = self.outbox.try_send(item) {
@@ -504,6 +511,7 @@ impl EventFilter {
         if tombstone { self.deletes } else { self.puts }
     }
 
+    /// Reads the previous record of a key from `location`, if the watcher has requested `prev_kv`.
     fn previous(self, location: Option<backend::Location>, view: &View) -> Option<Bytes> {
         let location = location.filter(|_| self.prev_kv)?;
         // Compat: a previous value that was compacted is omitted.

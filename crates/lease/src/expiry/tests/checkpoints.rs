@@ -1,10 +1,16 @@
-//! The remaining times that a leader records for the next one, after renewals and earlier terms.
+//! Tests of checkpoints, in which a leader records the remaining time of a lease for the next leader. There are two
+//! kinds: etcd's checkpoints for long leases, and term checkpoints (`term_checkpoint.rs`) for all other leases.
+//!
+//! `s` and `ms` create times, and `lease(id, ttl)` creates a lease. The 9 in `due_checkpoints` is the maximum number of
+//! results. `left_after` returns the time that the next leader gives a lease with a term checkpoint.
 
 use super::*;
 
 const TERMS: Terms = Terms { current: 5, previous: 3 };
 const NEXT: Terms = Terms { current: 6, previous: 5 };
 
+/// The interval of etcd's checkpoints is 300 s. A lease of at most 300 s gets a term checkpoint after half of its time.
+/// Each row has the TTL, the time of the first checkpoint, and the recorded seconds (`None` for a term checkpoint).
 #[test]
 fn only_leases_above_the_interval_have_checkpoints_of_etcd() {
     for (ttl, at, recorded) in [(298, s(149), None), (300, s(150), None), (301, s(300), Some(1))] {
@@ -24,6 +30,7 @@ fn only_leases_above_the_interval_have_checkpoints_of_etcd() {
 }
 
 /// Two members lead in turn. A lease whose client has failed must be recorded in each term, or it would never expire.
+/// So a grant or a renewal in term 5 does not count in term 7, where both leases are recorded after 500 ms.
 #[test]
 fn renewals_of_an_earlier_term_do_not_delay_the_first_checkpoint() {
     let mut expiry = leader_of(TERMS, [lease(1, 60)]);
@@ -37,7 +44,8 @@ fn renewals_of_an_earlier_term_do_not_delay_the_first_checkpoint() {
     assert_eq!(ids.collect::<Vec<_>>(), [1, 2]);
 }
 
-/// The deadlines of many leases are spread after a change of leader. A renewed lease has no such extension.
+/// A new leader extends leases, here lease 2 by 3 s: 1 s for the election, and 2 s to spread the deadlines. Checkpoints
+/// normally subtract this extension. A renewal ends the extension, so nothing may be subtracted afterwards.
 #[test]
 fn the_time_after_a_renewal_is_recorded_completely() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
@@ -49,6 +57,8 @@ fn the_time_after_a_renewal_is_recorded_completely() {
     assert_eq!(left_after(remaining_ttl, NEXT), s(5));
 }
 
+/// A renewal that must first remove a checkpoint also ends the extension. It moves the deadline to 6 s + 10 s, so 2 s
+/// remain at 14 s.
 #[test]
 fn the_time_after_the_removal_of_a_checkpoint_is_recorded_completely() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));

@@ -1,4 +1,4 @@
-//! Tests of flags that do not go together, and of a cluster whose members are replaced.
+//! Tests of `grpc-proxy start`: invalid flags, TLS, pings, and the update of the endpoints when the members change.
 
 use super::super::testing::proxy;
 use super::*;
@@ -34,7 +34,7 @@ async fn all_clients_of_the_proxy_follow_the_members_after_a_failure() {
     server.set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
     for url in ["http://a.test:1", "http://b.test:1"] {
         server.advertise(&[url]);
-        // The first update fails, and the second one succeeds.
+        // The time is enough for two updates. For the first URL, the first update fails, and the second one succeeds.
         sleep(Duration::from_millis(2500)).await;
         for client in [&proxy.keys.client, &proxy.keys.call_client, &other] {
             assert_eq!(client.endpoints(), [url.into()]);
@@ -70,7 +70,7 @@ fn error_of(flags: &[&str]) -> String {
     error_at(&address, &free_address().to_string(), flags)
 }
 
-/// Runs `grpc-proxy start` for a member, which must fail, and returns the error.
+/// Runs `grpc-proxy start` with the endpoint `member`, and returns its error. The command must fail.
 fn error_at(member: &str, listen: &str, flags: &[&str]) -> String {
     let start = ["grpc-proxy", "start", "--endpoints", member, "--listen-addr", listen];
     error_of_command(&[&start[..], flags].concat())
@@ -93,11 +93,11 @@ fn flags_that_do_not_go_together_are_rejected() {
     }
 }
 
-/// A command with the flags of the proxy, which only reads those for connections from clients.
+/// A command that parses the flags of `grpc-proxy start`, but only runs `check_revocation_list`.
 static CLIENT_SECURITY: Command =
     Command { run: Some(check_revocation_list), ..*GRPC_PROXY.commands[0] };
 
-/// Requires a warning about the revocation list, unless clients need a certificate.
+/// Asserts that the proxy warns about `--client-crl-file`, unless `--trusted-ca-file` makes clients send certificates.
 fn check_revocation_list(call: &mut Call) -> Result<(), Exit> {
     let logs = Logs::record("quorate_proxy");
     let security = tls::client_security(call)?;
@@ -129,7 +129,7 @@ fn a_revocation_list_is_reported_if_clients_need_no_certificate() {
         "--trusted-ca-file",
         &authority,
     ];
-    // Only the list, then also a certificate, then also an authority.
+    // The first 3 words set only the revocation list, 7 add the proxy's certificate, and 9 add the trusted CA.
     for length in [3, 7, 9] {
         let words = flags[..length].iter().map(|word| word.as_bytes().to_vec()).collect();
         let command_line = CommandLine { program: "quorate".to_owned(), words, env: Vec::new() };
@@ -138,12 +138,12 @@ fn a_revocation_list_is_reported_if_clients_need_no_certificate() {
     }
 }
 
-/// Members would otherwise treat all clients of the proxy as the user with this name.
+/// If the proxy's certificate had a common name, members would treat all clients of the proxy as that user.
 #[test]
 fn the_certificate_for_members_must_not_name_a_user() {
     let (folder, ca) = (tempfile::tempdir().expect("a temporary folder"), Authority::new("ca"));
     let metrics = format!("https://{}", free_address());
-    // A certificate without a name is accepted, so that the next flag is the first wrong one.
+    // A certificate without a name is accepted. The command then fails at the invalid `--metrics-addr`.
     for (name, expected) in
         [("ann", "cert has non empty Common Name"), ("", "--metrics-addr has https")]
     {
@@ -155,7 +155,8 @@ fn the_certificate_for_members_must_not_name_a_user() {
     }
 }
 
-/// Runs the proxy with a member of this test, until it fails because its port is in use.
+/// Runs the proxy with `server` as its member, and returns its error. The listen port is in use, so the proxy fails
+/// there if it accepts all flags.
 fn fail_with_used_port(server: &FakeServer, flags: &[&str]) -> String {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let member = runtime.block_on(server.listen()).to_string();
@@ -194,7 +195,8 @@ fn all_flags_are_read_before_the_proxy_listens() {
     assert!(error.contains("no endpoint is given"), "{error}");
 }
 
-/// A command with the flags of the proxy, which must fail before it starts a task.
+/// A command that runs the proxy, and asserts that no task is alive when the proxy fails. So the proxy has not started
+/// the task that registers it under `--resolver-prefix`.
 static WITHOUT_TASKS: Command =
     Command { run: Some(fail_without_tasks), ..*GRPC_PROXY.commands[0] };
 
@@ -221,7 +223,7 @@ fn a_proxy_that_cannot_listen_does_not_register() {
     }
 }
 
-/// No name server is queried, as the name is too long.
+/// The domain is too long for DNS, so the lookup fails without a query to a name server.
 #[test]
 fn a_domain_without_members_is_an_error() {
     let domain = "a.".repeat(130) + "test";
@@ -246,7 +248,7 @@ fn errors_of_certificates_name_the_flag_or_the_file() {
     std::fs::write(path("file"), "").expect("the folder is writable");
     let error = error_of(&["--auto-tls", "--data-dir", &path("file")]);
     assert!(error.contains(&path("file")), "{error}");
-    // The generated certificate is also that of the port for metrics.
+    // The metrics port also uses the generated certificate, so its `https` URL is accepted.
     let metrics = format!("https://{}", free_address());
     let generated = ["--auto-tls", "--data-dir", &path("data"), "--metrics-addr", &metrics];
     let error = fail_with_used_port(&FakeServer::default(), &generated);
@@ -267,7 +269,7 @@ async fn tls_listener(folder: &Path, ca: &Authority) -> (Listener, String) {
     (listener, address)
 }
 
-/// Accepts connections with TLS for a server.
+/// Accepts TLS connections and forwards their bytes to `server`. Returns the address.
 async fn listen_with_tls(server: &FakeServer, folder: &Path, ca: &Authority) -> String {
     let (listener, address) = tls_listener(folder, ca).await;
     let server = server.clone();
@@ -323,7 +325,7 @@ async fn clients_can_connect_while_another_one_has_not_finished_its_handshake() 
     assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
 }
 
-/// A command that checks the pings with its flags.
+/// A command with the proxy's keep-alive flags, which checks the settings that `keep_alive` derives from them.
 static PING: Command = Command::leaf(check_pings, "ping", "", "").flags(&[
     Flag::new("dial-keepalive-time", Kind::Duration, "0s", ""),
     Flag::new("dial-keepalive-timeout", Kind::Duration, "20s", ""),
@@ -331,6 +333,7 @@ static PING: Command = Command::leaf(check_pings, "ping", "", "").flags(&[
 ]);
 
 fn check_pings(call: &mut Call) -> Result<(), Exit> {
+    // The minimum interval is 70 ms here. It replaces the intervals 0 and 69 ms, but not 71 ms.
     let _limit = PROXY_PING_INTERVAL.set(Duration::from_millis(70));
     let expected = if call.duration("dial-keepalive-time").as_millis() == 71 { 71 } else { 70 };
     let KeepAlive { interval, timeout, without_calls } = keep_alive(call);
@@ -341,7 +344,7 @@ fn check_pings(call: &mut Call) -> Result<(), Exit> {
         seconds => seconds,
     };
     assert_eq!(timeout, Duration::from_secs(expected));
-    // Without an interval, the flag has no effect.
+    // Without an interval, `--permit-without-stream` has no effect.
     let has_interval = call.duration("dial-keepalive-time").as_millis() > 0;
     assert_eq!(without_calls, has_interval && call.switch("permit-without-stream"));
     Ok(())

@@ -1,7 +1,8 @@
-//! Calls of the console to another member. The page shows the whole cluster, and some changes must be sent to the leader.
+//! Forwards calls of the web console to another member. The console's page shows the whole cluster, and a leadership
+//! transfer must be requested from the leader.
 //!
-//! This member first makes the same checks as for its own calls, and then sends the request to the client URLs of the
-//! other member, like `etcdctl`. Only members of the cluster can be named, so this is no general proxy.
+//! This member first checks a call as if it executed the call itself. Then it sends the request to the client URLs of
+//! the other member, as `etcdctl` would. The target must be a member of the cluster, so this is no general proxy.
 
 use crate::caller::Caller;
 use crate::grpc::call::Call;
@@ -19,33 +20,33 @@ use prost::Message;
 use std::time::Duration;
 
 limits::limit! {
-    /// Time for the response of another member to a call of the console. Its page shows members without a response as
-    /// unreachable, and people would not wait longer for it.
+    /// Timeout of a forwarded call. The console then shows the member as unreachable. A user of the console would not
+    /// wait longer.
     pub(super) const REMOTE_CALL_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(100);
 }
 
-/// The field with the decimal id of the member that shall execute the call.
+/// The HTTP header with the decimal id of the member that shall execute the call.
 const MEMBER: &str = "x-quorate-member";
 
-/// The token that is sent for a caller without one. While authentication is disabled, members ignore it. Otherwise, they
-/// reject it. Without a token, they would accept the name in this server's certificate as the user.
+/// An invalid token that is sent if the caller has no token. Members ignore it while authentication is disabled, and
+/// reject it otherwise. If no token were sent, they would accept the name in this server's certificate as the user.
 const NO_USER: &str = "console";
 
-/// Another member, as an extension of a request to the gateway.
+/// The member that shall execute a call. The console passes it to the JSON gateway in `http::Request::extensions`.
 #[derive(Debug, Clone)]
 pub(in crate::http) struct Remote {
     pub id: u64,
     pub tls: TlsOptions,
 }
 
-/// Returns the member that a request names.
+/// Returns the id in the `MEMBER` header, or `None` without this header.
 pub(super) fn member_id(headers: &HeaderMap) -> Option<u64> {
-    // An invalid number is the id of no member, so the call fails.
+    // An invalid number becomes 0, which is the id of no member, so the call fails.
     headers.get(MEMBER).map(|id| id.to_str().ok().and_then(|id| id.parse().ok()).unwrap_or(0))
 }
 
 impl Remote {
-    /// Calls a method of the member.
+    /// Calls a method on the member `self.id`. If that is another member, only the three methods below are supported.
     pub(in crate::http) async fn call(
         &self,
         grpc: &GrpcService,
@@ -59,6 +60,7 @@ impl Remote {
             return grpc.call(method, headers, caller, requests).await;
         }
         let caller = caller.with_headers(headers);
+        // `false`: the request is not a serializable range.
         Call::admit(&grpc.resources, &caller, method, false).await?;
         let cluster = server.cluster();
         let member = cluster.members().find(|member| member.id == self.id);
@@ -142,7 +144,7 @@ where
     Ok(CallReplies::One(Reply::new(reply)))
 }
 
-/// Returns the status for an error of the client.
+/// Converts an error of the forwarded call to a gRPC status.
 fn status(error: client::Error) -> Status {
     Status::new(Code::from_i32(error.code() as i32), error.to_string())
 }

@@ -1,8 +1,8 @@
-//! The paths of the gateway with their methods.
+//! The URL paths of the JSON gateway, and the gRPC method that each path calls.
 
 use api::schema::Method;
 
-/// Each path without `/v3/`, with its method. Sorted by path.
+/// Each path without `/v3/`, with its gRPC method. Sorted by path, because `find` uses a binary search.
 pub(super) const ROUTES: &[(&str, &str)] = &[
     ("auth/authenticate", "etcdserverpb.Auth/Authenticate"),
     ("auth/disable", "etcdserverpb.Auth/AuthDisable"),

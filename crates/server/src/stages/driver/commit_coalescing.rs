@@ -4,24 +4,26 @@
 //! second write is not urgent: after a restart, a member learns the commit index from its leader, or determines it as
 //! the leader. So the commit index is written with the next entries, or at the next tick.
 //!
-//! Invariant: responses that must wait for earlier writes still wait for them.
+//! In this file, an append is raft's request to write to the local log (`MsgStorageAppend`). It carries responses:
+//! messages that may only be delivered once this append and all earlier ones are complete.
+//!
+//! Invariant: the responses of a skipped append still wait for all earlier appends.
 
 use crate::planted::{self, Bug};
 use raft::LOCAL_APPEND_THREAD;
 use raftpb::{HardState, Message, MessageType};
 use std::collections::VecDeque;
 
-/// The hard state and the responses that were not passed to the log with an append.
+/// The hard state and the responses of skipped appends.
 #[derive(Debug, Default)]
 pub(super) struct CommitCoalescing {
     /// Term and vote in the last append with a hard state.
     written: (u64, u64),
     /// The last hard state, if the log lacks its commit index.
     unwritten: Option<HardState>,
-    /// The responses of appends that were not passed to the log, each with the number of earlier appends that must be
-    /// complete first.
+    /// The responses of skipped appends, each with the value that `completed` must reach before they are delivered.
     responses: VecDeque<(u64, Vec<Message>)>,
-    /// Number of appends that were passed to the log.
+    /// Number of appends that `filter` and `flush` have returned for the log.
     submitted: u64,
     /// Number of appends that the log has completed.
     completed: u64,
@@ -33,8 +35,8 @@ impl CommitCoalescing {
         Self { written: (state.term(), state.vote()), ..Self::default() }
     }
 
-    /// Accepts an append from raft. Returns the append for the log, or `None` if there are no entries, votes or
-    /// snapshots to write.
+    /// Accepts an append from raft, and returns it for the log. If it has no hard state, it gets that of the skipped
+    /// appends. Returns `None` to skip an append that has no entries, no snapshot, and no new term or vote.
     pub(super) fn filter(&mut self, mut append: Message) -> Option<Message> {
         let state = append.term.map(|_| HardState {
             term: append.term,
@@ -96,7 +98,7 @@ impl CommitCoalescing {
     }
 }
 
-/// Adds a hard state to an append, if there is one.
+/// Sets the hard state of an append to `state`. Does nothing for `None`.
 fn set_hard_state(append: &mut Message, state: Option<HardState>) {
     if let Some(state) = state {
         (append.term, append.vote, append.commit) = (state.term, state.vote, state.commit);

@@ -1,4 +1,6 @@
-//! The inputs and outputs of the driver.
+//! The inputs and outputs of the driver, the stage that runs the raft node.
+//!
+//! The id of a proposal or a read is the id of its request. The result in `replies` has the same id.
 
 use crate::Error;
 use apply::Reply;
@@ -8,8 +10,9 @@ use raftpb::{ConfChange, Message, Snapshot};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The last matching log index of a member, if the member exists, and the last index of this member, the leader. `None`
-/// if this member does not lead.
+/// The positions from which the leader decides whether a learner has caught up; `None` if this member is not the
+/// leader. The first value is the index up to which the other member's log is known to match the leader's, or `None` if
+/// that member does not exist. The second value is the leader's last index.
 pub(crate) type LogPositions = Option<(Option<u64>, u64)>;
 
 /// An input of the driver. Large and rare variants are boxed, because thousands of inputs can wait.
@@ -34,7 +37,7 @@ pub(crate) enum Input {
         id: u64,
         change: ConfChange,
     },
-    /// Requests the [`LogPositions`] for a member, which show how much of the log it has.
+    /// Requests the [`LogPositions`] for the member `id`.
     LogPositions {
         id: u64,
         reply: oneshot::Sender<LogPositions>,
@@ -51,7 +54,7 @@ pub(crate) enum Input {
     },
     /// A message from a peer.
     Step(Box<Message>),
-    /// An append is durable.
+    /// The log stage has completed a message of `Outbox::appends`: its entries are durable.
     Appended(Box<Message>),
     /// A batch is applied and visible to readers.
     Applied(Applied),
@@ -60,9 +63,9 @@ pub(crate) enum Input {
         snapshot: Box<Snapshot>,
         keep: u64,
     },
-    /// The transport could not send a message to this member.
+    /// The transport could not send a message to the peer with this id.
     Unreachable(u64),
-    /// The peer port of this member is closed.
+    /// The peer with this id has closed its peer port, so its process has probably exited.
     PeerExited(u64),
     SnapshotSent {
         to: u64,
@@ -86,12 +89,15 @@ pub(crate) struct Applied {
 /// The work that results from a step. The caller can process the fields in any order.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
+    /// Raft messages for other members.
     pub to_peers: Vec<Message>,
+    /// Writes for the log stage (`MsgStorageAppend`). Each returns as `Input::Appended`.
     pub appends: Vec<Message>,
+    /// Committed entries for the apply stage (`MsgStorageApply`), which reports them with `Input::Applied`.
     pub applies: Vec<Message>,
     /// Results of reads and membership changes, and of proposals that raft rejected.
     pub replies: Vec<(u64, Result<Reply, Error>)>,
-    /// The last request whose proposal raft has received, and the time of the step.
+    /// For metrics: the id of the last proposal that raft accepted in this step, and the time of the step.
     pub proposed: Option<(u64, Duration)>,
     /// All requests up to this id that still wait for a result must fail with an unknown outcome, because their leader
     /// has failed.
@@ -108,13 +114,15 @@ pub(crate) struct Outbox {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RaftState {
     pub term: u64,
+    /// The id of the leader, or 0 if none is known.
     pub lead: u64,
+    /// Whether this member is the leader.
     pub leads: bool,
     pub committed: u64,
     pub last_index: u64,
     /// Index up to which the log on disk equals raft's log.
     pub stable: u64,
-    /// Whether this member commits entries alone, and has applied all that other members could have committed before.
-    /// Linearizable reads then need no confirmation.
+    /// Whether this member is the leader and the only member, and has applied all entries that were committed while
+    /// there were other members. Linearizable reads then need no read index.
     pub is_single_voter_leader: bool,
 }

@@ -1,7 +1,7 @@
 //! Runs the threads of a member in many interleavings (`tests/schedules`).
 //!
-//! In each of them, every request receives a response, every watcher its events, and all threads exit after a stop. No entry
-//! is acknowledged before it is durable.
+//! The tests check in each interleaving that every request receives a response, every watcher receives its events, and
+//! all threads exit after a stop. No entry may be acknowledged before it is durable.
 
 use super::{FailureReporter, run_driver, start};
 use crate::assemble::Parts;
@@ -35,7 +35,8 @@ const INTERLEAVINGS: u64 = 400;
 
 /// Calls `run` with many interleavings of its threads.
 fn check(run: impl Fn() + Send + Sync + 'static) {
-    // The delay depends on the measured time of a sync, so an interleaving with a delay could not be repeated.
+    // Disable the delay of group commit. It depends on the measured time of a sync, so an interleaving with a delay
+    // could not be repeated.
     let _limit = GROUP_COMMIT_DELAY_MAX.set(Duration::ZERO);
     schedules::check(INTERLEAVINGS, run);
 }
@@ -91,7 +92,7 @@ impl RunningMember {
     }
 }
 
-/// The revision after the puts of all clients.
+/// The revision after the puts of all clients. An empty store has revision 1, and two clients make two puts each.
 const LAST_REVISION: i64 = 5;
 
 /// Returns true if the log would contain `text` after a power failure at this moment. Which unsynced writes survive is
@@ -123,7 +124,8 @@ fn put_and_wait(shared: &Shared, disk: &MemFs, value: &str) {
     assert!(is_durable, "{value} was acknowledged before the sync");
 }
 
-/// The responses that a watch stream has received: the revision of its start, and those of its events.
+/// What a watch stream has received: the revision at the watcher's creation, if the watcher was created yet, and the
+/// revisions of the events.
 type Received = (Option<i64>, Vec<i64>);
 
 /// A client with a watch stream, which records the responses.
@@ -165,7 +167,8 @@ fn wait_for(
 }
 
 /// Opens watch streams one after the other while clients change the key. Each stream is closed after its first events.
-/// The watch thread receives changes only while there is a stream.
+/// The watch thread receives changes only while there is a stream, so each new stream races with the puts. A stream
+/// must still miss no event after its creation.
 fn watch_new_events(watches: &Watches) {
     let mut last = 0;
     while last < LAST_REVISION {
@@ -241,10 +244,10 @@ fn a_member_loses_no_request_and_no_event() {
     });
 }
 
-/// Index of the last entry with which a cluster of two members starts. There is an entry for each member.
+/// Index of the last initial entry of a new cluster with two members. The log starts with one entry for each member.
 const LAST_INITIAL: u64 = 2;
 
-/// The connection of a follower to its leader, which the test simulates. Checks each acknowledgement.
+/// The connection of a follower to its leader, which the test simulates. Asserts that acknowledged entries are durable.
 #[derive(Clone)]
 struct LeaderConnection {
     disk: MemFs,
@@ -299,8 +302,9 @@ impl Follower {
         let peers = LeaderConnection { disk: disk.clone(), first, acknowledged: Arc::new(acks) };
         let member = RunningMember::start(parts(config.clone(), &disk, peers));
         let (members, id) = (members.expect("the URLs differ"), member.shared.id);
-        // Choose the leader whose id follows this member's id. This member is then the last in the order of
-        // `late_sync.rs`, so it delays its writes if the others are a majority.
+        // Choose as the leader the member with the next id after this member's. `late_sync.rs` orders the followers by
+        // id, starting after the leader. This member is then the last, so it delays its writes if the others are a
+        // majority.
         let others = members.iter().map(|other| other.id).filter(|other| *other != id);
         let leader = others.max_by_key(|other| id.wrapping_sub(*other));
         let leader = leader.expect("there are other members");
@@ -349,7 +353,8 @@ fn a_follower_acknowledges_only_durable_entries() {
     });
 }
 
-/// The leader and the third member are a majority, so this one delays its writes to the log.
+/// The leader and the third member are a majority, so the follower under test delays its writes to the log. With three
+/// members, the log starts with `LAST_INITIAL + 1` entries.
 #[test]
 fn a_stop_writes_entries_that_were_applied_before_they_were_durable() {
     check(|| {

@@ -1,9 +1,13 @@
-//! Proposals that are lost with a leader, and several changes of the leader or of the members, one after the other.
+//! Tests of proposals that are lost with a leader (`lost_proposals.rs`), and of changes of the leader or the members.
+//!
+//! The driver under test is member 1. `follower_of_third` makes it a follower of member 3. `from_next_leader` is an
+//! append in which member 2, the leader of term 3, sends and commits its first entry (index 2). `lost_up_to` is the
+//! highest id of the proposals that the driver reports as lost.
 
 use super::limits::change;
 use super::*;
 
-/// The first entry of a leader's term, which is committed at once.
+/// Returns an append from `leader` that contains the first entry of its term, and commits this entry.
 fn first_entry(leader: u64, term: u64, index: u64) -> Input {
     let entry = Entry { index: Some(index), term: Some(term), ..Entry::default() };
     let (from, log_term, commit) = (Some(leader), Some(term - 1), Some(index));
@@ -12,6 +16,7 @@ fn first_entry(leader: u64, term: u64, index: u64) -> Input {
     Input::Step(Box::new(Message { from, term, index, log_term, commit, entries, ..append }))
 }
 
+/// The leader changes twice before this member applies an entry. One report then covers the proposals for both leaders.
 #[test]
 fn proposals_are_lost_with_the_second_of_two_leaders() {
     let _limit = lost_proposals::FORWARDING_TICKS.set(1);
@@ -30,12 +35,14 @@ fn proposals_are_lost_with_the_second_of_two_leaders() {
     assert_eq!(lost, [8]);
 }
 
+/// The only voter normally serves linearizable reads without a read index (`is_single_voter_leader`). But the removed
+/// member can already have shown a committed put to its clients, so the leader must apply that put first.
 #[test]
 fn a_leader_confirms_reads_until_it_has_applied_all_entries_of_a_removed_member() {
     let (mut driver, append) = leader_of(vec![1, 2]);
     settle(&mut driver, Input::Appended(Box::new(append)));
     settle(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
-    // The removal of member 2, and a put that member 2 commits.
+    // Entry 3 removes member 2, and entry 4 is a put. Member 2 acknowledges both, which commits them.
     let mut applies = Vec::new();
     for (input, index) in [(change(2), 3), (Input::Propose { id: 7, data: "put".into() }, 4)] {
         for append in step(&mut driver, input).appends {
@@ -58,8 +65,8 @@ fn a_leader_confirms_reads_until_it_has_applied_all_entries_of_a_removed_member(
     assert!(apply(4, Vec::new()));
 }
 
-/// Returns the ids up to which requests are lost: after the first entry of member 2's term 3, and after each later
-/// tick.
+/// Sends proposal 7 to member 3, and proposal 8 to its successor, member 2. Returns `lost_up_to` after the successor's
+/// first entry is applied, and after each of four ticks. `has_exited` is true if the process of member 3 has exited.
 fn lost_proposals_after_election(has_exited: bool) -> Vec<Option<u64>> {
     let mut driver = follower_of_third();
     step(&mut driver, Input::Propose { id: 7, data: "lost".into() });
@@ -86,6 +93,7 @@ fn lost_proposals_fail_after_the_next_leader_commits() {
     );
 }
 
+/// The first message of the new leader and proposal 8 arrive in the same step. Only proposal 7 was for the old leader.
 #[test]
 fn proposals_for_the_next_leader_are_not_lost_with_the_previous_one() {
     let _limit = lost_proposals::FORWARDING_TICKS.set(1);
@@ -100,6 +108,7 @@ fn proposals_for_the_next_leader_are_not_lost_with_the_previous_one() {
     assert_eq!(lost.collect::<Vec<_>>(), [7]);
 }
 
+/// Member 3 is reported as exited, but then sends a heartbeat in the same term. So it can still commit the proposal.
 #[test]
 fn proposals_survive_a_reconnection_to_the_same_leader() {
     let mut driver = follower_of_third();
