@@ -25,13 +25,14 @@ impl AuthStore {
             if !self.has_role(ROOT, ROOT) {
                 return Err(Error::RootRoleNotExist);
             }
-            // Compat: this is the only change that does not increase the revision.
+            // Compat: as in etcd, this is the only change that does not increase the auth revision.
             self.set_enabled(store, true);
         }
         Ok(())
     }
 
-    /// Checks whether a user can receive a token. The member that proposed the entry has checked the password.
+    /// Checks whether a user can receive a token, when the entry of an `Authenticate` request is applied. The password
+    /// is not checked here, because the member that proposed the entry has done that.
     ///
     /// # Errors
     /// `AuthNotEnabled`, `AuthFailed`.
@@ -43,7 +44,7 @@ impl AuthStore {
         user.map(drop).ok_or(Error::AuthFailed)
     }
 
-    /// Checks a user's password. This takes tens of milliseconds on purpose.
+    /// Checks a user's password. This takes tens of milliseconds, because bcrypt is slow by design.
     ///
     /// # Errors
     /// `AuthNotEnabled`, `AuthFailed`, `NoPasswordUser`.
@@ -70,7 +71,8 @@ impl AuthStore {
     /// Adds a user.
     ///
     /// # Errors
-    /// `UserEmpty`, `RequestTooLarge` for a name that the store cannot contain, `UserAlreadyExist`, `NoPasswordUser`.
+    /// `UserEmpty`, `RequestTooLarge` for a name that the store cannot contain, `UserAlreadyExist`, and
+    /// `NoPasswordUser` if the password cannot be hashed or its hash cannot be decoded.
     pub fn user_add(
         &mut self,
         store: &mut Store,
@@ -119,10 +121,10 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Changes a user's password. A user without a password remains without one.
+    /// Changes a user's password. A user with the option `no_password` remains without a password.
     ///
     /// # Errors
-    /// `UserNotFound`, `NoPasswordUser`.
+    /// `UserNotFound`, and `NoPasswordUser` if the password cannot be hashed or its hash cannot be decoded.
     pub fn user_change_password(
         &mut self,
         store: &mut Store,
@@ -151,7 +153,7 @@ impl AuthStore {
     ) -> Result<(), Error> {
         let (name, role) = (&request.user, &request.role);
         let mut user = self.user(name).ok_or(Error::UserNotFound)?.clone();
-        // Compat: the role root need not exist.
+        // Compat: as in etcd, the role root can be granted even if it was never added.
         if role != ROOT && self.role(role).is_none() {
             return Err(Error::RoleNotFound);
         }
@@ -201,8 +203,8 @@ impl AuthStore {
         AuthUserListResponse { header: None, users: self.users().map(str::to_owned).collect() }
     }
 
-    /// Returns the password hash to store. The request contains the hash, unless a member of etcd before 3.5 proposed
-    /// it. Then the request contains the password, which is hashed here.
+    /// Returns the password hash to store. Normally, the request contains the hash in base64 (`hashed`). If a member of
+    /// etcd before 3.5 proposed the request, it contains the password (`plain`) instead, which is hashed here.
     fn password_hash(&self, name: &str, plain: &str, hashed: &str) -> Result<Bytes, Error> {
         if !plain.is_empty() && hashed.is_empty() {
             let hash = hash_from_entry(name, plain, self.revision());
@@ -217,7 +219,7 @@ fn has_password(user: &User) -> bool {
     !matches!(user.options, Some(UserAddOptions { no_password: true }))
 }
 
-/// Returns the user without a role, or `None` if the user does not have that role.
+/// Returns a copy of the user from which `role` is removed, or `None` if the user does not have that role.
 pub(crate) fn without_role(user: &User, role: &str) -> Option<User> {
     let mut user = user.clone();
     let count = user.roles.len();

@@ -1,4 +1,4 @@
-//! Planted bugs, which the simulator must find.
+//! Deliberate bugs, which tests enable to prove that the simulator finds them. They require the feature `planted-bugs`.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),

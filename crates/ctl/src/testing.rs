@@ -38,6 +38,7 @@ impl Write for Output {
 /// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CommandResult {
+    /// The exit code.
     pub(crate) code: u8,
     pub(crate) output: String,
     pub(crate) errors: String,
@@ -47,7 +48,7 @@ pub(crate) struct CommandResult {
 pub(crate) struct TestServer {
     pub(crate) server: FakeServer,
     pub(crate) address: SocketAddr,
-    /// Further environment variables of the commands.
+    /// Environment variables for the commands, in addition to `ETCDCTL_ENDPOINTS`.
     pub(crate) env: Vec<(String, String)>,
     _runtime: Runtime,
 }
@@ -61,7 +62,8 @@ impl TestServer {
         Self { server, address, env: Vec::new(), _runtime: runtime }
     }
 
-    /// Runs a command line. Limits that the test has set apply.
+    /// Runs a command line with `input` as its standard input. The command runs on the thread of the test, so it sees
+    /// the values that the test has set for `limit!` constants.
     pub(crate) fn run(&self, words: &[&str], input: &str) -> CommandResult {
         self.run_with_input(words, Box::new(Cursor::new(input.to_owned())))
     }
@@ -94,9 +96,9 @@ impl TestServer {
 
     /// Runs a command line that must succeed, and returns its output.
     pub(crate) fn succeed(&self, words: &[&str], input: &str) -> String {
-        let ended = self.run(words, input);
-        assert_eq!((ended.code, &*ended.errors), (0, ""), "{words:?}: {}", ended.output);
-        ended.output
+        let result = self.run(words, input);
+        assert_eq!((result.code, &*result.errors), (0, ""), "{words:?}: {}", result.output);
+        result.output
     }
 }
 

@@ -23,8 +23,8 @@ use std::time::{Duration, SystemTime};
 /// Whether this program contains failpoints.
 pub const ENABLED: bool = cfg!(feature = "on");
 
-/// Returns the system time. If the failpoint `wallClock` returns a number, it is added as an offset in milliseconds, to
-/// simulate a wrong clock.
+/// Returns the system time. To simulate a wrong clock, a test can let the failpoint `wallClock` return a number, which
+/// is added to the time as milliseconds.
 #[must_use]
 pub fn now() -> SystemTime {
     add_offset(SystemTime::now(), error("wallClock").as_deref())
@@ -55,10 +55,11 @@ pub fn start() {
     }
 }
 
-/// Returns true while a thread sleeps at one of raft's failpoints.
+/// Returns true while a thread sleeps at a failpoint whose name starts with `raft`.
 ///
 /// Compat: etcd writes the log, sends messages and confirms reads in one loop. etcd's tests delay this loop at a
-/// failpoint, and expect that no read is served during the delay.
+/// failpoint, and expect that no read is served during the delay. Quorate has no such single loop, so it confirms no
+/// linearizable reads while this function returns true.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 #[must_use]
@@ -80,7 +81,8 @@ pub fn hit(name: &'static str) {
     let _ = error(name);
 }
 
-/// Same as [`hit`], and returns the text of an injected error, if any.
+/// Runs the action of a failpoint like [`hit`]. If the action is `return(text)`, returns the text of this injected
+/// error.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 #[must_use]
@@ -110,7 +112,8 @@ mod tests {
         assert_eq!(milliseconds, [100_000, 100_250, 98_500, 100_000]);
     }
 
-    /// Each process reads the variable once, so the test starts itself again with it.
+    /// `start` reads `GOFAIL_FAILPOINTS` from the environment of the process. So the test runs itself in a child
+    /// process that has this variable. An invalid value must make the child fail.
     #[cfg(feature = "on")]
     #[test]
     fn a_variable_enables_failpoints() {

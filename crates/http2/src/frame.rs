@@ -10,14 +10,16 @@ use std::ops::Range;
 /// The header of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameHead {
+    /// The length of the payload in bytes.
     pub(crate) len: usize,
     pub(crate) kind: u8,
     pub(crate) flags: u8,
+    /// The id of the stream, or 0 for a frame that concerns the whole connection.
     pub(crate) id: u32,
 }
 
 impl FrameHead {
-    /// Reads the first nine bytes of `input`.
+    /// Decodes the first nine bytes of `input`. Returns `None` if `input` is shorter.
     pub(crate) fn read(input: &[u8]) -> Option<Self> {
         let head: &[u8; FRAME_HEAD_LEN] = input.first_chunk()?;
         let [a, b, c, kind, flags, id @ ..] = *head;
@@ -36,7 +38,8 @@ impl FrameHead {
         self.flags & flag != 0
     }
 
-    /// Returns the range of the payload without padding and the obsolete priority fields.
+    /// Returns the position of the content in the payload of a DATA or HEADERS frame: the payload without padding and
+    /// without the obsolete priority fields.
     pub(crate) fn content(self, payload: &[u8]) -> Result<Range<usize>, Violation> {
         let (mut start, mut end) = (0, payload.len());
         if self.has(PADDED) {
@@ -56,7 +59,7 @@ impl FrameHead {
     }
 }
 
-/// Reads a big-endian `u32` from the start of `payload`; 0 if it is too short.
+/// Reads a big-endian `u32` from the start of `payload`. Returns 0 if `payload` has fewer than four bytes.
 pub(crate) fn read_u32(payload: &[u8]) -> u32 {
     payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }
@@ -98,8 +101,9 @@ pub(crate) const SETTINGS_INITIAL_WINDOW_SIZE: u16 = 4;
 pub(crate) const SETTINGS_MAX_FRAME_SIZE: u16 = 5;
 pub(crate) const SETTINGS_MAX_HEADER_LIST_SIZE: u16 = 6;
 
-/// Bounds of SETTINGS_MAX_FRAME_SIZE. The lower one is also its default.
+/// The lowest value of `SETTINGS_MAX_FRAME_SIZE`, which is also its default.
 pub(crate) const FRAME_BYTES_MIN: u32 = 16_384;
+/// The highest value of `SETTINGS_MAX_FRAME_SIZE`.
 pub(crate) const FRAME_BYTES_MAX: u32 = (1 << 24) - 1;
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use crate::hpack::encode::field;
 use grpc::{Status, escape};
 
-/// `grpc-status: 0`, as a literal that the client does not add to its dynamic table.
+/// The header block for the status OK: `grpc-status: 0`, as an HPACK literal that the client does not add to its
+/// dynamic table.
 pub(crate) const OK_BLOCK: &[u8] = b"\x00\x0bgrpc-status\x010";
 
 /// Appends a status to a header block.
@@ -20,6 +21,7 @@ pub(crate) fn encode(status: &Status, block: &mut Vec<u8>) {
         field(block, b"grpc-message", escape(&status.message).as_bytes());
     }
     if !status.details.is_empty() {
+        // `details` is already encoded in base64.
         field(block, b"grpc-status-details-bin", status.details.as_bytes());
     }
 }

@@ -1,5 +1,5 @@
-//! [`Mvcc`], the part that writes. The state machine of `crates/apply` owns it, so it needs no locks. The same log
-//! entries lead to the same state on every member.
+//! [`Mvcc`], the writing side of the multi-version key store. The state machine of `crates/apply` owns it, so it needs
+//! no locks. The same log entries lead to the same state on every member.
 //!
 //! A change is immediately in the writer's index and in the open frame of the store, which collects the writes until
 //! the next commit. Readers see it after two more steps: the caller commits the frame, and calls [`Mvcc::publish`]. So
@@ -26,14 +26,16 @@ pub struct Mvcc {
     /// The revision of the last transaction.
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// The raft index at which the store recorded the last compaction that has removed revisions from `index`. If the
-    /// store is synced up to this raft index, no crash can restore a state that needs these revisions.
+    /// The raft index at which the store recorded the last compaction that has removed revisions from `index`. Once the
+    /// store is synced up to this raft index, the compaction survives a crash, so the records of these revisions are
+    /// never needed again.
     pub(crate) pruned_raft_index: u64,
-    /// The revision of the last finished compaction. The index contains no revisions that it made unused.
+    /// The revision of the last finished compaction. `index` contains none of the revisions that this compaction made
+    /// unused.
     pub(crate) pruned_revision: i64,
     /// The compaction in progress.
     pub(crate) compaction: Option<Compaction>,
-    /// Number of revisions that compactions have removed from the index since the start.
+    /// Number of revisions that compactions have removed from `index` since the store was opened.
     pub(crate) pruned_count: u64,
     pub(crate) reader: Reader,
     pub(crate) views: Views,
@@ -54,9 +56,9 @@ impl Mvcc {
         }
         store.set(Bucket::Meta, SCHEDULED.as_bytes(), &meta_value(revision));
         let previous = std::mem::replace(&mut self.compact_revision, revision);
-        // The raft index of the current log entry is unknown here. It is higher than the consistent
-        // index. Its exact value does not matter, because all changes since the last commit are in
-        // the same frame, which is durable as a whole.
+        // The raft index of the current log entry is unknown here, but is higher than the consistent index. So use the
+        // lowest possible value. That is sufficient, because all changes since the last commit become durable together:
+        // a store that is synced beyond the consistent index contains this compaction.
         let target = Target { revision, raft_index: store.consistent_index() + 1 };
         match &mut self.compaction {
             Some(compaction) => compaction.follow_with(target),
@@ -71,7 +73,9 @@ impl Mvcc {
         self.compaction.is_some()
     }
 
-    /// Does one step of a compaction. The caller determines the pace.
+    /// Does one step of the compaction in progress, with at most the work in `budget`. The first steps compute the hash
+    /// of the keys, if the compaction has one, and later steps remove revisions. The caller decides how long to pause
+    /// between steps.
     ///
     /// # Errors
     /// Errors of the store, if a record cannot be read for the hash.
@@ -84,8 +88,8 @@ impl Mvcc {
             return Ok(Progress::Working);
         }
         let Target { revision, raft_index } = compaction.target;
-        // Set this before the first key is removed, because the next publish reports the removed
-        // revisions to the store's compactor (`LiveRevisions`).
+        // Set this before the first revision is removed, because the next `publish` reports the removed revisions to
+        // the store's compactor (`LiveRevisions`), which then may delete their records from the files.
         self.pruned_raft_index = raft_index;
         let (unused, is_complete) = compaction.prune_step(&mut self.index, budget.revisions);
         self.pruned_count += unused.len() as u64;
@@ -120,7 +124,7 @@ impl Mvcc {
         self.compact_revision
     }
 
-    /// Returns the number of revisions that compactions have removed since the start.
+    /// Returns the number of revisions that compactions have removed since the store was opened.
     #[must_use]
     pub fn pruned_count(&self) -> u64 {
         self.pruned_count

@@ -93,8 +93,8 @@ impl KeyPairFiles {
         Ok(CertifiedKey::new(chain, key))
     }
 
-    /// Returns the present certificate and key. If they are not valid, logs the reason and returns `None`, and the
-    /// handshake fails.
+    /// Returns the certificate and key that the files contain now. If they are not valid, logs the reason and returns
+    /// `None`, which makes the handshake fail. `side` is "peer" or "client", for the log message.
     fn current(&self, side: &'static str) -> Option<Arc<CertifiedKey>> {
         match self.load() {
             Ok(pair) => Some(pair),
@@ -117,7 +117,7 @@ const ENCRYPTED: &str = "the private key is encrypted, which is not supported: d
 /// Returns the first private key of a file.
 ///
 /// # Errors
-/// The reason why the file has no usable key, without any text of the file.
+/// The reason why the file has no usable key. The reason does not quote the data of the file, which is secret.
 fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let blocks = pem_blocks(file)?;
     for block in &blocks {
@@ -129,6 +129,7 @@ fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
             "PRIVATE KEY" => PrivateKeyDer::Pkcs8(der.into()),
             "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(der.into()),
             "EC PRIVATE KEY" => PrivateKeyDer::Sec1(der.into()),
+            // An empty label means that the file is in DER instead of PEM.
             "" if !pem::is_pkcs12(&der) => match PrivateKeyDer::try_from(der) {
                 Ok(key) => key,
                 Err(_) => continue,
@@ -142,7 +143,7 @@ fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
 
 impl ResolvesServerCert for KeyPairFiles {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Compat: etcd logs "peer certificate" for both kinds of port.
+        // Compat: etcd calls a server's certificate "peer certificate" in this message, also on the port for clients.
         self.current("peer")
     }
 }
@@ -234,7 +235,7 @@ mod tests {
         assert!(Arc::ptr_eq(&loaded, &files.load().expect("unchanged files")), "parsed once");
         let second = renew("second");
         assert_eq!(files.load().expect("a renewed certificate").cert, [second]);
-        // A file that is being written does not replace the certificate for good.
+        // A file that is only partly written causes an error, but only until it is complete.
         std::fs::write(path("cert"), "-----BEGIN CERT").expect("a file");
         files.load().expect_err("an incomplete file");
         let third = renew("third");

@@ -19,7 +19,8 @@ pub(crate) fn is_valid_for(certificate: &Certificate, host: &str) -> bool {
     }
 }
 
-/// Returns true if a name in a certificate matches a host name. The first label of `pattern` can be a wildcard.
+/// Returns true if `pattern`, a name in a certificate, matches a host name. The first label of `pattern` can be a
+/// wildcard, which stands for exactly one label.
 fn matches(pattern: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     let is_well_formed =
@@ -40,7 +41,8 @@ pub(crate) async fn addresses_of(name: String) -> io::Result<Vec<IpAddr>> {
 }
 
 /// Checks whether a client connects from an address that its certificate permits. `lookup` returns the addresses of a
-/// name, and `reverse_lookup` the names of an address. As in etcd, one matching name is sufficient.
+/// name, and `reverse_lookup` the names of an address. As in etcd, one matching name is sufficient. A certificate
+/// without IP addresses and DNS names permits every address.
 pub(crate) async fn verify_origin<L, R>(
     certificate: &Certificate,
     address: IpAddr,
@@ -85,8 +87,8 @@ where
             }
         }
     };
-    // Both lookups run concurrently. If a name server is unreachable, one of them can take longer
-    // than the timeout of the handshake, while the other finds the name in the hosts file.
+    // Both lookups run concurrently, and the first match is sufficient. If a name server is unreachable, one lookup can
+    // take longer than the timeout of the handshake, while the other finds the name in the hosts file.
     let is_permitted = tokio::select! {
         true = has_address => true,
         true = has_name => true,
@@ -101,13 +103,13 @@ where
     Err(format!("tls: \"{address}\" does not match any of DNSNames {names}{error}"))
 }
 
-/// Returns true if a host name from a reverse lookup is the name in a certificate, or matches its wildcard. Compat: the
-/// wildcard can stand for several labels.
+/// Returns true if `host`, the result of a reverse lookup, matches `name` from a certificate. Compat: as in etcd, a
+/// wildcard can stand for several labels here, unlike in `matches`.
 fn matches_reverse_name(host: &str, name: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
     let name = name.to_ascii_lowercase();
     match name.strip_prefix('*') {
-        Some(below) if below.starts_with('.') => host.ends_with(below),
+        Some(suffix) if suffix.starts_with('.') => host.ends_with(suffix),
         _ => host == name,
     }
 }

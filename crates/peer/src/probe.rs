@@ -1,5 +1,5 @@
-//! The prober of a peer: regularly checks whether the peer responds, and measures the round-trip time. Only affects the
-//! log and a metric.
+//! The prober of a peer: regularly checks whether the peer responds, and measures the round-trip time. The results are
+//! only used for log messages and a metric.
 
 use crate::peer_state::PeerState;
 use crate::raft::Traffic;
@@ -12,10 +12,12 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::{debug, warn};
 
-/// Minimum time between two warnings about an unhealthy peer (etcd's `statusMonitoringInterval`).
+/// Minimum time between two warnings about a peer that stays unhealthy (etcd's `statusMonitoringInterval`). After a
+/// successful probe, the next failure causes a warning at once.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Sends probes until the task is aborted. The interval is one second shorter than the read timeout.
+/// Sends probes until the task is aborted. The interval between probes, which is also the timeout of each probe, is one
+/// second shorter than the read timeout.
 pub(crate) async fn probe(peer: Arc<PeerState>) {
     let period = peer.settings.read_timeout - Duration::from_secs(1);
     let mut probes = interval(period);
@@ -69,7 +71,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_unresponsive_peer_causes_a_warning_every_30_seconds() {
         let logs = Logs::record("quorate_peer");
-        // A probe fails every four seconds.
+        // A probe fails every four seconds, so the warnings are logged after 4 and 36 seconds.
         let (member, _) = unresponsive_member();
         let probing = probe(Arc::new(member));
         timeout(Duration::from_secs(65), probing).await.expect_err("it never ends");

@@ -1,9 +1,9 @@
-//! A shared memory budget for all large responses, so that no number of them exhausts the member's
-//! memory. This file also has the state of a client connection ([`Connection`]), which the budget
-//! needs.
+//! A shared memory budget for all large responses, so that they cannot exhaust the member's memory, however many there
+//! are. This file also has the state of a client connection ([`Connection`]), which the budget needs.
 //!
-//! A large response waits for a share of the budget, and keeps it until its last byte is sent. The
-//! share covers the whole response, or only the parts that are in memory at the same time.
+//! A large response waits for a share of the budget, and keeps the share until its last byte is sent. The share covers
+//! the whole response, or, for a response that is read and sent in parts, only the parts that are in memory at the same
+//! time.
 //!
 //! A client that never reads its response would keep its share, and block all other clients. So
 //! while a response waits for its share, the budget closes connections that have a share and read
@@ -25,11 +25,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 limits::limit! {
-    /// Memory for all large responses together, in KiB. Above this, responses wait, so that no number of them
-    /// exhausts the memory.
+    /// Memory for all large responses together, in KiB. A response that does not fit into the remaining budget waits,
+    /// so that many large responses cannot exhaust the memory.
     pub(crate) const RESPONSE_BUDGET_KIB: u64 = 262_144, least 1;
 
-    /// Bytes of a response that needs no share of the budget. Most responses are smaller, and should not wait.
+    /// Size in bytes up to which a response needs no share of the budget. Most responses are smaller, and should not
+    /// wait.
     pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 << 10, least 1;
 
     /// Time for which a client may read nothing before its connection is closed, if other responses wait for the
@@ -43,12 +44,14 @@ limits::limit! {
     /// shares are removed from it.
     const BUDGET_HOLDERS_MAX: usize = 256, least 1;
 
-    /// Bytes of a large response body that are passed to the transport at once. With more, a slow client would look
-    /// like one that reads nothing.
+    /// Bytes of a large response body that are passed to the transport at once. The server notices that a client reads
+    /// only when the transport requests the next piece. So with larger pieces, a slow client would look like one that
+    /// reads nothing.
     const RESPONSE_PIECE_BYTES: usize = 256 << 10, least 1 << 10;
 
-    /// Bytes of a part of a large list, except for a single larger record. A part stays in the processor's cache
-    /// until it is sent. Parts of 64 KiB need more system calls, and a sixth more of the server's time.
+    /// Maximum size in bytes of a part of a large range response, unless the part is a single larger record. A part of
+    /// this size stays in the processor's cache until it is sent. Parts of 64 KiB need more system calls, and a sixth
+    /// more of the server's time.
     pub(crate) const RANGE_PART_BYTES: usize = 256 << 10, least 1;
 }
 
@@ -65,13 +68,13 @@ const PARTS: u64 = 2;
 /// The memory that a response needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryNeed {
-    /// A response of this length, which is encoded as a whole before it is sent.
+    /// A response of this length in bytes, which is encoded as a whole before it is sent.
     Whole(u64),
     /// A response that is read and sent in parts.
     Parts {
         /// Bytes of the response.
         bytes: u64,
-        /// Bytes for the locations of its records.
+        /// Bytes of the list with the locations of the records, which stays in memory while the parts are read.
         index_bytes: u64,
     },
 }
@@ -100,12 +103,12 @@ struct Shared {
     permits: Arc<Semaphore>,
     /// The total number of permits.
     units: u64,
-    /// Connections that had a share of the budget when the list was last checked.
+    /// The connections that have a share of the budget. A connection that has released its shares stays in the list
+    /// until the next call of `retain`.
     holders: Mutex<Vec<Weak<Connection>>>,
 }
 
-/// The state of a client connection that all its calls share: its use of the budget, its addresses
-/// and its permit.
+/// The state of a client connection that all its calls share, such as its use of the budget and its addresses.
 #[derive(Debug)]
 pub struct Connection {
     /// The number of responses that have a share of the budget.
@@ -118,6 +121,7 @@ pub struct Connection {
     last_progress: AtomicU64,
     /// The connection is in the list [`Shared::holders`].
     is_listed: AtomicBool,
+    /// Notified when the budget closes the connection, see the method `must_close`.
     must_close: Notify,
     origin: Origin,
     /// The audit log for the requests of the client, if there is one.
@@ -206,7 +210,8 @@ impl Connection {
         }
     }
 
-    /// Returns true if the client has read nothing for some time, although it could.
+    /// Returns true if a large response is ready to be sent, and the client has read nothing for
+    /// `STALLED_CLIENT_TIMEOUT`.
     fn is_stalled(&self) -> bool {
         let large_responses = self.large_responses.load(Ordering::Relaxed);
         large_responses > self.in_preparation.load(Ordering::Relaxed)
@@ -219,8 +224,8 @@ impl Connection {
         self.opened_at.elapsed().saturating_sub(last_progress)
     }
 
-    /// Waits until the connection must be closed, because others wait for memory while its client
-    /// reads nothing.
+    /// Waits until the connection must be closed, because its client reads nothing while other responses wait for
+    /// memory.
     pub async fn must_close(&self) {
         self.must_close.notified().await;
     }
@@ -236,8 +241,8 @@ impl MemoryShare {
         self.0.prepared();
     }
 
-    /// Releases the memory of the records after they were encoded, and keeps that of the message.
-    /// See [`COPIES`].
+    /// Releases half of the share after the records were encoded, because only the encoded message remains in memory
+    /// (see [`COPIES`]). Also marks the response as ready to be sent.
     pub(crate) fn release_records(&self) {
         self.0.release_records();
     }
@@ -247,7 +252,8 @@ impl MemoryShare {
         lock(&self.0.permit).num_permits() as u64 * UNIT_BYTES / COPIES
     }
 
-    /// Returns the same bytes, which keep the share until they are dropped. Transports drop them after they were sent.
+    /// Wraps `bytes` in a `Bytes` that keeps the share until it is dropped. A transport drops the bytes after it has
+    /// sent them.
     pub(crate) fn attach_to(self, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
         Bytes::from_owner(BudgetedBytes { bytes, _share: self })
     }
@@ -318,7 +324,7 @@ impl Budget {
     /// budget gets the whole budget.
     ///
     /// # Errors
-    /// Returns ResourceExhausted after a timeout.
+    /// Returns `ResourceExhausted` if the memory is not available within `BUDGET_TIMEOUT`.
     pub async fn reserve(
         &self,
         connection: &Arc<Connection>,
@@ -424,7 +430,7 @@ pub(crate) fn keep_share_until_sent(response: Response, share: Option<MemoryShar
 /// A body that is sent in pieces of limited size, and keeps its share of the budget.
 struct BudgetedBody {
     body: Body,
-    /// The rest of the last frame.
+    /// The part of the current data frame that was not passed to the transport yet.
     unsent: Bytes,
     share: MemoryShare,
 }
@@ -439,7 +445,7 @@ impl hyper::body::Body for BudgetedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.share.0.connection.record_progress();
         if self.unsent.is_empty() {
-            // This can encode and compress a large message.
+            // Polling the inner body can take long, because it encodes and compresses a large message.
             let polled = block_in_place(|| Pin::new(&mut self.body).poll_frame(context));
             let frame = match std::task::ready!(polled) {
                 Some(Ok(frame)) => frame,
@@ -448,7 +454,8 @@ impl hyper::body::Body for BudgetedBody {
             match frame.into_data() {
                 Ok(data) => {
                     self.share.release_records();
-                    // The transport can buffer the last pieces after it has dropped the body.
+                    // Attach the share to the data, because the transport can still buffer the last pieces after it has
+                    // dropped the body.
                     self.unsent = self.share.clone().attach_to(data);
                 }
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
@@ -463,8 +470,8 @@ impl hyper::body::Body for BudgetedBody {
     }
 }
 
-/// Runs work that takes long, such as compressing a large response. Other threads of the runtime
-/// run the tasks of this thread during this time.
+/// Runs work that takes long, such as compressing a large response. In a multi-threaded runtime, other threads take
+/// over the tasks of this thread while the work runs.
 pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),

@@ -16,21 +16,23 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Maximum number of bytes of an HTTP/1 request that are received and dropped before its response is sent.
+    /// Number of unread bytes of an HTTP/1 request after which the server stops receiving the request, and sends the
+    /// response.
     const UNREAD_BODY_BYTES_MAX: usize = 64 << 20, least 1;
 
-    /// Maximum time without data from the client before the response to an HTTP/1 request is sent, although the client
-    /// has not sent the whole request.
+    /// Maximum time for which the server waits for more data of an incomplete HTTP/1 request before it sends the
+    /// response.
     const UNREAD_BODY_SILENCE_MAX: Duration = Duration::from_secs(3), least Duration::from_millis(1);
 
-    /// Time to receive the unread rest of an HTTP/1 request.
+    /// Maximum total time to receive the unread rest of an HTTP/1 request.
     const UNREAD_BODY_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_millis(1);
 }
 
 /// The body of a request. If it is dropped before its end, its [`UnreadBody`] receives the rest.
 pub(crate) struct RequestBody {
-    /// `None` only while this is dropped.
+    /// `None` only during `drop`.
     incoming: Option<Incoming>,
+    /// The body was polled at least once. Then hyper has sent "100 Continue", if the client expects it.
     was_read: bool,
     unread_body: UnreadBody,
 }
@@ -63,7 +65,8 @@ impl UnreadBody {
         let remaining = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(RemainingBody { mut incoming, was_read }) = remaining else { return };
         if expects_continue && !was_read {
-            // After this response, the client may send its body or not. So the server could not find the next request.
+            // The client has not received "100 Continue", so it may or may not send its body after this response. The
+            // server could not tell where the next request starts, and must close the connection.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             return;
         }
@@ -116,8 +119,9 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split};
     use tokio::time::{Instant, sleep};
 
-    /// Sends the head of a request that has its response at once, then some bytes after each time in `remaining`.
-    /// Returns the milliseconds until the response arrives.
+    /// Sends the head of a request with a body of 1000 bytes, to a service that responds without reading the body. Each
+    /// element of `remaining` is a pause in milliseconds, and the number of bytes to send after the pause. Returns the
+    /// milliseconds until the response arrives.
     async fn response_after(remaining: &[(u64, usize)]) -> u128 {
         let service = service_fn(|request| async {
             let (request, unread_body) = UnreadBody::track(request);
@@ -149,7 +153,8 @@ mod tests {
         start.elapsed().as_millis()
     }
 
-    /// A client that waits for "100 Continue" sends no body after another response.
+    /// A client that waits for "100 Continue" may send no body if it receives the final response instead. So the server
+    /// must not wait for the body.
     #[tokio::test(start_paused = true)]
     async fn the_connection_is_closed_if_the_client_does_not_send_its_body() {
         let service = service_fn(|request| async {
@@ -171,7 +176,8 @@ mod tests {
         assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
-    /// The server has read a part of the body, so the client sends the rest.
+    /// The service has read a part of the body, so the client has received "100 Continue", and sends the rest. The
+    /// connection can stay open.
     #[tokio::test(start_paused = true)]
     async fn the_rest_of_a_requested_body_is_received() {
         let service = service_fn(|request| async {

@@ -1,5 +1,6 @@
 //! Threads for long work, such as writing a snapshot or checking a password. Their priority is lower than that of the
-//! threads that serve requests. The stages use [`thread`], which keeps the normal priority.
+//! threads that serve requests. The stages of a member (`stages/`) are started with [`thread`], which keeps the normal
+//! priority.
 
 use crate::sync::{Builder, JoinHandle};
 use thread_priority::{
@@ -17,8 +18,8 @@ pub(crate) enum Priority {
     Idle,
 }
 
-/// The default, for long copies. While other threads need the processor, a copy gets about a tenth of the processor's
-/// time.
+/// The priority that [`start`] uses, for long copies such as snapshots. While other threads need the processor, a
+/// thread with this priority gets about a tenth of the processor's time.
 const COPY: Priority = Priority::Nice(10);
 
 /// Runs `work` on a new thread and returns a receiver for its result. The receiver is closed if the work panics.
@@ -41,7 +42,7 @@ pub(crate) fn start_with_priority<T: Send + 'static>(
     let (result_tx, result) = oneshot::channel();
     thread(name, move || {
         lower_priority(priority);
-        // The receiver may be dropped.
+        // Sending fails if the caller has dropped the receiver, and then no longer needs the result.
         let _ = result_tx.send(work());
     });
     result
@@ -52,7 +53,7 @@ pub(crate) fn start_with_priority<T: Send + 'static>(
 /// # Panics
 /// If the system cannot start a thread.
 pub(crate) fn thread(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
-    // A boxed closure, so that the compiler generates the code only once.
+    // Box the closure, so that the compiler generates the code of `spawn` once, and not for each type of closure.
     let run: Box<dyn FnOnce() + Send> = Box::new(run);
     Builder::new().name(name.to_owned()).spawn(run).expect("the system can start a thread")
 }
@@ -66,7 +67,7 @@ fn lower_priority(priority: Priority) {
     match priority {
         Priority::Nice(more) => {
             let new_niceness = niceness().saturating_add(more).clamp(0, NICE_MAX);
-            // The library expects 0 to 99 for the nice values 19 to -20.
+            // The crate `thread_priority` expects 0 to 99 for the nice values 19 to -20.
             let value = u8::try_from((NICE_MAX - new_niceness) * 99 / 39).unwrap_or_default();
             let value = ThreadPriorityValue::try_from(value).unwrap_or(ThreadPriorityValue::MIN);
             set(ThreadPriority::Crossplatform(value), NormalThreadSchedulePolicy::Other);

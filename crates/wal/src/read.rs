@@ -1,7 +1,7 @@
 //! Functions that need no open log: reading, verifying, finding snapshots, and purging.
 //!
-//! The readers take no locks, so a member can use the log at the same time. Like etcd's read mode, they treat a torn
-//! tail as the end of the log. Only [`purge`] changes files.
+//! The functions that read take no locks, so a member can use the log at the same time. Like etcd's read mode, they
+//! treat a torn tail (the incomplete end of a log after a crash) as the end of the log. Only [`purge`] changes files.
 
 use crate::planted::{self, Bug};
 use crate::replay::Replay;
@@ -26,11 +26,12 @@ pub fn read_all(fs: &dyn Fs, dir: &Path, start: &Snapshot) -> Result<Contents> {
 }
 
 /// Reads the entries from `index` on, even if the log has no record of a snapshot before them. This is for programs
-/// that show a log. Unlike those of [`read_all`], the entries have a gap if the member received a snapshot from a
-/// leader.
+/// that show a log. Unlike the result of [`read_all`], the entries can have a gap, where the member received a snapshot
+/// from a leader instead of entries.
 ///
 /// # Errors
-/// [`Error::NoSegment`] if the entry was purged, [`Error::MissingSegment`], [`Error::Corrupt`] and [`Error::Disk`].
+/// [`Error::NoSegment`] if the entry at `index` was purged, [`Error::MissingSegment`], [`Error::Corrupt`] and
+/// [`Error::Disk`].
 pub fn read_from(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Contents> {
     let segments = open_for_read(fs, dir, segment::from_index(fs, dir, index)?)?;
     let mut scan = scan(dir, &segments)?;
@@ -58,8 +59,8 @@ pub fn read_from(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Contents> {
 }
 
 /// Checks each record of the log in `dir` from the snapshot `start` on, and that the log contains that snapshot.
-/// Returns the last hard state (etcd `wal.go: Verify`). The order of entries is not checked, because a snapshot from a
-/// leader can leave a gap before it.
+/// Returns the last hard state (etcd `wal.go: Verify`). The indexes of the entries are not checked, because they have a
+/// gap where the member received a snapshot from a leader.
 ///
 /// # Errors
 /// The same as [`read_all`].
@@ -70,9 +71,9 @@ pub fn verify(fs: &dyn Fs, dir: &Path, start: &Snapshot) -> Result<HardState> {
     Ok(replay.finish()?.hard_state)
 }
 
-/// Returns the snapshot records of the log up to the commit index, oldest first. A member starts from the last one.
-/// Later records do not count: a crash can prevent the hard state that belongs to a received snapshot from reaching the
-/// disk (etcd `wal.go: ValidSnapshotEntries`).
+/// Returns the snapshot records of the log whose index is at most the last commit index, oldest first. A member starts
+/// from the last of them. A record with a higher index is omitted: the member has received that snapshot, but crashed
+/// before the hard state that belongs to it reached the disk (etcd `wal.go: ValidSnapshotEntries`).
 ///
 /// # Errors
 /// The same as [`read_all`].
@@ -104,8 +105,8 @@ pub fn exists(fs: &dyn Fs, dir: &Path) -> Result<bool> {
     Ok(!segment::list(fs, dir)?.is_empty())
 }
 
-/// Deletes the oldest segments in `dir` until `max` remain, but stops at the first locked segment. Returns the deleted
-/// paths (etcd `fileutil/purge.go`).
+/// Deletes the oldest segments in `dir` until `max` remain. Stops at the first locked segment, because an open log
+/// locks the segments that it still needs. Returns the deleted paths (etcd `fileutil/purge.go`).
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -123,6 +124,7 @@ pub fn purge(fs: &dyn Fs, dir: &Path, max: usize) -> Result<Vec<PathBuf>> {
             Err(e) if e.is_locked() => break,
             Err(e) => return Err(e.into()),
         }
+        // Frees the space of a large file step by step, so that syncs of other files do not wait for it.
         file.free();
         tracing::info!(path = %path.display(), "purged log segment");
         purged.push(path);

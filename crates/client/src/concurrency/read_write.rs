@@ -1,5 +1,6 @@
-//! Read-write locks. A reader waits for older keys with the prefix `<name>/write/`, a writer for all older keys with
-//! the prefix `<name>/`. Programs with etcd's recipe `RWMutex` can use the same locks.
+//! Read-write locks. Each reader creates a key with the prefix `<name>/read/`, and each writer a key with the prefix
+//! `<name>/write/`. A reader waits until the older keys of writers are deleted, and a writer until all older keys are
+//! deleted. Programs with etcd's recipe `RWMutex` can use the same locks.
 
 use super::lock::wait_or_leave;
 use super::queue::{CancelReason, QueueEntry, enter, prefix};
@@ -8,7 +9,8 @@ use super::{Lock, Result, Session, Store};
 use bytes::Bytes;
 use std::future::Future;
 
-/// Creates a key for a reader or a writer, and waits until all older keys with conflicting access are deleted.
+/// Creates a key with `lease` for a writer if `writes` is true, and otherwise for a reader. Then waits until all older
+/// keys with conflicting access are deleted, or until `canceled` completes.
 pub(super) async fn lock_as<S: Store>(
     store: &S,
     name: &[u8],
@@ -26,8 +28,9 @@ pub(super) async fn lock_as<S: Store>(
 }
 
 impl Session {
-    /// Waits for shared access to the read-write lock with this name. Writers that have waited for longer go first. Do
-    /// not use the same name with [`lock`](Session::lock): both kinds of locks create keys with the prefix `<name>/`.
+    /// Waits for shared access to the read-write lock with this name. Writers that requested the lock earlier get it
+    /// first. Do not use the same name with [`lock`](Session::lock): both kinds of locks create keys with the prefix
+    /// `<name>/`.
     ///
     /// # Errors
     /// The errors of [`lock`](Session::lock).
@@ -35,8 +38,8 @@ impl Session {
         self.read_or_write(name.as_ref(), false).await
     }
 
-    /// Waits for exclusive access to the read-write lock with this name. If the same session has shared access, this is
-    /// a deadlock.
+    /// Waits for exclusive access to the read-write lock with this name. A read lock cannot be upgraded: if the same
+    /// session holds one, this call waits until that read lock is released, which can be a deadlock.
     ///
     /// # Errors
     /// The errors of [`lock`](Session::lock).

@@ -10,6 +10,8 @@ use std::pin::Pin;
 
 /// A request that reads a key or a range. It is sent when it is awaited. For a [`Txn`](super::Txn), create it with
 /// [`Get::new`].
+///
+/// `K` is the client that sends the request, or `()` for a request in a transaction.
 #[derive(Debug, Clone)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Get<K = ()> {
@@ -18,7 +20,7 @@ pub struct Get<K = ()> {
 }
 
 impl Get {
-    /// Returns a read for a transaction.
+    /// Returns a read to add to a transaction. It has no client, so it cannot be awaited.
     pub fn new(key: impl Into<Vec<u8>>) -> Get {
         Get::of((), key)
     }
@@ -32,14 +34,14 @@ impl<K> Get<K> {
 
     range_options!();
 
-    /// Limits the number of keys in the response. The field `more` of the response is true if there are further keys,
-    /// and `count` is the total number.
+    /// Limits the number of keys in the response; 0 means no limit. The field `more` of the response is true if there
+    /// are further keys, and `count` is the total number.
     pub fn limit(mut self, limit: i64) -> Self {
         self.request.limit = limit;
         self
     }
 
-    /// Reads the keys as of a revision.
+    /// Reads the keys as of a revision; 0 means the latest revision.
     pub fn revision(mut self, revision: i64) -> Self {
         self.request.revision = revision;
         self
@@ -47,8 +49,8 @@ impl<K> Get<K> {
 
     /// Sorts the keys. The default order is by key.
     pub fn sort(mut self, target: SortTarget, order: SortOrder) -> Self {
-        // Without an order, the server returns the keys sorted in this way. With one, it would sort
-        // them again.
+        // With `SortOrder::None`, the server already returns the keys in ascending order. An explicit order would make
+        // the server sort them again.
         let is_plain = target == SortTarget::Key && order == SortOrder::Ascend;
         let order = if is_plain { SortOrder::None } else { order };
         (self.request.sort_target, self.request.sort_order) = (target.into(), order.into());
@@ -86,7 +88,7 @@ impl<K> Get<K> {
         self
     }
 
-    /// Returns the message without sending it.
+    /// Returns the protobuf request without sending it.
     #[must_use]
     pub fn into_request(self) -> RangeRequest {
         self.request

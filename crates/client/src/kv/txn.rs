@@ -10,6 +10,8 @@ use std::pin::Pin;
 /// A transaction. If all conditions are true, it executes the requests from [`then`](Txn::then), otherwise those from
 /// [`or_else`](Txn::or_else). All changes have the same revision. If a request fails, there are no changes.
 ///
+/// `K` is the client that sends the transaction when it is awaited, or `()` for a nested transaction.
+///
 /// ```no_run
 /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
 /// use quorate_client::{Compare, Get, Put};
@@ -32,7 +34,8 @@ pub struct Txn<K = ()> {
 }
 
 impl Txn {
-    /// Returns a transaction that is nested in another one.
+    /// Returns an empty transaction for nesting: pass it to [`then`](Txn::then) or [`or_else`](Txn::or_else) of another
+    /// transaction. It has no client, so it cannot be awaited.
     pub fn new() -> Txn {
         Txn::of(())
     }
@@ -68,7 +71,7 @@ impl<K> Txn<K> {
         self
     }
 
-    /// Returns the message without sending it.
+    /// Returns the protobuf request without sending it.
     #[must_use]
     pub fn into_request(self) -> TxnRequest {
         self.request

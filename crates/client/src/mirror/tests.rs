@@ -1,4 +1,4 @@
-//! Tests of the pages of a mirror.
+//! Tests of a [`Mirror`], which copies the keys with a prefix page by page, and then watches their changes.
 
 use super::{MIRROR_PAGE_KEYS, Mirror};
 use crate::pb::RangeRequest;
@@ -25,7 +25,7 @@ async fn pages_have_all_keys_of_one_revision() {
             while let Some(page) = mirror.next_page().await.expect("it responds") {
                 pages.push(page.len());
                 found.extend(page);
-                // These changes are later than the copy.
+                // These changes are after the mirror's revision, so the remaining pages must not contain them.
                 server.put("k9", "new");
                 server.put("k1", "new");
             }
@@ -34,6 +34,7 @@ async fn pages_have_all_keys_of_one_revision() {
                 found.iter().all(|kv| kv.value == "old") && found.is_sorted_by_key(|kv| &kv.key)
             );
             assert_eq!(found.len(), keys);
+            // The watch reports every revision after that of the copy, without a gap.
             let mut changes = mirror.changes().await.expect("it responds");
             let revision = server.put("k", "new");
             let mut last = 0;
@@ -54,6 +55,7 @@ async fn a_page_that_failed_can_be_read_again() {
     for key in ["a", "b"] {
         server.put(key, "1");
     }
+    // Revision 3 is the second put.
     let mut mirror = Mirror::at(connect(&server), "", 3);
     let mut keys = Vec::new();
     for _ in 0..2 {
@@ -78,7 +80,7 @@ async fn copies_are_complete_whatever_the_keys_are_and_whenever_a_call_is_cancel
         let _limit = MIRROR_PAGE_KEYS.set(random.between(1, 4));
         let server = FakeServer::default();
         let client = connect(&server);
-        // Many of these keys start with another one.
+        // With only three byte values, many keys are a prefix of another key.
         for _ in 0..random.below(20) {
             let key: Vec<u8> =
                 (0..random.between(1, 4)).map(|_| random.pick(&[0, b'a', 0xff])).collect();

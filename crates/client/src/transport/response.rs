@@ -19,12 +19,12 @@ limits::limit! {
 pub(super) struct ResponseReader {
     body: h2::RecvStream,
     messages: MessageReader,
-    /// Received data that was not processed yet.
+    /// Received data that `messages` has not consumed yet.
     data: Bytes,
 }
 
 impl ResponseReader {
-    /// Returns the messages of a response, or the error in its headers.
+    /// Returns a reader for the messages of a response, or the error that the headers of the response contain.
     pub(super) fn new(response: Response<h2::RecvStream>) -> Result<ResponseReader, Failure> {
         if let Some(Err(error)) = status(response.headers()) {
             return Err(Failure::from_response(error));
@@ -36,8 +36,8 @@ impl ResponseReader {
         Ok(ResponseReader { body: response.into_body(), messages, data: Bytes::new() })
     }
 
-    /// Returns the next message, or `None` if only the status follows. Cancel safe: if the future is dropped, no
-    /// message is lost.
+    /// Returns the next message, or `None` if only the status follows. `endpoint` names the server in errors. Cancel
+    /// safe: if the future is dropped, no message is lost.
     pub(super) async fn message(&mut self, endpoint: &Arc<str>) -> Result<Option<Bytes>, Failure> {
         loop {
             // The client accepts no compressed messages (`false`), and has no limit for their length here.
@@ -57,7 +57,8 @@ impl ResponseReader {
                 return Err(Failure::from_response(Error::Lost { endpoint, cause }));
             };
             self.data = data.map_err(|error| Failure::lost(endpoint, &error))?;
-            // Releasing fails only for more bytes than were received.
+            // Lets the server send more data. The result is ignored, because the call fails only if it releases more
+            // bytes than were received.
             drop(self.body.flow_control().release_capacity(self.data.len()));
         }
     }
@@ -85,7 +86,8 @@ fn status(headers: &HeaderMap) -> Option<Result<(), Error>> {
     })
 }
 
-/// Returns the error for a response without a gRPC status, which a proxy or a load balancer has sent.
+/// Returns the error for a response with an HTTP status other than 200 and no gRPC error. Such a response usually comes
+/// from a proxy or a load balancer.
 fn http_error(status: StatusCode) -> Error {
     let code = match status.as_u16() {
         401 => Code::Unauthenticated,

@@ -1,8 +1,8 @@
 //! HEADERS and CONTINUATION frames: new requests and trailers.
 //!
-//! - Every header block is decoded, even if its stream is closed, because the dynamic tables of
-//!   both sides must be equal.
-//! - An incomplete block is stored up to a limit.
+//! - Every header block is decoded, even if its stream is closed, because decoding updates HPACK's dynamic table,
+//!   which must stay equal to the client's.
+//! - An incomplete block is buffered, up to `header_list_bytes_max` bytes and a limited number of frames.
 
 use super::flood::RAPID_RESET_TIME;
 use super::{Connection, Event, Phase, StreamData};
@@ -19,9 +19,11 @@ use std::collections::VecDeque;
 /// The received part of a header block that consists of several frames.
 #[derive(Debug)]
 pub(super) struct HeaderBlock {
+    /// The id of the stream.
     id: u32,
     end_stream: bool,
     bytes: Vec<u8>,
+    /// The number of frames that were received for this block.
     frames: u32,
 }
 
@@ -52,7 +54,8 @@ impl<T: StreamData> Connection<T> {
         let block = block.ok_or(Violation::protocol("CONTINUATION of no block"))?;
         block.bytes.extend_from_slice(payload);
         block.frames += 1;
-        // Many small frames cause work without a request.
+        // Limit the number of frames too. Otherwise, a client could keep the server busy with tiny or empty frames, and
+        // never complete a request. `FRAME_BYTES_MIN / 4` is 4 KiB.
         let frames_max =
             HEADER_FRAMES_MAX.get() + block.bytes.len() / (frame::FRAME_BYTES_MIN as usize / 4);
         if block.bytes.len() > self.options.header_list_bytes_max as usize
@@ -67,7 +70,8 @@ impl<T: StreamData> Connection<T> {
         self.handle_block(block.id, block.end_stream, &block.bytes)
     }
 
-    /// Handles a complete header block.
+    /// Handles a complete header block of the stream `id`. `end` is true if the HEADERS frame had the flag
+    /// `END_STREAM`.
     fn handle_block(
         &mut self,
         id: u32,
@@ -86,6 +90,8 @@ impl<T: StreamData> Connection<T> {
             return Err(Violation::protocol("a client's streams have odd ids"));
         }
         if id <= self.last_id {
+            // The client can have sent these trailers before it learned that the server has finished the stream
+            // (`closing.rs`).
             if self.closing.ignores(id) {
                 self.flood.idle_frame(self.now)?;
                 if end {
@@ -97,7 +103,7 @@ impl<T: StreamData> Connection<T> {
             return Err(Violation { reason, description: "HEADERS of a stream that is over" });
         }
         if !self.shutdown.accepts(id) {
-            // The client knows from the GOAWAY that it must retry the request on another
+            // The server is shutting down. The client knows from the GOAWAY that it must retry the request on another
             // connection.
             self.flood.idle_frame(self.now)?;
             return Ok(None);
@@ -186,12 +192,13 @@ fn has_pseudo_header(fields: &Fields) -> bool {
 }
 
 limits::limit! {
-    /// Maximum number of frames of a header block, in addition to one for each 4 KiB. More small frames are work
-    /// without a request.
+    /// Maximum number of frames of a header block, in addition to one frame for each 4 KiB of the block. Without this
+    /// limit, a client could keep the server busy with tiny frames, and never complete a request.
     pub(super) const HEADER_FRAMES_MAX: usize = 16, least 1;
 }
 
-/// Returns the length of the body according to `content-length`.
+/// Returns the value of `content-length`, or `None` if there is no such field. Fails if the value is not a number, or
+/// if the field is repeated with another value.
 fn content_length(fields: &Fields) -> Result<Option<u64>, ()> {
     let Some(value) = fields.value(Name::CONTENT_LENGTH) else { return Ok(None) };
     let is_number = !value.is_empty() && value.iter().all(u8::is_ascii_digit);

@@ -8,8 +8,8 @@ use super::Undecodable;
 /// Decodes `encoded` and appends the result to `text`.
 pub(super) fn decode(encoded: &[u8], text: &mut Vec<u8>) -> Result<(), Undecodable> {
     let mut remaining = encoded.iter();
-    // `bits` contains the bits that are not decoded yet, starting at the highest one. `count` is
-    // their number.
+    // `bits` contains the bits that are not decoded yet, aligned to its most significant bit. `count` is the number of
+    // these bits.
     let (mut bits, mut count) = (0_u64, 0_u32);
     loop {
         while count <= 56 {
@@ -20,24 +20,24 @@ pub(super) fn decode(encoded: &[u8], text: &mut Vec<u8>) -> Result<(), Undecodab
         if count == 0 {
             return Ok(());
         }
-        // The bits after the last byte are ones, like the padding.
+        // `window` is `bits`, filled up with ones, as if the input continued with padding.
         let window = if count < 64 { bits | u64::MAX >> count } else { bits };
         let entry = SHORT_CODES[(window >> (64 - SHORT_BITS)) as usize];
         let (symbol, len) =
             if entry == 0 { find_long_code(window) } else { (entry >> 4, u32::from(entry & 15)) };
         if len > count {
-            // Padding has less than 8 bits, all ones.
+            // The input ends within a code, so the remaining bits must be padding: fewer than 8 bits, all ones.
             let is_padding = window == u64::MAX && count < 8;
             return if is_padding { Ok(()) } else { Err(Undecodable) };
         }
-        // The end-of-string symbol is not allowed in a string.
+        // The end-of-string symbol (256) is not allowed in a string, and does not fit into a byte.
         text.push(u8::try_from(symbol).map_err(|_| Undecodable)?);
         bits <<= len;
         count -= len;
     }
 }
 
-/// Returns the symbol and the length of a code that is too long for the short table.
+/// Returns the symbol and the length of the code at the start of `window`, if the code is too long for `SHORT_CODES`.
 fn find_long_code(window: u64) -> (u16, u32) {
     for len in SHORT_BITS + 1..=BITS_MAX {
         let index = len as usize;
@@ -71,7 +71,9 @@ pub(super) fn encode(text: &[u8], encoded: &mut Vec<u8>) {
     }
 }
 
+/// Number of symbols: the 256 byte values, and the end-of-string symbol.
 const SYMBOLS: usize = 257;
+/// Length of the longest code in bits.
 const BITS_MAX: u32 = 30;
 
 /// Codes up to this length are found with one table lookup. Most header fields have no longer ones.
@@ -120,8 +122,8 @@ const fn canonical_code() -> Canonical {
     code
 }
 
-/// For each value of the next [`SHORT_BITS`] bits: the symbol with which they start, and the length
-/// of its code in the lowest four bits. 0 if that code is longer.
+/// A table whose index is the next [`SHORT_BITS`] bits of the input. An entry is `symbol << 4 | length` for the code
+/// with which these bits start, or 0 if that code has more than [`SHORT_BITS`] bits.
 static SHORT_CODES: [u16; 1 << SHORT_BITS] = short_code_table();
 
 #[expect(clippy::cast_possible_truncation, reason = "a length has four bits here")]
@@ -173,7 +175,7 @@ mod tests {
 
     #[test]
     fn examples_of_the_rfc_are_decoded() {
-        // '0' is five zeros, 'a' 00011, NUL the first of 13 bits, the end thirty ones.
+        // Codes: '0' is 00000, 'a' is 00011, NUL is ten ones and 000, and the end-of-string symbol is thirty ones.
         assert_eq!(
             decoded(&[0b0000_0111, 0b1111_1111]),
             Err(Undecodable),

@@ -1,7 +1,7 @@
 //! The static and the dynamic table (RFC 7541, section 2.3).
 //!
-//! - The text of the dynamic table is in one buffer, in the order of insertion. So adding and
-//!   removing an entry needs no allocation.
+//! - The names and values of the dynamic table are in one buffer, in the order of insertion. So an entry needs no
+//!   allocation of its own.
 //! - The size of the entries never exceeds `size_max`, which the client chooses up to
 //!   [`TABLE_BYTES_MAX`].
 
@@ -9,11 +9,12 @@ use super::name::{Name, is_legal_value};
 use super::{FIELD_OVERHEAD, Undecodable};
 use std::collections::VecDeque;
 
-/// Both tables.
+/// The dynamic table of a connection. Lookups also cover the static table.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// The newest first, in the order of their indexes.
+    /// The entries, newest first, which is the order of their HPACK indexes.
     entries: VecDeque<Entry>,
+    /// The name and the value of each entry, oldest first. The buffer can start with bytes of evicted entries.
     texts: Vec<u8>,
     /// The number of bytes that were removed from the start of `texts`.
     removed_bytes: usize,
@@ -25,11 +26,12 @@ pub(super) struct Table {
 /// The position of an entry in `texts`, and its properties.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    /// The position, including the removed bytes.
+    /// The offset of the name in `texts`, plus `removed_bytes`. So it stays valid when the start of `texts` is removed.
     start: usize,
     name_len: usize,
     value_len: usize,
     name: Name,
+    /// The value has only valid characters.
     legal: bool,
 }
 
@@ -37,7 +39,7 @@ struct Entry {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row<'a> {
     pub(super) name: Name,
-    /// The value is valid.
+    /// The value has only valid characters.
     pub(super) legal: bool,
     pub(super) name_text: &'a [u8],
     pub(super) value: &'a [u8],
@@ -54,8 +56,8 @@ impl Table {
         }
     }
 
-    /// Returns the field with this index in a header block. The static table precedes the dynamic
-    /// one.
+    /// Returns the field with this HPACK index. The static table has the indexes 1 to 61, and the dynamic table
+    /// follows.
     pub(super) fn get(&self, index: usize) -> Result<Row<'_>, Undecodable> {
         let Some(position) = index.checked_sub(STATIC_LEN + 1) else {
             let position = index.checked_sub(1).ok_or(Undecodable)?;
@@ -70,8 +72,8 @@ impl Table {
         Ok(Row { name: entry.name, legal: entry.legal, name_text, value })
     }
 
-    /// Adds a field, and removes the oldest ones to make space. A field that is larger than the
-    /// table empties it.
+    /// Adds a field, and evicts the oldest fields to make space. A field that is larger than `size_max` is not added,
+    /// and empties the table.
     pub(super) fn insert(&mut self, name: Name, name_text: &[u8], value: &[u8]) {
         let size = name_text.len() + value.len() + FIELD_OVERHEAD;
         if size > self.size_max {
@@ -106,7 +108,8 @@ impl Table {
         let first_used =
             self.entries.back().map_or(self.removed_bytes + self.texts.len(), |last| last.start);
         let unused_bytes = first_used - self.removed_bytes;
-        // The threshold limits the cost: each byte is moved about once.
+        // Removing bytes from the start of `texts` moves all remaining bytes. So wait until more bytes are unused than
+        // the table can hold. Then each byte is moved at most once.
         if unused_bytes > TABLE_BYTES_MAX as usize {
             self.texts.drain(..unused_bytes);
             self.removed_bytes = first_used;
@@ -127,7 +130,8 @@ impl Table {
     }
 }
 
-/// Returns the static index of a field's name, and that of the whole field.
+/// Returns two indexes in the static table: of the first entry with this name, and of the entry with this name and
+/// value. Each is `None` if there is no such entry.
 pub(super) fn find_static(name: &[u8], value: &[u8]) -> (Option<usize>, Option<usize>) {
     let same_name = STATIC.iter().enumerate().filter(|(_, row)| row.1.as_bytes() == name);
     let (mut name_index, mut field_index) = (None, None);
@@ -146,7 +150,7 @@ pub(crate) const TABLE_BYTES_MAX: u32 = 4096;
 
 pub(super) const STATIC_LEN: usize = 61;
 
-/// RFC 7541, appendix A.
+/// The static table (RFC 7541, appendix A). `Name::ILLEGAL` marks the fields that an HTTP/2 request must not have.
 const STATIC: [(Name, &str, &str); STATIC_LEN] = [
     (Name::AUTHORITY, ":authority", ""),
     (Name::METHOD, ":method", "GET"),

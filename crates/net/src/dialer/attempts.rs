@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Time after which the next attempt starts (RFC 8305, 5).
+/// Time without a result after which the attempt for the next address starts (RFC 8305, section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns the first successful result of `connect`, or the last error.
@@ -61,7 +61,9 @@ mod tests {
     /// The time that an address needs for its response, in milliseconds; `None` if there is no response.
     type ResponseTime = Option<u64>;
 
-    /// Returns the port of the connected address, and the time in milliseconds.
+    /// Connects to one simulated address for each element of `responses`, which has the response time and whether the
+    /// attempt succeeds. Returns the position of the connected address (`None` if all attempts fail), and the elapsed
+    /// time in milliseconds. The position serves as the port of the address.
     async fn connect(responses: &[(ResponseTime, bool)]) -> (Option<u16>, u128) {
         let start = Instant::now();
         let addresses: Vec<SocketAddr> =

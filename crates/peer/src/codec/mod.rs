@@ -1,7 +1,7 @@
-//! The formats of messages in streams.
+//! The formats of raft messages in the streams between members.
 //!
-//! Both codecs write to a buffer, and decode complete messages from a buffer. They allocate no memory for announced
-//! lengths before the data is received.
+//! There are two codecs, as in etcd: [`message`] and [`msgappv2`]. Both write to a buffer, and decode complete messages
+//! from a buffer. They allocate no memory for an announced length before the data is received.
 
 pub mod message;
 pub mod msgappv2;
@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use prost::Message as _;
 use raftpb::{Message, MessageType};
 
-/// Maximum size of a message in a stream, in bytes. Protects against invalid data, as in etcd.
+/// The default of `STREAM_MESSAGE_BYTES_MAX`, in bytes. The limit protects against invalid data, as in etcd.
 pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 
 limits::limit! {
@@ -41,16 +41,18 @@ pub enum CodecError {
     },
 }
 
-/// Returns true if the message is a heartbeat of the connection, which has neither a sender nor a receiver.
+/// Returns true if the message is a link heartbeat, which only keeps the connection alive. Unlike a heartbeat of raft,
+/// it has neither a sender nor a receiver.
 pub fn is_link_heartbeat(message: &Message) -> bool {
     message.r#type() == MessageType::MsgHeartbeat && message.from() == 0 && message.to() == 0
 }
 
-/// Returns a heartbeat of the connection.
+/// Returns a link heartbeat, see [`is_link_heartbeat`].
 pub fn link_heartbeat() -> Message {
     Message { r#type: Some(MessageType::MsgHeartbeat.into()), ..Message::default() }
 }
 
+/// Appends a frame: the length of the message as 8 bytes in big-endian order, and then the message.
 fn put_message(out: &mut BytesMut, message: &impl prost::Message) {
     use bytes::BufMut;
     let length = message.encoded_len();
@@ -59,8 +61,8 @@ fn put_message(out: &mut BytesMut, message: &impl prost::Message) {
     message.encode(out).expect("the buffer has been made large enough");
 }
 
-/// Removes and returns a frame that starts after `skip` bytes, or `None` if it is incomplete. The frame starts with its
-/// length.
+/// Removes `skip` bytes and the frame after them from `input`, and returns the frame without its 8 bytes of length.
+/// Returns `None`, and removes nothing, if the frame is incomplete.
 fn take_frame(input: &mut BytesMut, skip: usize) -> Result<Option<Bytes>, CodecError> {
     let Some(head) = input.get(skip..skip + 8) else { return Ok(None) };
     let length = u64::from_be_bytes(head.try_into().expect("eight bytes"));

@@ -28,7 +28,8 @@ impl<S: Storage> Raft<S> {
                 self.become_follower(message.term(), message.from());
                 self.step_leader_message(message, kind);
             }
-            // A response of the other kind belongs to an earlier pre-vote or election.
+            // A pre-candidate counts only pre-votes, and a candidate only votes. A response of the other kind belongs
+            // to an earlier pre-vote or election, and is ignored.
             _ if kind == expected_response => self.count_vote(&message),
             _ => {}
         }
@@ -47,7 +48,7 @@ impl<S: Storage> Raft<S> {
                 self.become_leader();
                 self.broadcast_append();
             }
-            // The term is already correct: a rejection with a higher term has updated it.
+            // `self.term` is up to date: if the rejection had a higher term, `step` has already adopted that term.
             VoteResult::Lost => self.become_follower(self.term, NONE),
             VoteResult::Pending => {}
         }

@@ -3,11 +3,11 @@
 //! ```text
 //! skip user=backup; log method=Range,Txn prefix=/secrets/; skip prefix="/two words/"
 //! ```
-//! The first matching rule decides. Without one, changes, logins and denied requests are logged, and other reads are
-//! not.
+//! The first matching rule decides. If no rule matches, changes, logins and denied requests are logged, and reads that
+//! were not denied are not.
 //!
-//! Invariant: a request is omitted only if the rules omit each of its keys. So a transaction cannot hide a change behind
-//! another key.
+//! Invariant: the rules are evaluated for each key of a request, and the request is omitted from the log only if they
+//! omit it for every key. So a transaction cannot hide a change by also including a skipped key.
 
 use crate::audit::request::{Class, Subject};
 use crate::config::nearest;
@@ -19,10 +19,10 @@ use std::fmt;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules(Vec<Rule>);
 
-/// A rule. An empty list matches everything.
+/// A rule. It matches if each of its three lists has a matching element, or is empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Rule {
-    /// Whether matching requests are logged.
+    /// True for `log`, and false for `skip`.
     is_logged: bool,
     users: Vec<String>,
     methods: Vec<String>,
@@ -32,9 +32,9 @@ struct Rule {
 /// An invalid rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleError {
-    /// The position of the rule, from 1 on.
+    /// The position of the rule, starting at 1.
     number: usize,
-    /// The reason, with the remedy.
+    /// The reason why the rule is invalid, usually with a hint on how to correct it.
     reason: String,
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for RuleError {
 /// The value of `method` that selects all requests that only read.
 const READS: &str = "reads";
 
-/// The name of a deletion by an expired lease, which no client has requested.
+/// The method name for the deletion of keys when their lease expires, which no client has requested.
 pub(super) const LEASE_EXPIRY: &str = "LeaseExpiry";
 
 /// Returns the name of a method without its service.
@@ -57,17 +57,20 @@ pub(super) fn short_name(method: Method) -> &'static str {
     method.name().rsplit_once('/').map_or(method.name(), |(_, name)| name)
 }
 
-/// A decision about a request, which considers one key after the other.
+/// The decision whether a request is logged. The caller adds the keys of the request one by one.
 #[derive(Debug)]
 pub(super) struct Decision<'a> {
     rules: &'a Rules,
+    /// The user, the method and the other properties of the request, apart from its keys.
     subject: &'a Subject<'a>,
     has_keys: bool,
+    /// The rules log the request for at least one of the added keys.
     is_logged: bool,
 }
 
 impl Decision<'_> {
-    /// Considers a key, or a range whose end has the format of etcd's requests.
+    /// Adds a key or a range. As in etcd's requests, `range_end` is empty for a single key, and `\0` for a range
+    /// without an end.
     pub(super) fn add_key(&mut self, key: &[u8], range_end: &[u8]) {
         self.has_keys = true;
         if !self.is_logged {
@@ -110,6 +113,8 @@ impl Rules {
         Decision { rules: self, subject, has_keys: false, is_logged: false }
     }
 
+    /// Evaluates the rules for one key and its range end. `key` is `None` for a request without keys, which matches no
+    /// rule with a prefix.
     fn is_logged(&self, subject: &Subject<'_>, key: Option<(&[u8], &[u8])>) -> bool {
         let rule = self.0.iter().find(|rule| rule.matches(subject, key));
         rule.map_or_else(|| subject.is_logged_by_default(), |rule| rule.is_logged)
@@ -124,7 +129,8 @@ impl Rule {
         };
         let has_key = |prefix: &String| {
             key.is_some_and(|(key, end)| {
-                // Invariant: a range is omitted only if all its keys have the prefix, and logged if any can have it.
+                // A `log` rule matches a range if any of its keys can have the prefix, and a `skip` rule only if all of
+                // them have it. So a range that is partly covered is logged rather than omitted.
                 if self.is_logged {
                     overlaps(prefix.as_bytes(), key, end)
                 } else {
@@ -224,7 +230,7 @@ impl Parser<'_> {
         Ok((name, values))
     }
 
-    /// Parses a value. With spaces, commas or semicolons, it is a JSON string.
+    /// Parses a value. A value that contains spaces, commas or semicolons must be written as a JSON string.
     fn value(&mut self) -> Result<String, String> {
         if self.0.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(self.0).into_iter::<String>();
@@ -256,7 +262,8 @@ impl Parser<'_> {
     }
 }
 
-/// Returns the name of a method with the usual capitals.
+/// Returns the name of the method that the user has written, with its usual capitalization. Ignores the case of
+/// `typed`.
 fn method_name(typed: &str) -> Result<String, String> {
     let names = || Method::all().map(short_name).chain([LEASE_EXPIRY, READS]);
     if let Some(name) = names().find(|name| name.eq_ignore_ascii_case(typed)) {

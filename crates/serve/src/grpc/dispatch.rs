@@ -23,8 +23,8 @@ macro_rules! unary {
     };
 }
 
-/// Wraps a function with one request and one response. The response can be large, and then has a
-/// share of the memory budget.
+/// Like `unary!`, for a function whose response can be large. Such a response holds a share of the memory budget
+/// (`budget.rs`) until it is sent.
 macro_rules! budgeted {
     ($function:path) => {
         Handler::Unary(|incoming, message| {
@@ -42,7 +42,8 @@ macro_rules! server_stream {
     ($function:path) => {
         Handler::ServerStream(|incoming, message| {
             Box::pin(async move {
-                // Compat: Go's library decodes the message after this check.
+                // Compat: etcd checks whether the member can serve the call before Go's gRPC library decodes the
+                // request. The order determines which error the client receives.
                 incoming.check_member()?;
                 let request = decode_on_stream(message)?;
                 let call = incoming.admit(false).await?;

@@ -1,5 +1,5 @@
-//! Range requests: the permission check, the memory budget, the read, metrics and logs. `kv.rs`
-//! starts them, and `read.rs` executes the two steps of [`PendingRange`].
+//! Range requests: the permission check, the memory budget (`budget.rs`), the read, metrics and logs. `kv.rs` creates a
+//! [`PendingRange`], and `read.rs` calls its two steps: `prepare`, which may wait, and `execute`.
 
 use crate::budget::{Connection, MemoryNeed, MemoryShare, SMALL_RESPONSE_BYTES};
 use crate::caller::Caller;
@@ -20,16 +20,18 @@ use std::sync::Arc;
 
 /// The response to a range request.
 pub(crate) enum RangeReply {
+    /// A response whose records are all in memory.
     Whole(BudgetedResponse<EncodedRange>),
+    /// A large response whose records are only located. They are read part by part while the response is sent.
     Parts(RangeInParts),
 }
 
 /// A range request in progress.
 pub(super) struct PendingRange {
     request: RangeRequest,
-    /// The caller accepts a response in parts.
+    /// The caller accepts a [`RangeReply::Parts`].
     in_parts: bool,
-    /// The user, after the first step.
+    /// The user who sent the request. `prepare` sets this field.
     identity: Identity,
     /// The memory that a large response needs; `None` before it was computed.
     memory: Option<RangeMemory>,
@@ -41,8 +43,8 @@ pub(super) struct PendingRange {
 pub(super) enum PreparedRange {
     /// A small response, or an error.
     Result(mvcc::Result<RangeResult>),
-    /// A share of the memory budget for a large response. If it is sent in parts, also a turn to locate its records: a
-    /// permit of the semaphore that limits concurrent large reads.
+    /// A share of the memory budget for a large response. If the response is sent in parts, there is also a turn, which
+    /// is held while the records are located. A turn is a permit of the semaphore that limits concurrent large reads.
     Memory(MemoryShare, Option<Turn>),
 }
 
@@ -72,7 +74,8 @@ impl Read for PendingRange {
             resources.server.auth().check_read(self.identity.info(), key, range_end)?;
         }
         let memory = match self.memory {
-            // `Resources::read` has dropped an earlier call that had to wait for memory or a turn.
+            // `Resources::read` has dropped an earlier call of `prepare`, which had to wait for memory or a turn. That
+            // call has already computed the size.
             Some(memory) => memory,
             None => {
                 let query = apply::range_query(&self.request);
@@ -115,8 +118,8 @@ impl Read for PendingRange {
             }
             Ok(PreparedRange::Memory(share, turn)) => {
                 let (resources, connection) = (resources.clone(), Arc::clone(&caller.connection));
-                // Reading a large range takes long, so it must not block this thread. The response can exceed its share
-                // of the memory by what was written while `prepare` waited.
+                // Reading a large range takes long, so it must not block this thread. The response can be larger than
+                // its share of the memory, if keys were written to the range while `prepare` waited.
                 resources.runtime.clone().spawn_blocking(move || {
                     let (view, query) =
                         (resources.server.view(), apply::range_query(&self.request));
@@ -170,7 +173,7 @@ impl PendingRange {
         result.map(|range| RangeReply::Whole(BudgetedResponse { response: range, share }))
     }
 
-    /// Completes a request whose records are read later.
+    /// Completes a request with a response whose records are located, and are read when the response is sent.
     fn complete_in_parts(
         self,
         resources: &Resources,
@@ -195,7 +198,7 @@ impl PendingRange {
         result.map(RangeReply::Parts)
     }
 
-    /// Returns the result, unless permissions have changed since the check.
+    /// Returns the result, or an error if permissions have changed since `prepare` checked them.
     fn check_auth_unchanged<T>(
         &self,
         resources: &Resources,
@@ -208,7 +211,7 @@ impl PendingRange {
 
     /// Records metrics, counts the request, and logs it if it was slow. `keys` is the number of visited keys, and
     /// `bytes` is the size of the records. For a response in parts, `bytes` includes some bytes of encoding for each
-    /// record.
+    /// record. `extent` returns the sizes of a successful response for the log.
     fn finish<T>(
         self,
         resources: &Resources,
@@ -221,7 +224,7 @@ impl PendingRange {
         let (sender, prefix) = (sender(connection, &self.identity), range_prefix(&self.request));
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
-            // Counts a slow request that has deleted 0 keys.
+            // The last two arguments: the request was slow, and has deleted no keys.
             resources.usage.completed(sender, prefix, true, 0);
         }
         slow_requests::range(server, elapsed, result.is_ok());

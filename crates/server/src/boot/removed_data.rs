@@ -1,11 +1,13 @@
-//! Sets the data of a removed member aside when it stops, if the member can join a cluster by itself (`auto_join`). At
-//! its next start it has no data, and joins the cluster again.
+//! Sets the data of a removed member aside when the member stops: its directories get the ending `.removed`. This
+//! applies only to a member that can join a cluster by itself (`auto_join`). At its next start, the member has no data,
+//! and joins the cluster again.
 //!
-//! In Kubernetes, this is the case after a cluster was scaled down and up again: the pod returns with its old volume.
+//! In Kubernetes, this is needed after a cluster was scaled down and up again: the pod returns with its old volume.
 //!
-//! A log in a separate directory (`--wal-dir`) first gets a temporary name. If the process is killed before it has renamed
-//! the data too, the next start finds this name and completes the work. Otherwise, that start would fail, as after the loss
-//! of the log.
+//! If the log has a separate directory (`--wal-dir`), two directories must be renamed, and the process can be killed
+//! between them. So the log first gets the temporary ending `.removing`, then the data is renamed, and then the log
+//! gets its final name. A start that finds the temporary name completes the renaming. Otherwise, that start would find
+//! data without a log, and fail.
 
 use crate::Config;
 use std::io;
@@ -13,8 +15,8 @@ use std::path::{Path, PathBuf};
 use vfs::{Fs, Operation, Result};
 
 /// Renames the directories with the data of a removed member. Deletes the directories that an earlier removal has
-/// renamed. If a separate directory of the log cannot be renamed, for example because it is a mount point, the data
-/// stays complete.
+/// renamed. If a separate directory of the log cannot be renamed, for example because it is a mount point, the data is
+/// not renamed either. Errors are logged.
 pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
     let log = config.wal_dir.as_deref();
     let renamed = log.map_or(Ok(()), |log| rename(fs, log, &temporary_path(log)));
@@ -38,12 +40,13 @@ pub(crate) fn complete(fs: &dyn Fs, config: &Config) -> Result<()> {
     if is_incomplete { rename_all(fs, config) } else { Ok(()) }
 }
 
-/// Renames the data, and then the log with the temporary name.
+/// Renames the data. Then gives a separate log, which must already have its temporary name, its final name.
 fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
     let data = config.data_dir.join("member");
     let log = config.wal_dir.as_deref().map(|log| (temporary_path(log), path_aside(log)));
     for (path, aside) in [(data.clone(), path_aside(&data))].into_iter().chain(log) {
-        // A killed process can have renamed the data already. A log in the directory of the data is renamed with it.
+        // A path can be missing: a killed process may have renamed the data already, and a log inside the directory of
+        // the data has moved with that directory.
         if fs.exists(&path)? {
             rename(fs, &path, &aside)?;
             tracing::info!(
@@ -56,7 +59,7 @@ fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Renames a directory. Removes an earlier one with the name `aside`.
+/// Renames the directory `path` to `aside`. First deletes an existing directory `aside`.
 fn rename(fs: &dyn Fs, path: &Path, aside: &Path) -> Result<()> {
     if aside == path {
         // The removal below would delete the data.
@@ -76,7 +79,7 @@ fn path_aside(path: &Path) -> PathBuf {
     path.with_added_extension("removed")
 }
 
-/// Like [`path_aside`], for the log until the data is renamed.
+/// Like [`path_aside`], with the ending `.removing`. The log has this path until the data is renamed.
 fn temporary_path(log: &Path) -> PathBuf {
     log.with_added_extension("removing")
 }
@@ -128,7 +131,8 @@ mod tests {
         assert!(errors[0].starts_with("cannot set the data of the removed member aside"));
     }
 
-    /// Otherwise, the start would fail, as after the loss of the log.
+    /// After a power failure at any step, the member must have either its data with its log, or neither. With data and
+    /// no log, its start would fail.
     #[test]
     fn the_next_start_completes_an_interrupted_removal() {
         let wal_dir = Some(PathBuf::from("/log"));
@@ -149,9 +153,11 @@ mod tests {
             let fs = disk.duplicate();
             fs.fail_power_after(operations);
             set_aside(&fs, &config);
+            // The argument is the seed that selects which unsynced changes survive.
             let fs = fs.crash(operations);
             let has_data = fs.exists("/data/member".as_ref()).expect("the disk works");
-            // With its log, the member learns again that it was removed.
+            // If the member still has its log, it starts normally, and learns again that it was removed. Otherwise,
+            // `check_for_log` must have completed the renaming.
             if !has_log(&fs) {
                 interrupted += u32::from(has_data);
                 let names = fs.read_dir("/data".as_ref()).expect("the disk works");

@@ -10,7 +10,8 @@ use peer::identity::format_id;
 use peer::{PeerRequest, PeerResponse};
 
 limits::limit! {
-    /// Maximum size in bytes of a member's reply with the hash of its keys. It contains some numbers or an error text.
+    /// Maximum size in bytes of a member's reply with the hash of its keys. Such a reply contains only a few numbers or
+    /// an error text.
     const HASH_REPLY_BYTES_MAX: usize = 4096, least 256;
 }
 
@@ -32,7 +33,7 @@ pub(super) async fn request_hash(server: &Server, member: &Member, revision: i64
     to_peer_hash(server.id(), member, revision, reply)
 }
 
-/// Compat: a GET request with JSON in its body.
+/// Returns the request for the hash at `revision`. Compat: etcd expects a GET request, although it has a JSON body.
 pub(super) fn key_hash_request(revision: i64) -> PeerRequest {
     PeerRequest {
         content_type: Some("application/json"),
@@ -41,7 +42,8 @@ pub(super) fn key_hash_request(revision: i64) -> PeerRequest {
     }
 }
 
-/// Reads a member's reply to the local member `id`. Logs the error if there is no hash.
+/// Converts the reply of `member` to a [`PeerHash`]. Logs the error if the reply has no hash. `id` is the id of the
+/// local member, which is only used for the log.
 pub(super) fn to_peer_hash(
     id: u64,
     member: &Member,
@@ -99,6 +101,7 @@ mod tests {
     #[tokio::test]
     async fn the_size_of_a_reply_with_a_hash_is_limited() {
         let other = MockMember::start(|path, _| match path {
+            // `json_of` pads the reply to 60 bytes.
             "/members/hashkv" => (200, json_of(60, r#"{"header":{"revision":7},"hash":9}"#)),
             _ => (404, Vec::new()),
         });

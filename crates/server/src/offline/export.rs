@@ -1,8 +1,8 @@
-//! Exports the data directory of a member for etcd.
+//! Converts the data directory of a stopped member into a new data directory that etcd can use.
 //!
-//! The new log starts with a snapshot of the store, and has all later entries, the term and the vote. So the etcd that
-//! replaces this member has the same entries and votes that the other members rely on. If the store lags behind the
-//! log, etcd applies the remaining entries.
+//! The new log starts with a snapshot of the store, and has all later entries, the term and the vote. So the etcd
+//! process that replaces this member keeps the entries and the vote on which the other members rely. If the store lags
+//! behind the log, etcd applies the remaining entries.
 
 use super::directory::{NewMember, check_new, wal_dir};
 use super::{ProgressCallback, Version, entries};
@@ -26,11 +26,12 @@ use wal::Wal;
 pub struct Export<'a> {
     /// Data directory of a stopped member.
     pub data_dir: &'a Path,
-    /// The directory of its log; `None` for `member/wal` in `data_dir`.
+    /// The directory of the member's log; `None` for `member/wal` in `data_dir`.
     pub wal_dir: Option<&'a Path>,
-    /// The new directory, which does not exist or is empty.
+    /// The new data directory. It must not exist, or be empty.
     pub into: &'a Path,
-    /// The release of etcd that will use the directory; `None` for the cluster's version.
+    /// The release of etcd that will use the directory. `None` selects the cluster's version, or the newest supported
+    /// release if the cluster has no version yet.
     pub release: Option<Version>,
 }
 
@@ -39,13 +40,14 @@ pub struct Export<'a> {
 pub struct Exported {
     /// The release of etcd that can use the directory.
     pub release: Version,
-    /// The cluster's version before the export, if it was higher. Then all members must be downgraded.
+    /// The cluster's version before the export, if it was higher than `release`. In that case, the export has lowered
+    /// the version, and all other members must be downgraded too.
     pub lowered_from: Option<Version>,
     /// Revision of the keys.
     pub revision: i64,
-    /// Index of the last entry in the database.
+    /// Index of the last entry that is applied to the exported database.
     pub index: u64,
-    /// Number of later entries, which are in the log.
+    /// Number of entries after `index`, which are in the exported log.
     pub entries: usize,
     /// Number of members in the cluster.
     pub members: usize,
@@ -71,8 +73,8 @@ pub fn export(
     };
     let dirs = source_dirs(&config);
     check_source(&dirs, export)?;
-    // Open the store first, because its lock shows whether a member is running. Keep the whole result, or the lock
-    // would be released.
+    // Open the store first, because its lock shows whether a member is running. Keep all of `restored` until the end,
+    // because dropping its other fields would release the lock.
     let mut restored = restore(&config, install::open_store(&dirs)?)?;
     let machine = &mut restored.machine;
     let index = machine.consistent_index();
@@ -136,8 +138,8 @@ fn check_entries(release: Version, entries: &[Entry], data_dir: &Path) -> Result
     Ok(())
 }
 
-/// Returns the directories of a stopped member, with file access that keeps all changes in memory. So opening the
-/// member can repair its files without changing them on the disk.
+/// Returns the directories of a stopped member, with a file system that keeps all changes in memory. So the repairs
+/// that happen when the store and the log are opened do not change the files on the disk.
 pub(super) fn source_dirs(config: &Config) -> Dirs {
     let overlay: Arc<dyn Fs> = Arc::new(OverlayFs::new(Arc::new(OsFs)));
     Dirs {
@@ -171,10 +173,11 @@ fn check_source(dirs: &Dirs, export: &Export<'_>) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// The part of the log from the store's last entry on.
+/// The part of the log after the last entry that the store has applied.
 struct LogTail {
     /// Keeps the log locked.
     _wal: Wal,
+    /// The encoded `Metadata` of the log, with the ids of the member and the cluster.
     metadata: Vec<u8>,
     /// The term of the store's last entry.
     term: u64,
@@ -182,7 +185,8 @@ struct LogTail {
     entries: Vec<Entry>,
 }
 
-/// Reads the log, and locks it. The log can end before the store if the member is alone (`recover.rs`).
+/// Reads the log, and locks it. A log that ends before the store's last entry is accepted only if this member is the
+/// only member of its cluster (`boot/recover.rs` explains why).
 fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogTail, Fatal> {
     let index = machine.consistent_index();
     let records = wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)?;
@@ -215,7 +219,8 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
         term: Some(last_state.term().max(term).max(1)),
         // A vote is only valid in its term.
         vote: last_state.vote.filter(|_| last_state.term() >= term),
-        // Applied entries are committed, even if the log has not recorded that.
+        // Applied entries are committed, even if the log has not recorded that. The commit index must not exceed the
+        // last entry of the exported log.
         commit: Some(last_state.commit().max(index).min(log_end.max(index))),
     };
     let metadata = contents.metadata.to_vec();
@@ -236,7 +241,8 @@ mod tests {
     }
 
     impl Source {
-        /// Lets a member write, copies its files, and lets it write again.
+        /// Starts a member, puts one key, and copies the log and the store. Then `later` makes further changes, which
+        /// the copies lack.
         fn new(config: Config, later: impl FnOnce(&mut SingleMember)) -> Self {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let config = Config { data_dir: dir.path().join("data"), ..config };
@@ -255,12 +261,13 @@ mod tests {
             self.dir.path().join("data/member").join(part)
         }
 
-        /// Replaces a part of the data directory with its older copy.
+        /// Replaces `part` of the data directory, "wal" or "store", with its older copy.
         fn put_back(&self, part: &str) {
             fs::remove_dir_all(self.part(part)).expect("it exists");
             copy_files(&self.dir.path().join(part), &self.part(part));
         }
 
+        /// Exports the data directory for etcd 3.`minor`.
         fn export(&self, wal_dir: Option<&Path>, minor: u64) -> Result<Exported, String> {
             let into = tempfile::tempdir().expect("a temporary directory");
             let export_options = Export {
@@ -292,7 +299,8 @@ mod tests {
         assert_eq!(source.export(Some(&log), 7).expect("the log is complete").revision, 2);
     }
 
-    /// Returns the index before the log of a data directory, and the content of the log.
+    /// Reads the log of a data directory. Returns the index of its last snapshot, its hard state, and the entries after
+    /// the snapshot.
     fn read(data_dir: &Path) -> (u64, HardState, Vec<Entry>) {
         let (fs, dir): (Arc<dyn Fs>, _) = (Arc::new(OsFs), data_dir.join("member/wal"));
         let start = wal::valid_snapshot_entries(&*fs, &dir).expect("it is a log");
@@ -385,7 +393,8 @@ mod tests {
             ..Config::default()
         };
         let source = Source::new(config, |single| {
-            // Each segment of the log has space for one of these values.
+            // Each segment of the log has space for one of these values. With `max_wals: 1`, the old segments are
+            // purged.
             for _ in 0..20 {
                 single.propose(put("new", &"v".repeat(40 << 10))).expect("the request is valid");
             }

@@ -21,7 +21,7 @@ pub(crate) struct DriverOutputHandler<P> {
     pub peers: P,
     /// Index up to which the log is durable. The store must not write later entries to its files.
     pub durable: Arc<AtomicU64>,
-    /// Time of the last heartbeat to each member.
+    /// Time at which the last heartbeat was sent to each member, by member id.
     heartbeats: FxHashMap<u64, Instant>,
 }
 
@@ -30,7 +30,8 @@ impl<P> DriverOutputHandler<P> {
         Self { shared, peers, durable, heartbeats: FxHashMap::default() }
     }
 
-    /// Warns if a heartbeat is sent too late (etcd `pkg/contention`).
+    /// Records that a heartbeat is sent to the member `to`. Warns if more than two heartbeat intervals have passed
+    /// since the previous one (etcd `pkg/contention`).
     fn warn_if_heartbeat_late(&mut self, to: u64) {
         let interval = self.shared.config.heartbeat_interval;
         let now = Instant::now();
@@ -57,15 +58,16 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
     }
 
     fn handle(&mut self, out: &mut Outbox, state: RaftState) {
-        // Publish `stable` before the apply stage receives new entries. If new entries replace earlier ones in the log,
-        // `stable` decreases, and the store must not write the new ones before the log has written them.
+        // `state.stable` is the index up to which the log on disk equals raft's log. Publish it before the apply stage
+        // receives new entries. It decreases if new entries replace earlier ones, and the store must not write the new
+        // entries before the log has written them.
         self.durable.store(state.stable, Ordering::Release);
         let published = &self.shared.raft;
         published.term.store(state.term, Ordering::Relaxed);
         published.last_index.store(state.last_index, Ordering::Relaxed);
         published.committed.store(state.committed, Ordering::Release);
-        // Publish this before any message is sent: after a message, other members may commit entries, and then this
-        // member must confirm its linearizable reads.
+        // Publish this flag before any message is sent. After a message to a new member, that member may serve or
+        // commit entries that this member has not applied, so linearizable reads here then need a read index.
         published.is_single_voter_leader.store(state.is_single_voter_leader, Ordering::Release);
         if let Some(soft_state) = out.soft_state.take() {
             if !state.leads && self.shared.leads() {
@@ -73,7 +75,8 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             }
             published.leads.store(state.leads, Ordering::Release);
             let previous = self.shared.lead.send_replace(soft_state.lead);
-            // Compat: the metric also increases if the next leader is the one that was lost.
+            // Compat: as in etcd, the metric also increases if this member loses its leader, and then finds the same
+            // leader again.
             if previous != soft_state.lead && soft_state.lead != raft::NONE {
                 self.shared.metrics.leader_changes.inc();
             }
@@ -108,7 +111,8 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
     }
 }
 
-/// Compat: etcd's log texts, because users search for them.
+/// Logs a change of the leader from `previous` to `lead`, where 0 means no leader. Compat: the texts are etcd's,
+/// because users search for them.
 fn log_leader(id: u64, previous: u64, lead: u64, term: u64) {
     match (previous, lead) {
         (previous, lead) if previous == lead => {}
@@ -169,7 +173,8 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
     }
 
     fn term_started(&mut self) {
-        // If the channel is full, its receiver has not handled the last notification, which also includes this term.
+        // If the channel is full, the receiver has not handled the previous notification yet. When it does, it sees
+        // this term too.
         let _ = self.terms.try_send(());
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of frames that servers rarely send. The test itself is the server.
+//! Tests how the benchmark's HTTP/2 client handles frames that servers rarely send. The test plays the server.
 
 use super::*;
 use crate::wire::event::Event;
@@ -29,7 +29,8 @@ impl Peer {
         assert!(self.send(&[(SETTINGS, 0, 0, &payload)]).is_empty());
     }
 
-    /// Sends frames with their kinds, flags, streams and payloads to the client, and returns its events.
+    /// Sends frames to the client, each as (type, flags, stream id, payload). Returns the resulting events of the
+    /// client as texts, which start with the token of the call.
     fn send(&mut self, frames: &[(u8, u8, u32, &[u8])]) -> Vec<String> {
         // The acknowledgement of a ping shows that the client has processed all frames before it.
         let mut bytes = Vec::new();
@@ -55,12 +56,13 @@ impl Peer {
         events.list().iter().map(event).collect()
     }
 
-    /// Starts a call.
+    /// Starts a call. `token` identifies the call in events. The client sends `message` after gRPC's prefix of 5 bytes.
     fn start(&mut self, token: u32, message: &[u8]) {
         self.conn.start(token, Method::Put, message, false);
     }
 
-    /// Returns the streams, lengths and flags of the DATA frames that the client has written since the last call.
+    /// Returns the stream id, length and flags of each DATA frame that the client has written since this function was
+    /// last called.
     fn sent_data(&mut self) -> Vec<(u32, usize, u8)> {
         let (out, mut sent) = (std::mem::take(&mut self.conn.out), Vec::new());
         let mut rest = out.strip_prefix(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap_or(&out);
@@ -75,8 +77,9 @@ impl Peer {
     }
 }
 
-/// `:status: 200`, and `grpc-status: 0`.
+/// The HPACK encoding of `:status: 200`.
 const HEAD: &[u8] = b"\x88";
+/// The HPACK encoding of `grpc-status: 0`.
 const TRAILERS: &[u8] = b"\x00\x0bgrpc-status\x010";
 
 #[test]
@@ -95,6 +98,7 @@ fn a_server_that_goes_away_completes_earlier_calls() {
     for token in 1..=3 {
         peer.start(token, b"");
     }
+    // The payload of GOAWAY: the last stream that the server processes (1), and the error code (0).
     let last_stream = [0, 0, 0, 1, 0, 0, 0, 0];
     let ended = peer.send(&[(GOAWAY, 0, 0, &last_stream)]);
     assert_eq!(ended, ["2: Unavailable", "3: Unavailable"]);
@@ -122,6 +126,7 @@ fn padding_is_removed_and_continued_headers_are_joined() {
     let mut peer = Peer::connect(&[]);
     peer.start(1, b"");
     let (first, second) = TRAILERS.split_at(5);
+    // A padded payload starts with the length of its padding. The padding here is `_`.
     let response = [
         (HEADERS, END_HEADERS | PADDED, 1, &b"\x02\x88__"[..]),
         (DATA, PADDED, 1, &b"\x03\0\0\0\0\x02ok___"[..]),

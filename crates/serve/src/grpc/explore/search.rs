@@ -1,7 +1,8 @@
 //! Searches for keys by parts of their names, and sends the results while it searches.
 //!
-//! Each response is the result of one step. The next step starts when the transport requests the next response. So a
-//! search stops if its client disconnects, and pauses if its client does not read.
+//! A search runs in steps, each of which examines a limited number of keys and produces one response. The next step
+//! starts when the transport requests the next response. So a search stops if its client disconnects, and pauses if its
+//! client does not read.
 
 use super::{KEYS_PAGE_BYTES, KEYS_PAGE_ENTRIES, ReadResult, Reader, entries_max, key_entry};
 use crate::budget::MemoryShare;
@@ -14,8 +15,8 @@ use mvcc::{KeyRanges, PageLimits, Read as _, SearchQuery, SearchText};
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so other large
-    /// reads would wait long for a search with thousands of words.
+    /// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so a search with
+    /// thousands of words would delay other large reads for a long time.
     pub(super) const SEARCH_TEXT_BYTES_MAX: usize = 1 << 10, least 256;
 }
 
@@ -60,21 +61,23 @@ pub(crate) async fn search(
 /// A search between two steps.
 struct Search {
     reader: Reader,
+    /// The query, and the ranges of keys that the user may read.
     target: Arc<(SearchQuery, KeyRanges)>,
     /// The key from which the next step searches.
     from: Bytes,
-    /// The number of results until the limit is reached.
+    /// The number of results that may still be sent before the limit of the request is reached.
     remaining: usize,
     /// The number of keys that were searched so far.
     searched: i64,
-    /// The memory of the last response.
+    /// The share of the memory budget (`budget.rs`) for the last response; `None` if it needs none.
     share: Option<MemoryShare>,
 }
 
 impl Search {
     /// Returns the next response, and true if it is the last one.
     async fn next(&mut self) -> Result<(SearchResponse, bool), Status> {
-        // Searches that keep a share while they wait for the next one could block each other.
+        // Release the previous share before waiting for the next one. Otherwise, searches could wait for each other's
+        // memory.
         self.share = None;
         let (target, from, entries) = (Arc::clone(&self.target), self.from.clone(), self.remaining);
         let reading = self.reader.page(KEYS_PAGE_BYTES.get(), move |view, bytes| {

@@ -1,4 +1,5 @@
-//! Tests of the service with a running member. The crate `mvcc` tests which keys are found.
+//! Tests of the Explore service (list, search, history and undo) with a running member. The crate `mvcc` tests which
+//! keys are found.
 
 use super::*;
 use crate::caller::Caller;
@@ -42,6 +43,7 @@ impl Test {
         self.member.call(&self.caller, Method::ExploreList).await
     }
 
+    /// Puts a key, and returns the new revision. A `lease` of 0 means none.
     async fn put(&self, key: &str, value: &str, lease: i64) -> i64 {
         let (key, value) = (key.to_owned().into(), value.to_owned().into());
         let put = PutRequest { key, value, lease, ..PutRequest::default() };
@@ -71,7 +73,7 @@ impl Test {
     }
 }
 
-/// Returns the request to restore all keys.
+/// Returns a request that restores all keys to their state at `revision`.
 fn undo_all(revision: i64) -> UndoRequest {
     UndoRequest { key: "\0".into(), range_end: "\0".into(), revision, ..UndoRequest::default() }
 }
@@ -152,7 +154,8 @@ async fn an_undo_counts_all_changes_and_returns_those_of_a_page() {
     test.member.server.stop().await;
 }
 
-/// A value can have the maximum size of a request, which the transaction of an undo exceeds.
+/// A put can store a value of almost the maximum size of a request. The transaction that restores such a value is
+/// larger than the put, and exceeds the limit.
 #[tokio::test]
 async fn the_error_of_a_value_that_is_too_large_names_its_key() {
     let test = Test::start_with(Config { max_request_bytes: 2000, ..Config::default() }).await;
@@ -164,7 +167,8 @@ async fn the_error_of_a_value_that_is_too_large_names_its_key() {
     test.member.server.stop().await;
 }
 
-/// A key that exists belongs to the process with its present lease. A deleted one can have lost its lease.
+/// A key that still exists keeps its current lease. A deleted key is attached to its old lease again, if that lease
+/// still exists.
 #[tokio::test]
 async fn restored_keys_have_only_leases_that_exist() {
     let test = Test::start().await;
@@ -178,7 +182,8 @@ async fn restored_keys_have_only_leases_that_exist() {
     test.put("changed", "new", 2).await;
     test.delete("deleted").await;
     lease::revoke(test.call().await, LeaseRevokeRequest { id: 3 }).await.expect("a lease");
-    // A lock without a lease would stay forever, so a range omits it.
+    // The lease of "expired" is gone. Such a key can be a lock, which would stay forever without a lease. So the undo
+    // of a range omits the key, and only an undo of this single key restores it.
     assert_eq!(test.undo(undo_all(revision)).await.map(|undone| undone.puts), Ok(2));
     let single = UndoRequest { key: "expired".into(), revision, ..UndoRequest::default() };
     assert_eq!(test.undo(single).await.map(|undone| undone.puts), Ok(1));
@@ -200,6 +205,7 @@ async fn a_search_sends_results_up_to_its_limit() {
         let responses = responses.map(|response| response.expect("the revision is readable"));
         responses.collect::<Vec<SearchResponse>>().await
     };
+    // Returns the number of results, the number of searched keys, and whether the limit has stopped the search.
     let summary = |responses: &[SearchResponse]| {
         let entries = responses.iter().map(|response| response.entries.len()).sum::<usize>();
         let last = responses.last().expect("a response");
@@ -212,7 +218,7 @@ async fn a_search_sends_results_up_to_its_limit() {
     let after = first[0].entries[9].key.clone();
     let rest = search(SearchRequest { after, ..all.clone() }).await;
     assert_eq!(summary(&rest), (15, 40, false));
-    // The first put has the revision 2.
+    // The first put has the revision 2, so ten keys exist at revision 11.
     let old = search(SearchRequest { revision: 11, ..all.clone() }).await;
     assert_eq!(summary(&old).0, 5);
     assert_eq!(summary(&search(SearchRequest { match_case: true, ..all }).await), (0, 50, false));
@@ -252,7 +258,7 @@ async fn pages_of_keys_have_a_maximum_size() {
     test.member.server.stop().await;
 }
 
-/// A client can read slowly. The search does not keep the old state for it.
+/// A search does not prevent the compaction of its revision, because its client can read arbitrarily slowly.
 #[tokio::test]
 async fn a_search_fails_if_its_revision_is_compacted() {
     let _limit = KEYS_PAGE_BYTES.set(1);
@@ -299,8 +305,9 @@ async fn a_history_has_pages_of_limited_size() {
             break;
         }
     }
-    // The first revision is the deletion.
+    // A page has at most 1 MiB, or a single revision. The newest revision comes first: the deletion, with 0 bytes.
     assert_eq!(pages, [vec![0, 10], vec![1_500_000], vec![600_000], vec![600_000, 10]]);
+    // Revision 6 is the last put.
     test.compact(6).await;
     let request = HistoryRequest { key: "a".into(), keys_only: true, ..HistoryRequest::default() };
     let rest = history(test.call().await, request).await.expect("a valid request").response;
@@ -339,7 +346,8 @@ async fn a_serializable_history_needs_no_majority() {
     test.member.server.stop().await;
 }
 
-/// Returns a caller with permissions for `/a/`: to read, and to write if `may_write` is true.
+/// Adds a user who may read the keys with the prefix `/a/`, and write them if `may_write` is true. Returns a caller
+/// that is authenticated as this user.
 async fn add_user(member: &Member, root: &Caller, name: &str, may_write: bool) -> Caller {
     let call = member.call(root, Method::UserAdd).await;
     let options = Some(UserAddOptions { no_password: true });
@@ -414,8 +422,9 @@ async fn users_see_and_restore_only_their_keys() {
     test.member.server.stop().await;
 }
 
-/// A transaction may attach a key only to a lease whose keys the user may write. Without a check in advance, the first
-/// transactions of the undo would be written.
+/// A transaction may attach a key to a lease only if the user may write all keys of that lease. Here, lease 7 also has
+/// `/b/1`, which the user may not write. The undo must check this in advance. Otherwise, it would restore `/a/1` in its
+/// first transaction, and be denied in the second.
 #[tokio::test]
 async fn an_undo_is_denied_before_its_first_change() {
     let config =

@@ -30,7 +30,8 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
             }
         },
     );
-    // This metric does not exist in etcd, and is shown after the first difference.
+    // This metric does not exist in etcd. It has no sample until the leader has found a member whose latest changes
+    // differ from its own (`server/src/corruption/history.rs`).
     page.family(
         "quorate_history_differences_total",
         "counter",
@@ -66,6 +67,7 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
     );
 }
 
+/// The id and the metrics of each peer.
 type Peers = [(u64, Arc<PeerMetrics>)];
 
 fn peer_counters(page: &mut Page, all: &Peers) {
@@ -133,7 +135,7 @@ fn peer_counters(page: &mut Page, all: &Peers) {
 }
 
 fn peer_snapshots(page: &mut Page, all: &Peers) {
-    // Compat: these metrics are shown after the first snapshot.
+    // Compat: as in etcd, a peer has samples of these metrics only after a snapshot to or from it has started.
     let sends = |peer_metrics: &PeerMetrics| {
         peer_metrics.snapshots_sent.get() + peer_metrics.snapshot_send_failures.get()
     };
@@ -182,6 +184,7 @@ fn peer_snapshots(page: &mut Page, all: &Peers) {
     );
 }
 
+/// Adds a histogram for each peer with at least one observation. `label` is the name of the label with the peer's id.
 fn peer_histogram(
     family: &mut Family,
     label: &str,

@@ -1,4 +1,5 @@
-//! Limits of the apply stage, on the thread of the test.
+//! Tests of the apply stage: its limits, compactions, snapshots and errors. The stages of the member run step by step
+//! on the thread of the test.
 
 use super::compaction::{COMPACTION_STEPS_MAX, UNUSED_BYTES_MIN};
 use super::*;
@@ -78,7 +79,8 @@ fn a_compaction_pauses_after_a_few_steps() {
         single.run(Stage::Compaction);
         counts.push(pruned(&single));
     }
-    // The first steps compute the hash.
+    // Each run has three steps, and each step visits the two revisions of one key, and removes the old one. The first
+    // run removes only one revision, because its first steps compute the hash.
     assert_eq!(counts, [1, 4, 7, 8]);
 }
 
@@ -208,7 +210,7 @@ fn a_restarted_member_publishes_the_state_of_its_store() {
     }
     single.sync_store();
     drop(single);
-    // No entry of the log is applied again.
+    // The store has applied the whole log, so the state after the restart comes from the store alone.
     let mut single = SingleMember::start_on(disk, config);
     let shared = Arc::clone(single.member.shared());
     assert_eq!((*shared.compacted.borrow(), shared.auth().is_enabled()), (3, true));
@@ -275,8 +277,8 @@ fn only_requests_without_space_wait_for_the_alarm() {
     assert_eq!(results[0].try_recv(), Ok(Err(api::Error::NoSpace.into())));
 }
 
-/// Returns the number of files of a store after a compaction. A new file starts if the present one has as many unused
-/// bytes as this compaction leaves, plus `more`.
+/// Returns the number of files of a store after a compaction and one more put. The threshold for a new file,
+/// `UNUSED_BYTES_MIN`, is set to the bytes that the compaction makes unused, plus `more`.
 fn files_after_compaction(more: i64) -> usize {
     let mut single = SingleMember::start(Config::default());
     for length in [3000, 2000, 4000, 1] {
@@ -284,6 +286,7 @@ fn files_after_compaction(more: i64) -> usize {
     }
     let view = single.member.view();
     let revision = view.revision();
+    // The three replaced values. The first put has the revision 2, and 9 is a limit that is not reached.
     let past = view.history(KeyRange::From(b""), 2, revision - 1, 9).expect("the past is there");
     let unused: i64 = past.changes.iter().map(|change| i64::from(change.location.len)).sum();
     drop(view);
@@ -300,10 +303,12 @@ fn a_compaction_starts_a_new_file_if_enough_of_the_present_one_is_unused() {
     assert_eq!(files_after_compaction(1), 1);
 }
 
-/// etcd 3.6 panics at an entry that sets version 3.7, also when it joins after the cluster was downgraded to 3.6.
+/// etcd 3.6 panics at an entry that sets version 3.7, even if it joins after the cluster was downgraded to 3.6. So a
+/// downgrade must create a snapshot and drop the earlier entries, so that a new member never receives them.
 #[test]
 fn after_a_downgrade_new_members_start_with_a_snapshot() {
     let mut single = SingleMember::start(Config::default());
+    // Returns whether the change has created a snapshot, and whether the start of the log is still in memory.
     let mut set_version = |version: &str| {
         let shared = Arc::clone(single.member.shared());
         let last = || shared.last_snapshot.index.load(Ordering::Relaxed);
@@ -339,7 +344,9 @@ fn a_compaction_that_is_requested_during_another_one_is_completed() {
     });
 }
 
-/// The lost log can have contained the removal of a checkpoint, after which a client has renewed its lease.
+/// A checkpoint records the remaining time of a lease, and a renewal removes the checkpoint. A lost log can have
+/// contained such a removal, so the lease would expire too early. A step of more than 1000 terms shows that the log was
+/// lost (`boot/recover.rs`), and `previous: 0` invalidates the checkpoints.
 #[test]
 fn checkpoints_of_leases_are_not_valid_after_the_loss_of_a_log() {
     assert_eq!(lease_terms(7, 1007), lease::Terms { current: 1007, previous: 7 });

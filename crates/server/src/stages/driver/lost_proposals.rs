@@ -5,8 +5,8 @@
 //! have received results. The remaining clients then receive an error: the outcome of their requests is unknown. etcd
 //! returns the same error after a timeout of seven seconds.
 //!
-//! If the previous leader was deposed and has not exited, it may still forward these proposals to the next leader. So
-//! this member then waits a few ticks before it fails them.
+//! If the previous leader was deposed and has not exited, it may still forward these proposals to the next leader. In
+//! that case, this member waits a few ticks before it fails the proposals.
 
 limits::limit! {
     /// Ticks in which a deposed leader may forward its proposals to the next one, before their clients get an error. A
@@ -17,7 +17,7 @@ limits::limit! {
 /// The ids of the proposals that may be lost with a leader.
 #[derive(Debug, Default)]
 pub(super) struct LostProposals {
-    /// Id of the last proposal that raft accepted. Ids increase.
+    /// Id of the last proposal that raft accepted, or 0 before the first one. Ids increase.
     last_accepted: u64,
     /// Term of the last known leader.
     term: u64,
@@ -31,7 +31,7 @@ struct Unresolved {
     up_to: u64,
     /// Term of the next leader.
     term: u64,
-    /// The tick from which on the previous leader forwards no more proposals.
+    /// The first tick at which the proposals may be failed, because the previous leader no longer forwards them.
     due: u64,
 }
 
@@ -41,8 +41,9 @@ impl LostProposals {
         self.last_accepted = self.last_accepted.max(id);
     }
 
-    /// Records the leader of a term. `has_exited` is true if the process of the previous leader has exited. If the term
-    /// is the same as before, it is the same leader, and no proposal is lost.
+    /// Records that `term` has a leader. `now` is the current tick. `has_exited` is true if the process of the previous
+    /// leader has exited. If the term is the same as in the last call, the leader has not changed, and no proposal is
+    /// lost.
     pub(super) fn leader_elected(&mut self, term: u64, now: u64, has_exited: bool) {
         if std::mem::replace(&mut self.term, term) != term && self.last_accepted > 0 {
             let due = now + if has_exited { 0 } else { FORWARDING_TICKS.get() };
@@ -55,8 +56,9 @@ impl LostProposals {
         self.unresolved.is_some()
     }
 
-    /// Returns the id up to which the remaining proposals are lost, once that is certain. `applied_term` returns the
-    /// term of the last applied entry.
+    /// Returns an id once it is certain that all proposals up to this id that still have no result are lost. Returns
+    /// each id only once. `applied_term` returns the term of the last applied entry, if it is known. `now` is the
+    /// current tick.
     pub(super) fn take_lost(
         &mut self,
         applied_term: impl Fn() -> Option<u64>,

@@ -1,4 +1,7 @@
-//! Tests of clients that share a watch, of which one is slow, or whose watch fails.
+//! Tests of the proxy's watch streams. Clients that watch the same keys share one watch at a member, and a slow client
+//! or a failed watch must not affect the other clients.
+//!
+//! As in etcd, a response with the watch id -1 concerns the whole stream, such as the response to a progress request.
 
 use super::super::group::{PENDING_PROGRESS_MAX, SHARED_PROGRESS_INTERVAL, SHARED_WATCH_HISTORY};
 use super::*;
@@ -19,10 +22,12 @@ use tokio::time::{Instant, sleep, timeout};
 /// The watch stream of a client, whose messages the test reads.
 struct TestClient {
     watches: StreamWatches,
+    /// The responses, each after gRPC's prefix of 5 bytes.
     frames: Receiver<Bytes>,
 }
 
 impl TestClient {
+    /// Creates a client for which at most `queue_len` responses can wait.
     fn new(watches: &Arc<Watches>, queue_len: usize) -> TestClient {
         let (sender, frames) = channel(queue_len);
         let watches = StreamWatches::new(Arc::clone(watches), sender);
@@ -34,7 +39,7 @@ impl TestClient {
         let key = "a".into();
         let request = WatchCreateRequest { key, watch_id, start_revision, ..<_>::default() };
         self.watches.handle(Some(RequestUnion::CreateRequest(request)));
-        // The test clock is paused, so the watch has started after this pause.
+        // The clock is paused, so this sleep ends only when all other tasks are idle. By then, the watch has started.
         sleep(Duration::from_millis(1)).await;
     }
 
@@ -68,7 +73,8 @@ fn watches(server: &FakeServer) -> Arc<Watches> {
     Arc::new(Watches::new(connect(server), "", Arc::default()))
 }
 
-/// Compacts the events after the present revision while the connection to the member is lost.
+/// Makes the proxy's watches fail: while the proxy is disconnected, the member compacts revisions that the watches have
+/// not received. Returns the compact revision.
 fn fail_watches(server: &FakeServer) -> i64 {
     server.stop();
     server.put("b", "1");
@@ -86,7 +92,7 @@ async fn a_slow_client_affects_no_other_client_and_is_notified_of_a_failure() {
     fast.watch(1, 0).await;
     slow.watch(1, 0).await;
     assert!(fast.next().await.created);
-    // The confirmation fills the queue of the slow client.
+    // The response that confirms its watch fills the queue of the slow client.
     let revision = server.put("a", "1");
     assert_eq!(fast.next().await.events.len(), 1);
     fast.request_progress();
@@ -106,7 +112,7 @@ async fn the_id_of_a_canceled_watch_can_be_used_again() {
     assert!(client.next().await.created);
     let revision = fail_watches(&server);
     assert!(client.next().await.canceled);
-    // Without a watch, the client has received everything.
+    // The client has no watch left, so it lacks no events, and the progress response has the latest revision.
     client.request_progress();
     assert_eq!(client.next().await.header.unwrap_or_default().revision, revision);
     client.watch(7, 0).await;
@@ -114,7 +120,8 @@ async fn the_id_of_a_canceled_watch_can_be_used_again() {
     assert_eq!((created.watch_id, created.created, created.canceled), (7, true, false));
 }
 
-/// A user may have permissions only for keys in the namespace.
+/// The proxy reads a key when it starts a watch. That key must be in the namespace, because the user may have
+/// permissions only for the namespace.
 #[tokio::test(start_paused = true)]
 async fn watches_in_a_namespace_read_only_its_keys() {
     let server = FakeServer::default();
@@ -138,7 +145,7 @@ struct Expected {
     key: Option<&'static str>,
     no_put: bool,
     no_delete: bool,
-    /// The first requested revision; 0 for changes after the start.
+    /// The `start_revision` of the request; 0 for the changes after the creation of the watch.
     start: i64,
     /// The first revision that the client has not received, or `None` before the watch has started.
     next_revision: Option<i64>,
@@ -161,7 +168,7 @@ impl Expected {
 struct SlowClient {
     client: TestClient,
     watches: HashMap<i64, Expected>,
-    /// The watches that the client has canceled, before it receives the confirmation.
+    /// The watches that the client has canceled, and whose cancellation the proxy has not confirmed yet.
     canceled: BTreeSet<i64>,
     last_id: i64,
 }
@@ -245,11 +252,11 @@ impl SlowClient {
     }
 }
 
-/// Changes a key, or both in one revision.
+/// Changes one key, or both keys in one revision. `direct` is a client that bypasses the proxy.
 async fn change(server: &FakeServer, direct: &Client, random: &mut Rng) -> Vec<Change> {
     let key = random.pick(&KEYS);
     if random.one_in(5) {
-        // The client notices that its connection was closed.
+        // Gives `direct` time to notice if the test has closed its connection.
         sleep(Duration::from_millis(1)).await;
         let txn = KEYS.iter().fold(direct.txn(), |txn, key| txn.then(Put::new(*key, "")));
         let header = txn.await.expect("the server responds").header;
@@ -351,7 +358,7 @@ async fn a_client_can_start_at_each_revision_of_the_history_and_before_it() {
     let mut revisions = Vec::new();
     for value in ["1", "2", "3", "4", "5", "6"] {
         revisions.push(server.put("a", value));
-        // Each event has a response of its own.
+        // Wait, so that each event arrives in its own response. The history of the shared watch counts responses.
         sleep(Duration::from_millis(1)).await;
     }
     for start in revisions[0]..=revisions[5] + 1 {
@@ -377,7 +384,8 @@ async fn a_client_can_start_before_the_first_watch_of_its_keys() {
         client.watch(1, start).await;
         sleep(Duration::from_secs(1)).await;
         assert_eq!(client.received(), Vec::from_iter(start..=revisions[2]), "from {start}");
-        // There is no response while a separate watch reports earlier events.
+        // A progress request gets no response while a separate watch reports earlier events to the client. So a
+        // response shows that the client has caught up.
         client.request_progress();
         assert_eq!(client.next().await.watch_id, -1, "from {start}");
     }
@@ -387,7 +395,7 @@ async fn a_client_can_start_before_the_first_watch_of_its_keys() {
 async fn each_watch_of_a_stream_has_its_own_id() {
     let server = FakeServer::default();
     let mut client = TestClient::new(&watches(&server), 100);
-    // Without an id from the client, the proxy assigns the next unused one.
+    // If the client requests the id 0, the proxy assigns the next unused id, starting at 0.
     for (requested, assigned) in [(1, 1), (0, 0), (0, 2), (7, 7)] {
         client.watch(requested, 0).await;
         let response = client.next().await;
@@ -421,7 +429,7 @@ async fn a_client_is_notified_if_its_watch_cannot_start() {
         server.set_next_outcome(method, denied());
         let request = WatchCreateRequest { key: "a".into(), watch_id: 1, ..<_>::default() };
         client.watches.handle(Some(RequestUnion::CreateRequest(request)));
-        // The response to this request can arrive first.
+        // The progress response can arrive before the response that rejects the watch.
         client.request_progress();
         let mut response = client.next().await;
         if !response.created {
@@ -430,7 +438,8 @@ async fn a_client_is_notified_if_its_watch_cannot_start() {
         assert!(response.created && response.canceled, "{method}: {response:?}");
         assert_eq!(response.cancel_reason, EtcdError::PermissionDenied.text());
     }
-    // Without a watch, the proxy reads the latest revision, and does not respond if that fails.
+    // For the progress request of a client without a watch, the proxy reads the latest revision from the member. If
+    // that read fails, the proxy does not respond.
     let mut client = TestClient::new(&watches(&server), 100);
     server.set_next_outcome("Range", denied());
     client.request_progress();
@@ -464,7 +473,8 @@ async fn a_client_gets_a_separate_watch_when_its_queue_is_full() {
     let server = FakeServer::default();
     let member = server.clone();
     let proxy = proxy(move || member.open(), |_| {});
-    // The client reads nothing, so the proxy waits with the first message, which confirms the watch.
+    // With a window of 0, the client reads nothing. So the proxy cannot send the first message, which confirms the
+    // watch, and all later messages stay in the queue.
     let mut builder = h2::client::Builder::new();
     let handshake = builder.initial_window_size(0).handshake(open(&proxy, Port::Clients)).await;
     let (mut client, connection) = handshake.expect("HTTP/2");
@@ -476,6 +486,7 @@ async fn a_client_gets_a_separate_watch_when_its_queue_is_full() {
     let request_union = Some(RequestUnion::CreateRequest(create));
     body.send_data(frame(&WatchRequest { request_union }), false).expect("the stream is open");
     sleep(Duration::from_millis(10)).await;
+    // The number of watches at the member. The fourth event does not fit into the queue.
     for expected in [1, 1, 1, 2] {
         server.put("a", "");
         sleep(Duration::from_millis(10)).await;

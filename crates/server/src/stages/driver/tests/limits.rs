@@ -1,4 +1,5 @@
-//! Requests and entries that wait in the driver: as many as a limit allows, and one more.
+//! Tests of the limits of the driver. Most of them let as many requests or entries wait as a limit allows, and then add
+//! more.
 
 use super::*;
 use crate::simulated::testing::put;
@@ -21,6 +22,7 @@ fn forwarded(key: &str) -> Input {
     Input::Step(Box::new(Message { r#type: Some(kind), from, to, entries, ..Message::default() }))
 }
 
+/// Returns a membership change with the request id `id`, which removes the member with the same id.
 pub(super) fn change(id: u64) -> Input {
     let kind = ConfChangeType::ConfChangeRemoveNode.into();
     let change = ConfChange { r#type: Some(kind), node_id: Some(id), ..ConfChange::default() };
@@ -34,7 +36,7 @@ fn find_leader(driver: &mut Driver) -> Vec<Bytes> {
     proposals.flat_map(|message| message.entries).filter_map(|entry| entry.data).collect()
 }
 
-/// The requests that are rejected because too many wait.
+/// Returns the ids of the rejected requests. Asserts that each reply is `TooManyRequests`.
 fn rejected(out: &Outbox) -> Vec<u64> {
     let too_many = Err(api::Error::TooManyRequests.into());
     assert!(out.replies.iter().all(|(_, reply)| *reply == too_many), "{:?}", out.replies);
@@ -61,7 +63,8 @@ fn forwarded_proposals_up_to_the_limit_wait_for_a_leader() {
     assert_eq!(find_leader(&mut driver), ["a", "b"].map(request));
 }
 
-/// They are sent separately, because the size of a message between members is limited.
+/// The driver forwards each proposal to the next leader in a separate message, because the size of a message between
+/// members is limited.
 #[test]
 fn forwarded_proposals_up_to_the_limit_wait_for_the_end_of_a_leadership_transfer() {
     let _limit = LEADERLESS_FORWARDS_MAX.set(2);
@@ -132,7 +135,7 @@ fn membership_changes_up_to_the_limit_wait_for_a_leader() {
 
 #[test]
 fn no_request_takes_effect_after_its_client_has_received_a_timeout() {
-    // A request times out after 7 s, which are 70 ticks.
+    // A request times out after 7 s, which are 70 ticks. `left` is the number of requests that still reach the leader.
     for (ticks, left) in [(70, 3), (71, 0)] {
         let mut driver = driver();
         let proposal = Input::Propose { id: 1, data: request("a") };
@@ -148,7 +151,7 @@ fn no_request_takes_effect_after_its_client_has_received_a_timeout() {
 fn a_slow_log_receives_appends_up_to_the_limit() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
     let _limit = APPENDS_MAX.set(3);
-    // The log already has the first entry of the leader's term.
+    // The append with the first entry of the leader's term is outstanding, so the log accepts two more.
     let (mut driver, first) = leader();
     let entries =
         |out: &Outbox| out.appends.iter().map(|message| message.entries.len()).collect::<Vec<_>>();
@@ -162,6 +165,7 @@ fn a_slow_log_receives_appends_up_to_the_limit() {
 fn a_leader_transfers_the_leadership_if_its_log_accepts_no_appends() {
     let _limit = APPENDS_MAX.set(1);
     let (mut driver, _) = leader();
+    // Both followers acknowledge entry 2, the first of the leader's term, which the leader's log has not written.
     for from in [2, 3] {
         step(&mut driver, response_from(from, MessageType::MsgAppResp, 2));
     }
@@ -173,6 +177,7 @@ fn a_follower_responds_to_heartbeats_while_the_apply_stage_accepts_no_batches() 
     let _limit = APPLIES_MAX.set(1);
     let (mut driver, append) = follower();
     for index in [11, 12] {
+        // An append with one entry after `index - 1`, and the commit index `index`.
         step(&mut driver, append(index - 1, 1, index));
     }
     let heartbeat = from_leader(MessageType::MsgHeartbeat);
@@ -208,7 +213,8 @@ fn the_apply_stage_receives_batches_up_to_the_limit() {
 
 #[test]
 fn entries_before_a_snapshot_stay_in_memory_up_to_a_number_of_bytes() {
-    /// Returns the number of entries that stay, and the bytes of the last three.
+    /// Compacts the log at its last entry. Returns the number of entries that stay in memory, and the size in bytes of
+    /// the last three entries.
     fn compact() -> (u64, u64) {
         let log_start = log_start(10, vec![1], vec![]);
         let mut driver = member_from(log_start.clone());
@@ -256,6 +262,8 @@ fn entries_that_a_follower_lacks_stay_in_memory() {
 #[test]
 fn a_read_without_a_reply_is_repeated_after_the_limit() {
     let _limit = read_index::READ_RETRY.set(Duration::from_millis(30));
+    // The heartbeat interval in milliseconds is the length of a tick. The limit is rounded down to whole ticks, but is
+    // at least one.
     for (heartbeat, ticks) in [(1, 30), (10, 3), (20, 1), (2000, 1)] {
         let heartbeat_interval = Duration::from_millis(heartbeat);
         let settings = Config { heartbeat_interval, ..Config::default() };
@@ -273,8 +281,10 @@ fn a_read_without_a_reply_is_repeated_after_the_limit() {
 
 #[test]
 fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
+    // The length of a tick, and the ticks until the disk counts as stalled: at least a second, and at least 10 ticks.
     for (millis, ticks) in [(1, 1000), (10, 100), (30, 40), (100, 10), (500, 10)] {
         let mut disk = DiskStall::new(Duration::from_millis(millis));
+        // The count starts again after each report. `tick(true)` means that appends are outstanding.
         for _ in 0..2 {
             let stalled = (1..5000).find(|_| disk.tick(true));
             assert_eq!(stalled, Some(ticks), "with heartbeats of {millis} ms");
