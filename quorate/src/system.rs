@@ -6,16 +6,17 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio::signal::unix::SignalKind;
 
-/// Lets the process continue after signals that would end it by default. Tools send them to request the rotation of
-/// logs, and the system sends them at limits of time or file size. Compat: the same as in Go's programs. SIGPIPE is
-/// already ignored.
+/// Ignores signals that would terminate the process by default. Tools send some of them to request the rotation of
+/// logs, and the kernel sends others at the limits of CPU time or file size. Compat: Go programs such as etcd ignore
+/// these signals too. Rust's runtime already ignores SIGPIPE.
 pub fn ignore_signals() {
     use signal_hook::consts::{
         SIGALRM, SIGIO, SIGPROF, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
     };
     let named = [SIGALRM, SIGIO, SIGPROF, SIGPWR, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ];
     for signal in named.into_iter().chain(REAL_TIME) {
-        // This fails only for a signal that the system does not have.
+        // The handler only sets a flag that is never read. Registering fails only for a signal that the system does not
+        // have.
         let _ = signal_hook::flag::register(signal, Arc::default());
     }
 }
@@ -34,8 +35,9 @@ pub fn lock_memory() -> Result<()> {
     )
 }
 
-/// Ends the process as if it had no handler for the signal, so that its parent sees the reason. Returns if this is the
-/// first process of the system, because no signal ends that one.
+/// Terminates the process as if it had no handler for the signal, so that its parent sees the signal in the exit
+/// status. Returns if the process has PID 1, as in a container, because the kernel does not apply default actions to
+/// that process.
 pub fn exit_with_signal(signal: SignalKind) {
     if std::process::id() != 1 {
         // This returns only if the system does not have the signal.

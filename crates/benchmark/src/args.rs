@@ -1,7 +1,7 @@
 //! The command line: etcd's sub-commands with their flags and defaults, and additional ones.
 //!
-//! etcd's flags for TLS and users and its flag `--auto-sync-interval` are missing. So is its sub-command `mvcc`, which
-//! `cargo bench -p quorate-mvcc` replaces.
+//! Not supported are the flags of etcd's `benchmark` tool for TLS and users, its flag `--auto-sync-interval`, and its
+//! sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces. The doc comments below are the text of `--help`.
 
 use crate::values::{at_least_one, duration, rate};
 use clap::{Args, Parser, Subcommand, ValueEnum};

@@ -1,7 +1,7 @@
 //! `empty-server`: responds to puts, ranges, transactions and lease renewals without storing anything.
 //!
-//! The server uses tonic with default settings, and one thread per core. With the same load as for a real server, its
-//! resource usage is the cost of gRPC with a general-purpose library.
+//! The server uses tonic with default settings, and one thread per core. It is a baseline: under the same load as a
+//! real server, its resource usage shows the cost of gRPC alone, with a general-purpose library.
 
 use crate::args::EmptyServer;
 use anyhow::{Context as _, Result};
@@ -59,7 +59,7 @@ struct Empty;
 
 type GrpcResult<T> = Result<Response<T>, Status>;
 
-/// Returns a header with numbers as large as those of a real server.
+/// Returns a header with numbers as large as those of a real server, so that the encoded header has a realistic size.
 #[allow(clippy::unnecessary_wraps, reason = "the type of the field in messages")]
 fn header() -> Option<ResponseHeader> {
     Some(ResponseHeader {

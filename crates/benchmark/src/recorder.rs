@@ -1,6 +1,6 @@
 //! Records the latencies and errors of one type of operation, and formats them as etcd's summary or as JSON.
 //!
-//! The histogram of latencies has three significant digits, so the memory usage does not depend on the length of the
+//! Latencies are counted in a histogram with three significant digits, whose size does not depend on the length of the
 //! run. A failed operation has no latency, and is counted by its error.
 
 use crate::wire::Failure;
@@ -21,12 +21,14 @@ pub(crate) struct Recorder {
     /// The sum of all latencies, in nanoseconds.
     sum: u128,
     errors: BTreeMap<Failure, u64>,
+    /// `None` without `--sample`.
     samples: Option<Samples>,
 }
 
-/// Latencies by second of the Unix time.
+/// Latencies, grouped by the second of Unix time in which the operation was due.
 #[derive(Debug)]
 struct Samples {
+    /// The same moment on both clocks, to convert an `Instant` to Unix time.
     started_at: (Instant, SystemTime),
     seconds: BTreeMap<u64, Sample>,
 }
@@ -43,7 +45,7 @@ struct Sample {
 /// The options of the text output.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Style {
-    /// Whether numbers have all digits.
+    /// Whether numbers are printed with full precision, instead of four decimal places.
     pub(crate) precise: bool,
     /// Whether the output has a line for each second.
     pub(crate) sample: bool,
@@ -73,12 +75,14 @@ pub(crate) struct Latency {
     pub(crate) max: f64,
 }
 
-/// The highest latency that is recorded exactly: one hour, in nanoseconds.
+/// The upper bound of the histogram: one hour, in nanoseconds. Higher latencies are clamped.
 const LATENCY_MAX_NANOS: u64 = 3_600_000_000_000;
 
 const PERCENTILES: [f64; 8] = [10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9];
 
+/// Number of intervals between the lowest and the highest latency in the printed histogram.
 const BARS: u32 = 10;
+/// Length of the longest printed bar, in characters.
 const BAR_WIDTH: u64 = 40;
 
 impl Recorder {
@@ -94,7 +98,8 @@ impl Recorder {
         }
     }
 
-    /// Records a successful operation that was due at `due` and completed at `at`.
+    /// Records a successful operation that completed at `at`. The latency counts from `due`, the time at which the
+    /// operation should have been sent, so it includes any delay in sending.
     pub(crate) fn succeeded(&mut self, due: Instant, at: Instant) {
         let nanos = nanos(at.saturating_duration_since(due));
         self.latencies.saturating_record(nanos);
@@ -122,6 +127,7 @@ impl Recorder {
         self.latencies.len()
     }
 
+    /// Returns the figures of a run that took `seconds`.
     pub(crate) fn figures(&self, seconds: f64) -> Figures {
         let micros = |nanos: u64| nanos as f64 / 1e3;
         let latency = |quantile: f64| micros(self.latencies.value_at_quantile(quantile));
@@ -189,7 +195,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// Returns the number of latencies up to each of eleven bounds between the lowest and the highest one.
+    /// Returns the bars of the printed histogram: `BARS + 1` evenly spaced bounds in nanoseconds, from the lowest to
+    /// the highest latency. Each bound comes with the number of latencies that are above the previous bound and at most
+    /// this one.
     fn bars(&self) -> Vec<(u64, u64)> {
         let (lowest, highest) = (self.latencies.min(), self.latencies.max());
         let bound = |bar: u32| lowest + (highest - lowest) * u64::from(bar) / u64::from(BARS);
@@ -217,6 +225,7 @@ impl Recorder {
         let name = format!("EtcdAPI_benchmark_{}_{now}.json", self.name);
         let millis = |quantile: f64| {
             let nanos = self.latencies.value_at_quantile(quantile);
+            // Milliseconds, rounded to four decimal places.
             (nanos as f64 / 1e2).round() / 1e4
         };
         let data = serde_json::json!({

@@ -4,7 +4,7 @@
 //! page    id u64 | flags u16 | count u16 | overflow u32 | elements | keys and values | zeros
 //! leaf    flags u32 | pos u32 | ksize u32 | vsize u32
 //! branch  pos u32 | ksize u32 | child u64
-//! bucket  root u64 | sequence u64 | if root is 0, a leaf page without zeros
+//! bucket  root u64 | sequence u64 | if root is 0, an inline page: a leaf page without the trailing zeros
 //! ```
 //! Numbers are little-endian. An element of a leaf is an item or a bucket. An element of a branch refers to a child
 //! page. `pos` is the distance from the start of the element to its key. The value follows the key. A page with an
@@ -14,7 +14,7 @@
 //! - Keys and values are within the page, after the elements, in the same order, and do not overlap. Without overlaps,
 //!   a small file cannot expand to a large amount of data.
 //! - Keys are ascending, not empty and not too long.
-//! - Flags are 0 or 1.
+//! - The flags of a leaf's element are 0 (an item) or 1 (a bucket).
 
 use crate::{Error, Result};
 
@@ -202,8 +202,8 @@ pub(crate) fn header(id: u64, kind: PageKind, count: usize, overflow: u32) -> He
 /// A valid branch or leaf.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
-    /// Position of the page, for errors. The position of an inline page is that of its header in the page that contains
-    /// it.
+    /// Position of the page, for errors. For an inline page, this is the id of the containing page, and the file offset
+    /// of the inline page's header.
     position: Position,
     kind: PageKind,
     count: usize,
@@ -323,7 +323,7 @@ impl Page {
     }
 }
 
-/// A position in the file, for errors.
+/// A position in the file, for errors: the id of a page, and an offset in bytes from the start of the file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     pub(crate) page: u64,
@@ -389,7 +389,7 @@ mod tests {
 
     const AT: Position = Position { page: 5, offset: 5 * 4096 };
 
-    /// Returns a leaf at page 5 with these elements and data.
+    /// Returns a leaf with id 5. Each element is `(flags, pos, ksize, vsize)`, and `data` has the keys and values.
     fn leaf(elements: &[(u32, u32, u32, u32)], data: &[u8]) -> Vec<u8> {
         let mut bytes = header(5, PageKind::Leaf, elements.len(), 0).encode().to_vec();
         for &(flags, pos, ksize, vsize) in elements {
@@ -405,6 +405,7 @@ mod tests {
         let page = page.unwrap();
         assert_eq!((page.key(0), page.value(0)), (&b"a"[..], (ValueKind::Plain, &b"12"[..])));
         assert_eq!((page.key(1), page.value(1)), (&b"bc"[..], (ValueKind::Bucket, &b""[..])));
+        // The start of the page, its header, two elements, and the key `a`.
         assert_eq!(page.value_offset(0), 5 * 4096 + 16 + 32 + 1);
     }
 

@@ -11,9 +11,9 @@
 //! Invariants:
 //! - A page gets its id and is written when it is *cut*, which means that no further elements are added to it. So pages
 //!   are written in the order of their ids, children before their parents.
-//! - Memory contains the open leaf, and two branches for each level. At the end, the last branch of a level can have a
-//!   single child. That branch then gets a second child from the previous branch, which must therefore not be written
-//!   yet.
+//! - Only the open leaf and two branches for each level are in memory. A branch needs at least two children, but the
+//!   last branch of a level can end up with one. It then takes a child from the previous branch, which must therefore
+//!   not be written yet.
 //! - The key of a child in a branch is the child's first key. bbolt relies on this when it changes the child later.
 //! - Pages are filled to 90 %, as bbolt does for appends. Large items would leave much of a page unused: a leaf for
 //!   each value of 4 KiB would double the size of the file. Instead, several large items share a leaf with overflow.
@@ -24,8 +24,8 @@ use crate::page::{
     ValueKind, element_at, header,
 };
 
-/// The share of a leaf's pages that may stay unused is 1 / `UNUSED_PART_MAX`. If more would be unused, the leaf gets
-/// another item and more pages.
+/// At most 1 / `UNUSED_PART_MAX` of a leaf's page slots should stay unused. If more would be unused, the leaf gets the
+/// next item too, as long as the leaf then fits into `SHARED_PAGES_MAX` slots.
 const UNUSED_PART_MAX: usize = 8;
 
 limits::limit! {
@@ -34,13 +34,15 @@ limits::limit! {
     pub(crate) const SHARED_PAGES_MAX: usize = 16, least 1;
 }
 
-/// Receives the finished pages. `writer.rs` implements it for the second pass.
+/// Receives the finished pages. `writer.rs` builds each tree twice: first to compute the layout, and then to write the
+/// pages to a sink.
 pub(crate) trait Sink {
     /// Writes the next page. Its size is a multiple of the page size.
     fn page(&mut self, bytes: &[u8]) -> Result<()>;
 }
 
-/// Assigns page ids in ascending order, and pads pages to whole slots.
+/// Assigns page ids in ascending order, and pads pages to whole slots. A slot has `page_bytes` bytes and one id. A
+/// large page occupies several slots; bbolt calls the additional ones its overflow.
 pub(crate) struct Pages<'a> {
     /// `None` in the first pass, which only computes the layout.
     sink: Option<&'a mut dyn Sink>,
@@ -55,7 +57,7 @@ impl<'a> Pages<'a> {
         Self { sink, page_bytes, next_id: FIRST_ID, scratch: Vec::new() }
     }
 
-    /// Returns the first unused page id.
+    /// Returns the first unused page id, bbolt's high-water mark.
     pub(crate) fn mark(&self) -> u64 {
         self.next_id
     }
@@ -82,15 +84,15 @@ impl<'a> Pages<'a> {
         self.page_bytes * 9 / 10
     }
 
-    /// Returns true if an item with `data` bytes should be added to the open leaf `leaf`, and false if it should start
-    /// a new leaf.
+    /// Returns true if an item whose key and value have `data` bytes should be added to the open leaf `leaf`, and false
+    /// if the item should start a new leaf.
     fn should_share_leaf(&self, leaf: &Node, data: usize) -> bool {
         if leaf.fits(data, self.limit()) {
             return true;
         }
-        let slots = leaf.bytes().div_ceil(self.page_bytes) * self.page_bytes;
-        let is_mostly_unused = (slots - leaf.bytes()) * UNUSED_PART_MAX > slots;
-        is_mostly_unused && leaf.fits(data, SHARED_PAGES_MAX.get() * self.page_bytes)
+        let padded_bytes = leaf.bytes().div_ceil(self.page_bytes) * self.page_bytes;
+        let wastes_space = (padded_bytes - leaf.bytes()) * UNUSED_PART_MAX > padded_bytes;
+        wastes_space && leaf.fits(data, SHARED_PAGES_MAX.get() * self.page_bytes)
     }
 
     /// Returns the maximum size of a leaf that is stored inline in the value of its bucket, like bbolt's
@@ -141,6 +143,7 @@ impl Tree {
     /// Finishes the tree of a bucket, and returns the value of the bucket in the list of buckets.
     pub(crate) fn finish_bucket(self, pages: &mut Pages<'_>) -> Result<Vec<u8>> {
         if self.levels.is_empty() && self.leaf.bytes() <= pages.inline_max() {
+            // A small bucket is stored inline: its root is 0, and its only leaf follows with id 0 and no overflow.
             let mut value = BucketHeader { root: 0, sequence: 0 }.encode().to_vec();
             self.leaf.encode(0, 0, &mut value);
             return Ok(value);
@@ -197,8 +200,8 @@ impl Tree {
 /// A level of branches. At the end, a level with a single child is dropped, and the child is the root of the tree.
 #[derive(Debug)]
 struct Level {
-    /// The full branch before the open one. It is cut when the open branch is full too. Until then, the open branch may
-    /// need one of its children.
+    /// The full branch before the open one. It is cut only when the open branch is full too, because `finish` may have
+    /// to move its last child to the open branch.
     previous: Option<Node>,
     /// The branch to which children are added.
     open: Node,
@@ -249,7 +252,7 @@ impl Level {
         if self.open.count() == 1 {
             if previous.count() == 2 {
                 // If the previous branch gave one of its two children to the open one, it would
-                // have a single child. So all three children share a branch with overflow.
+                // have a single child. So all three children share one branch, with overflow if necessary.
                 previous.push_child(self.open.first_key(), self.open.child(0));
                 let id = pages.cut(&previous)?;
                 return Ok(FinishedLevel::Branches(vec![(previous.first_key().to_vec(), id)]));
@@ -356,6 +359,7 @@ impl Node {
     fn encode(&self, id: u64, overflow: u32, page: &mut Vec<u8>) {
         page.extend(header(id, self.kind, self.count(), overflow).encode());
         for (i, element) in self.elements.iter().enumerate() {
+            // `pos` is the distance from the element to its key. The keys and values follow the last element.
             let pos = to_u32(element_at(self.count()) + element.start - element_at(i));
             let ksize = to_u32(element.key_bytes);
             page.extend(match self.kind {

@@ -4,7 +4,8 @@ use crate::pb::KeyValue;
 use crate::pb::response_op::Response;
 use crate::{Compare, Delete, Get, Kv, Put, Result, prefix_end};
 
-/// A store of objects, in which each change names the revision of the object that it replaces.
+/// A store of Kubernetes objects, each of which is one key. Changes use optimistic concurrency: they succeed only if
+/// the object still has the `mod_revision` that the caller expects.
 #[derive(Debug, Clone)]
 pub struct Kubernetes<K>(K);
 
@@ -13,9 +14,10 @@ pub struct Kubernetes<K>(K);
 pub struct Page {
     /// The objects, sorted by key.
     pub kvs: Vec<KeyValue>,
-    /// Number of objects from the first one of this page on.
+    /// Number of objects on this page and on all later pages.
     pub count: i64,
-    /// The revision of this page. Read the further pages at the same revision.
+    /// The store's current revision, even if an earlier one was requested. For a consistent list, read all further
+    /// pages at the revision of the first page.
     pub revision: i64,
 }
 
@@ -26,7 +28,7 @@ pub struct ChangeResult {
     pub succeeded: bool,
     /// The revision of the store.
     pub revision: i64,
-    /// The present object, if the change failed and the object exists.
+    /// The current object, if the change was rejected and the object exists.
     pub present: Option<KeyValue>,
 }
 
@@ -36,7 +38,7 @@ impl<K: Kv> Kubernetes<K> {
         Kubernetes(store)
     }
 
-    /// Returns an object as of a revision, and the revision of the store. 0 means the latest revision.
+    /// Returns an object as of `revision`, and the store's current revision. A `revision` of 0 means the latest one.
     ///
     /// # Errors
     /// The errors of the store.
@@ -45,7 +47,8 @@ impl<K: Kv> Kubernetes<K> {
         Ok((found.kvs.into_iter().next(), found.header.unwrap_or_default().revision))
     }
 
-    /// Returns at most `limit` objects with a prefix. If `from` is not empty, the page starts at this key.
+    /// Returns at most `limit` objects with a prefix, as of `revision`. A `limit` of 0 means no limit, and a `revision`
+    /// of 0 means the latest one. If `from` is not empty, the page starts at this key.
     ///
     /// # Errors
     /// The errors of the store.
@@ -65,7 +68,8 @@ impl<K: Kv> Kubernetes<K> {
         Ok(self.0.get(prefix).prefix().count_only().await?.count)
     }
 
-    /// Sets an object if its last change has the revision `expected`; 0 means that the object must not exist.
+    /// Sets an object if its last change has the revision `expected`; 0 means that the object must not exist. `lease`
+    /// is the id of the lease to attach the object to, or 0 for none.
     ///
     /// # Errors
     /// The errors of the store.

@@ -1,5 +1,5 @@
-//! Converts the text of the settings to typed values, except for those of the log (`logging.rs`). The order of the
-//! checks is etcd's. So are the error messages, if etcd has the same error.
+//! Converts the text of the settings to typed values, except for the logging settings (`logging.rs`). The checks run in
+//! the same order as in etcd. If etcd has the same error, the message is etcd's too.
 //!
 //! Source: etcd `server/embed/config.go` (`Validate`), `config_logging.go`.
 
@@ -28,11 +28,12 @@ pub struct ServerSettings {
     pub config: Config,
     /// The URLs to listen on for clients.
     pub client_urls: Vec<Url>,
-    /// The URLs to listen on for HTTP clients. If there are any, `client_urls` only serve gRPC.
+    /// The URLs to listen on for clients that use HTTP instead of gRPC. If there are any, `client_urls` only serve
+    /// gRPC.
     pub http_urls: Vec<Url>,
     /// Additional URLs to listen on for metrics and health checks.
     pub metrics_urls: Vec<Url>,
-    /// The settings of the console.
+    /// The settings of the console, the user interface for browsers.
     pub console: ConsoleSettings,
     /// Whether the duration of every gRPC request is measured.
     pub extensive_metrics: bool,
@@ -140,7 +141,8 @@ fn console(raw: &RawSettings) -> Result<ConsoleSettings, ConfigError> {
     })
 }
 
-/// Returns true if profiling data is served. Compat: the log level `debug` also enables it.
+/// Returns true if profiling data is served, which needs the Cargo feature `profiles`. Compat: the log level `debug`
+/// enables profiling too, like `--enable-pprof`.
 fn profiles(raw: &RawSettings) -> Result<bool, ConfigError> {
     let are_built = cfg!(feature = "profiles");
     if raw.is_on(Flag::EnablePprof) && !are_built {
@@ -152,8 +154,8 @@ fn profiles(raw: &RawSettings) -> Result<bool, ConfigError> {
     Ok(are_built && (raw.is_on(Flag::EnablePprof) || raw.get(Flag::LogLevel) == "debug"))
 }
 
-/// Returns the settings of the audit log. The rules remain text: `crates/serve` checks them, because it knows the gRPC
-/// methods.
+/// Returns the settings of the audit log, or `None` without `--audit-log`. The rules are not parsed here:
+/// `crates/serve` checks them, because only that crate knows the gRPC methods.
 fn audit(raw: &RawSettings) -> Result<Option<AuditSettings>, ConfigError> {
     let path = raw.get(Flag::AuditLog);
     if path.is_empty() {
@@ -164,7 +166,7 @@ fn audit(raw: &RawSettings) -> Result<Option<AuditSettings>, ConfigError> {
         }
         return Ok(None);
     }
-    // A value from a configuration file was not checked yet.
+    // Only values on the command line or in the environment are already checked, not those in a configuration file.
     let rejects_on_error = match &*raw.get(Flag::AuditLogOnError).to_ascii_lowercase() {
         "continue" | "" => false,
         "reject" => true,

@@ -44,8 +44,8 @@ pub struct Command {
     pub choices: &'static [&'static str],
     /// The function of the command, or `None` for a group.
     pub run: Option<Run>,
-    /// Whether etcd's program lacks the command. Under the name of that program, the command does
-    /// not exist.
+    /// Whether etcd's corresponding program lacks the command. Such a command is not available if this program runs
+    /// under an etcd name, such as `etcdctl`.
     pub is_only_in_quorate: bool,
     /// For the root: the headings of the program's main help page, and the names of the commands
     /// below each heading.
@@ -163,7 +163,8 @@ pub(crate) fn title(program: &str, path: &[&'static Command]) -> String {
     std::iter::once(program).chain(names).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns true if the program must behave like etcd's program of the same name.
+/// Returns true if the program runs under the name of one of etcd's programs, such as `etcdctl`. It must then behave
+/// like that program.
 pub(crate) fn is_etcd_program(program: &str) -> bool {
     program.starts_with("etcd")
 }
@@ -179,6 +180,8 @@ pub(crate) struct ParsedCommand {
 }
 
 /// A running command.
+///
+/// The methods that return the value of a flag panic if the command does not define the flag.
 pub struct Call {
     /// The name under which the program runs.
     pub program: &'static str,
@@ -198,7 +201,7 @@ pub struct Call {
     format: Format,
     /// Whether values are printed without their keys.
     pub(crate) values_only: bool,
-    /// Whether a missing password is requested from the user.
+    /// Whether the user is prompted for a missing password. False during shell completion.
     pub(crate) can_prompt: bool,
 }
 
@@ -234,7 +237,7 @@ impl Call {
         }
     }
 
-    /// Returns the value of a text flag, or `None` if the flag is not set.
+    /// Returns the value of a text flag, or `None` if the flag is not set and has no default.
     ///
     /// # Errors
     /// If the flag is set to an empty value. This usually means that a variable of a script was not
@@ -252,7 +255,7 @@ impl Call {
         self.flags.value(flag) == &Value::Switch(true)
     }
 
-    /// Returns the value of a numeric flag.
+    /// Returns the value of a numeric flag. An unsigned value above `i64::MAX` becomes `i64::MAX`.
     #[must_use]
     pub fn number(&self, flag: &str) -> i64 {
         match self.flags.value(flag) {
@@ -280,18 +283,19 @@ impl Call {
         }
     }
 
-    /// Returns true if the flag was set on the command line or by a variable.
+    /// Returns true if the flag was set on the command line or by an environment variable.
     #[must_use]
     pub fn is_set(&self, flag: &str) -> bool {
         self.flags.is_set(flag)
     }
 
+    /// Returns the value of an environment variable, or an empty string if it is not set.
     pub(crate) fn variable(&self, name: &str) -> &str {
         let found = self.env.iter().find(|(variable, _)| variable == name);
         found.map_or("", |(_, value)| value)
     }
 
-    /// Reads the output format from the flags.
+    /// Sets the output format of [`Call::show`] from the flag `--write-out`.
     ///
     /// # Errors
     /// If the format does not exist.

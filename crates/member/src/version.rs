@@ -47,8 +47,8 @@ impl Version {
         }
     }
 
-    /// Parses the version of a server. It can have a suffix for a pre-release or a special build, as in
-    /// `3.8.0-alpha.0+git`, which is ignored.
+    /// Parses the version of a server. Ignores a suffix for a pre-release or a special build, as in
+    /// `3.8.0-alpha.0+git`.
     ///
     /// # Errors
     /// [`InvalidVersion`].
@@ -73,6 +73,7 @@ impl Version {
     }
 
     /// Returns the only version to which a cluster of this version can be downgraded: the previous minor version.
+    /// Returns `None` if the minor number is 0.
     #[must_use]
     pub fn downgrade_target(self) -> Option<Self> {
         let minor = self.minor.checked_sub(1)?;

@@ -23,7 +23,8 @@ pub enum Error {
         key: &'static str,
     },
 
-    /// A stored record has a valid checksum but is not a key-value, because of a bug in the version that wrote it.
+    /// A stored record has a valid checksum but cannot be decoded as a `KeyValue`. So the cause is not the disk, but a
+    /// bug in the version that wrote the record.
     #[error("record at {location:?} is no key-value")]
     BadRecord {
         /// Location of the record.
@@ -36,7 +37,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns true if a compaction has removed the record.
+    /// Returns true if the store could not read a record because a compaction has removed it. Returns false for
+    /// [`Error::Compacted`], which concerns the requested revision.
     pub(crate) fn is_compacted(&self) -> bool {
         matches!(self, Self::Backend(error) if error.is_compacted())
     }

@@ -1,7 +1,7 @@
 //! Requests to a peer's port that are not part of the peer protocol: leases, promotions, versions, hashes.
 //!
 //! The requests use the peer's idle connections (`pool.rs`). There is no timeout; the caller must limit the time.
-//! `standalone_request.rs` contains requests that need no transport, for example to members that are not peers yet.
+//! `standalone_request.rs` contains requests that need no [`Transport`], for example to members that are not peers yet.
 
 use crate::local::QUORATE_VERSION;
 use crate::peer_state::PeerState;
@@ -17,13 +17,13 @@ use hyper::{HeaderMap, Method, Request, Response};
 pub struct PeerRequest {
     /// GET or POST.
     pub method: Method,
-    /// The path.
+    /// The path of the URL, optionally with a query.
     pub path: String,
     /// The content type of the body, if there is one.
     pub content_type: Option<&'static str>,
     /// The body.
     pub body: Bytes,
-    /// Maximum size of the response body in bytes.
+    /// Maximum size of the response body in bytes. The request fails if the body is longer.
     pub answer_bytes_max: usize,
 }
 
@@ -43,7 +43,7 @@ impl PeerRequest {
         Self { method, path, content_type, body, answer_bytes_max }
     }
 
-    /// Returns the HTTP request, with the given headers of the sender.
+    /// Returns the HTTP request. `headers` identify the sending member. Fails if `path` is not valid in a URL.
     pub(crate) fn to_http(&self, headers: HeaderMap) -> Result<Request<Full<Bytes>>, String> {
         let mut request = Request::new(Full::new(self.body.clone()));
         *request.method_mut() = self.method.clone();
@@ -81,13 +81,14 @@ pub enum RequestError {
     /// The member is not a peer.
     #[error("member {0:x} is no peer")]
     Unknown(u64),
-    /// The request failed at all URLs. Contains the last error.
+    /// The request failed at all URLs of the peer, or the peer has none. Contains the last error.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Transport {
-    /// Sends a request to a peer. Tries its URLs one after the other until there is a response, whatever its status is.
+    /// Sends a request to the peer with the member id `to`. Tries the peer's URLs in order, and returns the first
+    /// response, even if it has an error status.
     ///
     /// # Errors
     /// [`RequestError`].

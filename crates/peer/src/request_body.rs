@@ -16,10 +16,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Maximum size in bytes of a posted message; longer ones are rejected. etcd has no limit. Members post little more
-    /// than one request of a client, because streams transfer appends.
+    /// Maximum size in bytes of a raft message in a POST request; longer ones are rejected. etcd has no limit. A posted
+    /// message is rarely much larger than one client request, because batches of entries are sent on streams.
     const POSTED_MESSAGE_BYTES_MAX: usize = 64 << 20, least 4 << 20;
-    /// Bytes of a posted message above which it counts as large.
+    /// Size in bytes above which a posted message counts towards `LARGE_MESSAGES_MAX`.
     const LARGE_MESSAGE_BYTES: usize = 1 << 20, least 1;
     /// Maximum number of large messages that are received at the same time; others wait. They are in memory, and any
     /// program that can connect to the peer port can send them.
@@ -31,7 +31,8 @@ pub(crate) trait PostedBody: Body<Data = Bytes, Error: std::fmt::Display> + Unpi
 
 impl<B: Body<Data = Bytes, Error: std::fmt::Display> + Unpin> PostedBody for B {}
 
-/// Reads a complete body. Fails if no data arrives for `idle_timeout`.
+/// Reads a complete body. Fails if the body is too long, or if no data arrives for `idle_timeout`. A large body holds
+/// one of `permits` while it is read.
 pub(crate) async fn read_body(
     mut body: impl PostedBody,
     idle_timeout: Duration,
@@ -50,7 +51,8 @@ pub(crate) async fn read_body(
     Ok(read.freeze())
 }
 
-/// Reads the message at the start of a snapshot's body. Also returns the bytes after it that are already received.
+/// Reads the raft message at the start of a snapshot's body, which is preceded by its length in 8 bytes. Also returns
+/// the bytes after the message that are already received. The limits are those of [`read_body`].
 pub(crate) async fn read_envelope(
     body: &mut impl PostedBody,
     idle_timeout: Duration,
@@ -80,7 +82,8 @@ pub(crate) async fn read_envelope(
     }
 }
 
-/// Acquires a permit once the message has become large.
+/// Waits for a permit and stores it in `permit`, if the `bytes` received so far make the message large and it has no
+/// permit yet.
 async fn wait_if_large<'a>(
     bytes: usize,
     permits: &'a Semaphore,
@@ -118,6 +121,7 @@ async fn next_part(
             Ok(Some(Err(error))) => Err(error.to_string()),
             Ok(Some(Ok(frame))) => match frame.into_data() {
                 Ok(data) => Ok(Some(data)),
+                // Skip trailers.
                 Err(_) => continue,
             },
         };
@@ -143,7 +147,8 @@ mod tests {
         let read = |bytes| read_body(Full::new(vec![7; bytes].into()), IDLE_TIMEOUT, &permits);
         assert_eq!(read(40).await, Ok(vec![7; 40].into()));
         assert_eq!(read(41).await, Err("it is longer than 40 bytes".to_owned()));
-        // The message at the start of a snapshot's body is preceded by its length.
+        // The same limit applies to the message at the start of a snapshot's body, without its length prefix. With a
+        // context of 32 bytes, the message just fits.
         for (context, is_good) in [(32, true), (33, false)] {
             let message = message(1, context);
             assert_eq!(message.encoded_len() <= 40, is_good);
@@ -207,6 +212,7 @@ mod tests {
         for (bytes, permit) in [101, 100, 500, 7, 101].into_iter().zip(&mut permits) {
             starts.push(wait_if_large(bytes, semaphore, permit).now_or_never().is_some());
         }
+        // Only sizes above 100 need a permit, so the third of them must wait.
         assert_eq!(starts, [true, true, true, true, false]);
         permits[0] = None;
         let [.., last] = &mut permits;

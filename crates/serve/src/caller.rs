@@ -16,7 +16,7 @@ pub(crate) const TOKEN_FIELDS: [&str; 2] = ["token", "authorization"];
 /// Prefix of the header fields that JSON gateways add to the calls that they forward.
 const GATEWAY_PREFIX: &[u8] = b"grpcgateway-";
 
-/// This field is `true` if a call requires a leader.
+/// The metadata field that a client sets to `true` if its call requires a leader.
 pub(crate) const LEADER_FIELD: &str = "hasleader";
 
 /// The sender of a call. The default has no credentials, and its address is unknown.
@@ -29,16 +29,16 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Returns the caller for the audit log, if there is one.
+    /// Returns the caller's identity for the audit log, or `None` if the connection has no audit log.
     pub(crate) fn audited(&self) -> Option<Requester> {
         let client = Arc::clone(self.connection.audit.as_ref()?);
         Some(Requester { client, credentials: self.credentials.clone() })
     }
 
-    /// Returns the caller with the token of one call. `field` is one of [`TOKEN_FIELDS`].
+    /// Returns the caller with the token of one call. `field` is the value of one of the [`TOKEN_FIELDS`].
     pub(crate) fn with_token(&self, field: &[u8]) -> Self {
         let mut caller = self.clone();
-        // A value that is not UTF-8 is an invalid token.
+        // A value that is not UTF-8 needs no error here: it is rejected later, like any other invalid token.
         let text = String::from_utf8_lossy(field);
         caller.credentials.token = Some(text.strip_prefix("Bearer ").unwrap_or(&text).into());
         caller
@@ -48,8 +48,8 @@ impl Caller {
     /// the header fields of the call. The certificate identifies the gateway, and not the user of
     /// the call.
     ///
-    /// etcd searches only for `grpcgateway-accept`, which is missing if the gateway's client sends
-    /// no `Accept`.
+    /// Any field with [`GATEWAY_PREFIX`] counts. etcd checks only `grpcgateway-accept`, which is missing if the
+    /// gateway's client sends no `Accept` header.
     pub(crate) fn is_behind_gateway<'a>(&self, mut names: impl Iterator<Item = &'a [u8]>) -> bool {
         self.credentials.common_name.is_some() && names.any(|name| name.starts_with(GATEWAY_PREFIX))
     }
@@ -74,8 +74,8 @@ impl Caller {
         Self { needs_leader, ..caller }
     }
 
-    /// Completes when there has been no leader for some time, if the call requires a leader (etcd
-    /// `v3rpc/interceptor.go: monitorLeader`).
+    /// Completes when there has been no leader for three election timeouts. Never completes if the call does not
+    /// require a leader (etcd `v3rpc/interceptor.go: monitorLeader`).
     pub(crate) fn leader_lost(&self, server: &Server) -> BoxFuture<'static, ()> {
         if !self.needs_leader {
             return pending().boxed();
@@ -102,7 +102,7 @@ impl Caller {
         Ok(identity)
     }
 
-    /// Rejects all users except for root while authentication is enabled.
+    /// Rejects all users without the role `root` while authentication is enabled.
     pub(crate) async fn require_admin(&self, server: &Server) -> Result<(), Status> {
         let identity =
             server.identify(&self.credentials).await.map_err(crate::grpc::status::status)?;

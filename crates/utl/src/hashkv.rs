@@ -1,7 +1,7 @@
 //! `hashkv`: computes, for a database file, the hash with which members detect that their data differs.
 //!
 //! `mvcc/src/hash.rs` computes the same hash for a running member, with the help of its index. A file has no index, so
-//! this module reads the history twice.
+//! this module reads the history three times: for the last revision, for the live keys, and for the hash.
 //!
 //! Source: etcd `server/storage/mvcc/hash.go`.
 
@@ -17,8 +17,9 @@ use std::collections::{HashMap, HashSet};
 #[derive(Debug, PartialEq, Eq)]
 struct KeyHash {
     hash: u32,
+    /// The last revision that the hash covers.
     revision: i64,
-    /// -1 if there was no compaction.
+    /// The compact revision, or -1 if there was no compaction.
     compacted: i64,
 }
 
@@ -30,6 +31,7 @@ pub(crate) fn hashkv(call: &mut Call) -> Result<(), Exit> {
     call.show(&hash)
 }
 
+/// Hashes the history up to the revision `wanted`; 0 means the latest revision.
 fn hash(database: &mut Database, wanted: i64) -> Result<KeyHash, Exit> {
     let mut compacted = -1;
     let visited = database.visit(b"meta", &mut |key, value| {
@@ -57,8 +59,9 @@ fn hash(database: &mut Database, wanted: i64) -> Result<KeyHash, Exit> {
     let mut hash = crc32c_append(0, b"key");
     let visited = database.visit(b"key", &mut |key, value| {
         let (revision, is_deletion) = revision(key)?;
-        // The records that the last compaction removes. It may not have removed all of them yet, and the hash must not
-        // depend on this. Compat: if `kept` is empty, only the deletions at the compact revision are left out.
+        // The last compaction may not have removed all of its records yet, and the hash must not depend on its
+        // progress. So up to the compact revision, only the records in `kept` are hashed. Compat: if `kept` is empty,
+        // only the deletions at the compact revision are left out.
         let is_left_out = revision.main <= compacted
             && ((!kept.is_empty() && !kept.contains(&revision))
                 || (is_deletion && revision.main == compacted));
@@ -134,7 +137,7 @@ mod tests {
         is_deletion: bool,
     }
 
-    /// A database with these changes, and with a compaction that may have removed others.
+    /// A database with these changes, and the revision of a scheduled compaction.
     struct Changes<'a>(&'a [Change], i64);
 
     impl Source for Changes<'_> {
@@ -155,7 +158,7 @@ mod tests {
         }
     }
 
-    /// Returns transactions that change up to three of four keys.
+    /// Returns the changes of random transactions, each of which changes up to three of four keys.
     fn random_changes(rng: &mut Rng) -> Vec<Change> {
         let (mut changes, mut live) = (Vec::new(), HashSet::new());
         for main in 2..=rng.between(2, 12) {
@@ -196,7 +199,8 @@ mod tests {
             let remaining: Vec<Change> = changes.iter().copied().filter(is_kept).collect();
             let database = |changes| Database::with_content(&mut Changes(changes, compacted));
             for at in compacted..=last {
-                // Compat: without a key, etcd's hash depends on the progress.
+                // Compat: if no key exists at `at`, etcd's hash depends on the progress of the compaction, and so does
+                // this one.
                 if live_at(&changes, at).is_empty() {
                     continue;
                 }

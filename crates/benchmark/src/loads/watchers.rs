@@ -1,4 +1,5 @@
-//! Creates many watchers on a few streams, one after the other on each stream.
+//! Creates many watchers on a few streams, and reads fields of encoded watch responses. Each stream requests its next
+//! watcher when the server has confirmed the previous one.
 
 use crate::bench::Bench;
 use crate::engine::FIRST_STREAM_TOKEN;
@@ -30,14 +31,20 @@ impl WatcherLayout {
 /// A stream while its watchers are created.
 struct NewStream {
     stream: StreamRef,
+    /// The time of the latest request for a watcher.
     requested_at: Instant,
+    /// Number of watchers that the server has confirmed.
     created: usize,
+    /// Number of watch events received so far.
     events: u64,
 }
 
 /// Creates watchers, and waits until all of them exist. `request` returns the request for the watcher with a given
-/// number. The tokens of the streams start at [`FIRST_STREAM_TOKEN`]. Returns the number of events that have already
-/// arrived.
+/// number, starting at 0. `recorder` receives the latency of each creation. Returns the number of watch events that
+/// have arrived in this time.
+///
+/// The streams stay open. Their tokens, which identify them in the events of the connection pool, start at
+/// [`FIRST_STREAM_TOKEN`].
 pub(crate) fn create(
     bench: &mut Bench,
     layout: WatcherLayout,
@@ -121,7 +128,7 @@ pub(crate) fn is_delete(event: &[u8]) -> bool {
     scan::number(event, EVENT_TYPE) == 1
 }
 
-/// Field numbers of WatchResponse, Event and KeyValue.
+// Protobuf field numbers of `WatchResponse`, `Event` and `KeyValue`.
 const WATCH_ID: u64 = 2;
 const CREATED: u64 = 3;
 const CANCELED: u64 = 4;

@@ -1,4 +1,5 @@
-//! The state of one call: combines DATA frames to messages, and counts the bytes for flow control.
+//! The state of one gRPC call in the benchmark's HTTP/2 client: assembles messages from DATA frames, and counts the
+//! bytes for flow control.
 
 use super::event::{EventKind, Events, Failure};
 use super::hpack::Head;
@@ -9,8 +10,9 @@ use std::time::Instant;
 /// An open call.
 #[derive(Debug)]
 pub(super) struct Stream {
+    /// The number that identifies the call in events.
     pub(super) token: u32,
-    /// The number of bytes that can be sent.
+    /// The stream's flow-control window: the number of bytes that the client can still send.
     pub(super) window: i64,
     /// The number of bytes received since the last window update for the stream.
     pub(super) unacknowledged: u32,
@@ -24,12 +26,14 @@ pub(super) struct Stream {
 enum MessageReader {
     /// Messages are reported. Contains the start of an incomplete message.
     Keep(Vec<u8>),
-    /// Only the lengths of messages are reported. Contains the start of a prefix, the length of the message, and its
-    /// remaining bytes.
+    /// Only the lengths of messages are reported. `prefix` has the received bytes of the current message's 5-byte gRPC
+    /// prefix. Once the prefix is complete, `length` is the length of the message, and `left` is the number of its
+    /// bytes that are still to be skipped.
     Count { prefix: Vec<u8>, length: u64, left: u64 },
 }
 
 impl Stream {
+    /// Creates the state of a call. With `count_only`, the contents of received messages are discarded.
     pub(super) fn new(token: u32, window: i64, open: bool, count_only: bool) -> Self {
         let reader = if count_only {
             MessageReader::Count { prefix: Vec::new(), length: 0, left: 0 }
@@ -39,7 +43,7 @@ impl Stream {
         Self { token, window, unacknowledged: 0, open, reader, failure: None }
     }
 
-    /// Processes the content of a DATA frame.
+    /// Processes the content of a DATA frame that was received at `at`. Adds an event for each complete message.
     pub(super) fn data(&mut self, data: &[u8], at: Instant, events: &mut Events) {
         match &mut self.reader {
             MessageReader::Keep(partial) if partial.is_empty() => {
@@ -53,6 +57,7 @@ impl Stream {
             }
             MessageReader::Count { prefix, length, left } => {
                 let mut rest = data;
+                // The second condition reports an empty message whose prefix ends this frame.
                 while !rest.is_empty() || (*left == 0 && prefix.len() == PREFIX_LEN) {
                     if prefix.len() < PREFIX_LEN {
                         let (start, after) =
@@ -76,7 +81,7 @@ impl Stream {
         }
     }
 
-    /// Processes response headers or trailers.
+    /// Processes response headers or trailers: records a failure if the HTTP or gRPC status is not OK.
     pub(super) fn head(&mut self, head: &Head) {
         if let Some(http) = head.http.filter(|http| *http != 200) {
             let text = format!("unexpected HTTP status code {http}");
@@ -117,6 +122,7 @@ fn message_length(data: &[u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
+    /// The messages `abc`, an empty one, and `d`, each with its 5-byte prefix.
     const DATA: &[u8] = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x01d";
 
     #[test]

@@ -1,4 +1,9 @@
-//! Tests of two clients that change the same keys.
+//! Tests of [`Leasing`] views, which cache the keys that they own. `mod.rs` explains the protocol. A view that reads
+//! `a` owns it through the owner key `owners/a`, which is attached to the view's lease of 60 seconds.
+//!
+//! `set_next_outcome` queues outcomes for the next calls of a method, and `Outcome::Delay(Duration::ZERO)` lets a call
+//! pass normally. The client's time limit is 15 seconds, so a call that is delayed by 20 seconds fails, and the server
+//! executes it later.
 
 use super::owned_keys::RELEASED_KEY_PAUSE;
 use super::*;
@@ -18,7 +23,8 @@ async fn a_key_is_released_although_the_server_is_overloaded() {
     let server = FakeServer::default();
     let (owner, other) = (view(&server).await, view(&server).await);
     owner.get("a").await.expect("the server responds");
-    // The other client attempts the change, and then requests the key. The owner deletes its owner key.
+    // The first two transactions pass: the other client attempts its change, and then requests the key. The third one,
+    // in which the owner deletes its owner key, fails and is retried after `RELEASE_RETRY_DELAY`.
     let changes = [Outcome::Delay(Duration::ZERO), Outcome::Delay(Duration::ZERO)];
     for outcome in changes.into_iter().chain([Outcome::Fail(EtcdError::TooManyRequests)]) {
         server.set_next_outcome("Txn", outcome);
@@ -37,7 +43,7 @@ async fn view(server: &FakeServer) -> Leasing {
     view.expect("the server responds")
 }
 
-/// Returns a random read of a key or a range.
+/// Returns a random read of a key or a range. It refers to no revision above `revision`.
 fn read(random: &mut Rng, revision: i64) -> Get {
     let mut get = Get::new(random.pick(&KEYS));
     let mut between = || (random.between(0, revision), random.between(0, revision));
@@ -55,7 +61,8 @@ fn read(random: &mut Rng, revision: i64) -> Get {
     if random.one_in(4) { get.serializable() } else { get }
 }
 
-/// Changes a key through a view, and checks the response.
+/// Changes a random key through a view, and checks the response against the key's previous state. `direct` is a client
+/// without a view, and some puts attach the key to `lease`.
 async fn change(view: &Leasing, direct: &Client, random: &mut Rng, lease: i64) {
     let key = random.pick(&KEYS);
     let before = direct.get(key).await.expect("the server responds").kvs.pop();
@@ -142,7 +149,7 @@ async fn a_disconnected_client_reads_no_cached_values_after_its_lease() {
     assert_eq!(found.await.expect("the client connects again").kvs[0].value, "2");
 }
 
-/// Otherwise, two clients would take a key from each other all the time.
+/// Without the pause, two clients would take a key from each other all the time.
 #[tokio::test(start_paused = true)]
 async fn a_requested_key_is_owned_again_after_a_pause() {
     let server = FakeServer::default();
@@ -163,6 +170,7 @@ async fn a_requested_key_is_owned_again_after_a_pause() {
     assert_eq!(server.requests::<pb::TxnRequest>("Txn").len(), reads);
 }
 
+/// Returns the number of owner keys.
 async fn owners(server: &FakeServer) -> i64 {
     connect(server).get("owners/").prefix().await.expect("the server responds").count
 }
@@ -185,7 +193,8 @@ fn get(key: &str) -> pb::RangeRequest {
     Get::new(key).into_request()
 }
 
-/// Otherwise, no other client could change the key until the lease ends.
+/// An owner that does not watch its owner key misses requests for the key. No other client could then change the key
+/// until the owner's lease ends.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
     for method in ["Range", "Watch"] {
@@ -212,7 +221,8 @@ async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
     }
 }
 
-/// Otherwise, no other client could change the key until the lease ends.
+/// Without its watch, the owner misses requests for the key. If it kept the owner key, no other client could change the
+/// key until the owner's lease ends.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_is_released_if_its_watch_fails() {
     let server = FakeServer::default();
@@ -226,7 +236,7 @@ async fn an_owner_key_is_released_if_its_watch_fails() {
     assert_eq!(owners(&server).await, 0);
 }
 
-/// Only the value `REVOKE` is a request.
+/// Only the value `REVOKE` in the owner key asks the owner to release the key.
 #[tokio::test(start_paused = true)]
 async fn other_changes_of_an_owner_key_do_not_release_it() {
     let server = FakeServer::default();
@@ -255,7 +265,7 @@ async fn a_change_waits_for_the_owner_despite_compactions_and_ends_with_its_watc
         let (put, ()) =
             tokio::join!(timeout(millis(10_000), view.put("a", "1").into_future()), async {
                 sleep(millis(10)).await;
-                // The response to this request has no events.
+                // A progress notification has no events, and must not end the put's wait for the owner.
                 other.request_progress();
                 sleep(millis(10)).await;
                 if is_compacted {
@@ -272,7 +282,7 @@ async fn a_change_waits_for_the_owner_despite_compactions_and_ends_with_its_watc
     }
 }
 
-/// It is a fault of the server, so the client must not panic.
+/// Only a faulty server sends such a response, but the client must not panic.
 #[tokio::test(start_paused = true)]
 async fn a_response_that_does_not_match_its_request_is_an_error() {
     let server = FakeServer::default();
@@ -300,8 +310,8 @@ async fn a_response_that_does_not_match_its_request_is_an_error() {
     assert!(matches!(error, Error::Refused(EtcdError::PermissionDenied)), "{error}");
 }
 
-/// The task that watches the owner key of the first lease must not release the key that the client owns with the second
-/// one.
+/// The client loses its first lease, and owns `a` again with a second one. The task that still watches the first owner
+/// key must not release the key.
 #[tokio::test(start_paused = true)]
 async fn the_end_of_an_old_lease_releases_no_key_of_the_next_one() {
     let server = FakeServer::default();
@@ -322,7 +332,7 @@ async fn the_end_of_an_old_lease_releases_no_key_of_the_next_one() {
     assert_eq!(reads(), before);
 }
 
-/// Otherwise, it could replace a newer value.
+/// If the change continued after its caller has dropped the future, it could overwrite a newer value.
 #[tokio::test(start_paused = true)]
 async fn a_change_that_waits_for_an_owner_ends_with_its_caller() {
     let server = FakeServer::default();
@@ -370,7 +380,8 @@ async fn a_change_that_is_applied_late_leaves_no_old_value_in_the_cache() {
     }
 }
 
-/// Otherwise, no other client could change the key until the lease ends.
+/// The read times out, but the server executes it later. If the client ignored that owner key, no other client could
+/// change the key until the client's lease ends.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_that_the_server_creates_after_an_error_is_released() {
     for is_next_read_lost in [false, true] {
@@ -390,7 +401,8 @@ async fn an_owner_key_that_the_server_creates_after_an_error_is_released() {
     }
 }
 
-/// The server creates the second one after the client has released the first one.
+/// Two reads time out, and the server executes each of them later. It creates the second owner key after the client has
+/// released the first one.
 #[tokio::test(start_paused = true)]
 async fn each_owner_key_that_the_server_creates_after_an_error_is_released() {
     let server = FakeServer::default();
@@ -408,14 +420,16 @@ async fn each_owner_key_that_the_server_creates_after_an_error_is_released() {
     }
 }
 
-/// Otherwise, another client could change the key while this client still returns the cached value.
+/// If the late deletion removed the new owner key, another client could change the key while this client still returns
+/// the cached value.
 #[tokio::test(start_paused = true)]
 async fn a_late_deletion_keeps_an_owner_key_that_was_created_since() {
     let server = FakeServer::default();
     let view = view(&server).await;
     view.get("a").await.expect("the server responds");
     sleep(millis(10)).await;
-    // The first deletion is applied after its time limit. The second one succeeds before that.
+    // The owner's first deletion of the owner key times out, and is applied after 20 seconds. Its retry succeeds before
+    // that.
     server.set_next_outcome("Txn", Outcome::Delay(millis(20_000)));
     let request = connect(&server).put("owners/a", "REVOKE").ignore_lease().await;
     request.expect("the owner key exists");
@@ -458,7 +472,8 @@ async fn a_key_is_owned_although_the_response_was_lost() {
     assert_eq!(reads(), before);
 }
 
-/// The next uncertain error must start another watch.
+/// A key is uncertain if a read has failed, but may still create the owner key. One task watches each key in
+/// `uncertain_keys`. If the task gives up, it must remove the key, so that the next such read starts another task.
 #[tokio::test(start_paused = true)]
 async fn an_uncertain_key_is_forgotten_after_a_permanent_error() {
     let server = FakeServer::default();
@@ -483,7 +498,8 @@ async fn the_watch_of_an_uncertain_key_ends_with_the_lease() {
     assert!(!keep_alive.is_alive());
 }
 
-/// The lease can be replaced while a change reads the owner keys.
+/// `revoke` records the owner keys that have the given lease as owned. But the view can replace that lease while a
+/// change reads the owner keys, and then does not own them. `owner_revision` is 0 for a key that is not owned.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_of_a_replaced_lease_is_not_recorded() {
     let server = FakeServer::default();

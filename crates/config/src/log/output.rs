@@ -29,7 +29,9 @@ enum Style {
     Plain(Format),
     /// The configured format, with control characters escaped for a terminal.
     Terminal(Format),
-    /// Readable sentences on a terminal. Info lines are omitted unless a log level was requested.
+    /// Short lines for people, used on a terminal if the format is `Auto`. Only warnings and errors are shown, except
+    /// for warnings about default settings. With `is_verbose`, which means that the user has set a log level, no line
+    /// is omitted.
     Readable { is_verbose: bool },
 }
 
@@ -39,8 +41,8 @@ pub(super) struct OpenOutput {
     style: Style,
 }
 
-/// Writes a line to all outputs, which contain the same lines in the same order. A terminal omits info lines and
-/// warnings about defaults, unless a log level was requested.
+/// Writes a line to all outputs. A lock ensures that all outputs receive concurrent lines in the same order. An output
+/// with [`Style::Readable`] can omit the line.
 pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     static ORDER: Mutex<()> = Mutex::new(());
     let now = Local::now().fixed_offset();
@@ -58,6 +60,7 @@ pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
 }
 
 impl OpenOutput {
+    /// Returns the line in this output's style, or `None` if the output omits the line.
     fn text(&self, line: &Line<'_>, now: &DateTime<FixedOffset>) -> Option<String> {
         Some(match self.style {
             Style::Plain(format) => line.text(format, now),
@@ -71,7 +74,8 @@ impl OpenOutput {
         })
     }
 
-    /// Writes a notice if this output shows readable sentences.
+    /// Writes a notice if this output has [`Style::Readable`]. A notice describes an event that other outputs receive
+    /// as log lines.
     pub(super) fn write_notice(&self, notice: &str) {
         if matches!(self.style, Style::Readable { .. }) {
             self.sink.write((readable::plain(notice) + "\n").as_bytes());
@@ -79,11 +83,11 @@ impl OpenOutput {
     }
 }
 
-/// An open output.
+/// The destination of an open output.
 pub(super) enum Sink {
     Stderr,
     Stdout,
-    /// The journal with this socket.
+    /// systemd's journal, with the path of its socket.
     Journal(PathBuf),
     File(File),
     RotatingFile(Mutex<RotatingFile>),
@@ -93,7 +97,8 @@ impl Sink {
     /// Writes a line in one piece. Errors are ignored, as they could not be logged either.
     pub(super) fn write(&self, line: &[u8]) {
         let written = match self {
-            // Compat: if the journal is unavailable, its lines go to stderr.
+            // Compat: if the journal is unavailable, its lines go to stderr. `log` calls this for the journal only
+            // after sending has failed.
             Self::Stderr | Self::Journal(_) => std::io::stderr().lock().write_all(line),
             Self::Stdout => {
                 let mut stdout = std::io::stdout().lock();

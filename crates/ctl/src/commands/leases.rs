@@ -17,7 +17,7 @@ fn parse_lease_id(word: &Word) -> Result<i64, Exit> {
 pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let ttl = one_argument(call, "lease grant command needs TTL argument")?;
     let seconds = parse_int(ttl, 10).or_else(|why| {
-        // Compat: etcdctl accepts seconds only.
+        // Compat: etcdctl accepts seconds only, so a duration such as `5m` is rejected under that name.
         let duration = str::from_utf8(ttl).ok().filter(|_| !is_etcd_program(call.program));
         let nanos = duration.and_then(|text| parse_duration(text).ok()).filter(|nanos| *nanos > 0);
         // Rounded up, so that the lease is not too short.
@@ -73,8 +73,9 @@ pub(crate) async fn keep_alive(call: &mut Call) -> Result<(), Exit> {
 /// The pause after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Renews a lease until it has expired or a renewal is rejected. If the cluster has no leader, this retries as long as
-/// the lease can exist.
+/// Renews a lease until the server no longer finds it, or a renewal fails. After an error with an unknown outcome, such
+/// as a timeout, retries until the TTL of the last successful renewal has passed. So the first renewal is not retried
+/// here.
 async fn renew_until_expired(call: &mut Call, client: &Client, id: i64) -> Result<(), Exit> {
     let mut expires_at = Instant::now();
     loop {
@@ -117,6 +118,7 @@ mod tests {
         let server = FakeServer::default();
         let renewed =
             |ttl| Outcome::message(&LeaseKeepAliveResponse { id: 7, ttl, ..Default::default() });
+        // `Ignore` causes the timeout. A TTL of 0 means that the lease no longer exists.
         for outcome in [renewed(60), Outcome::Ignore, renewed(60), renewed(0)] {
             server.set_next_outcome("LeaseKeepAlive", outcome);
         }
@@ -161,7 +163,8 @@ mod tests {
     async fn renewals_stop_when_the_lease_must_have_expired_or_the_server_rejects_them() {
         let renewed =
             Outcome::message(&LeaseKeepAliveResponse { id: 7, ttl: 20, ..Default::default() });
-        // The client waits 15 seconds for a response.
+        // The second renewal is sent after a third of the TTL of 20 seconds. If it is ignored, the client times out 15
+        // seconds later, when the TTL has passed. So neither outcome leads to a third renewal.
         for outcome in [Outcome::Ignore, Outcome::Fail(EtcdError::PermissionDenied)] {
             let server = FakeServer::default();
             server.set_next_outcome("LeaseKeepAlive", renewed.clone());

@@ -3,7 +3,7 @@
 /// Returns one line for each row. The first `numbers` columns are aligned to the right, and the others to the left.
 ///
 /// # Panics
-/// If the rows differ in their number of cells.
+/// If a row has fewer cells than the first row.
 pub(crate) fn align(rows: &[Vec<String>], numbers: usize) -> Vec<String> {
     let count = rows.first().map_or(0, Vec::len);
     let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);

@@ -1,4 +1,5 @@
-//! Keys and folders, and the changes of an undo.
+//! The output of `ls` and `search`, which list keys and folders, and of `undo`. A folder stands for all keys with a
+//! common prefix.
 
 use super::{Json, Printable, Rows, TextOutput, Value, align};
 use crate::key_text::key_text;
@@ -11,13 +12,14 @@ use api::quoratepb::{KeyEntry, UndoResponse};
 pub(crate) struct EntryList {
     pub(crate) header: Option<ResponseHeader>,
     pub(crate) entries: Vec<KeyEntry>,
-    /// Whether there are more entries than the limit.
+    /// Whether the request's limit has cut off further entries.
     pub(crate) more: bool,
 }
 
 const HEAD: [&str; 4] = ["keys", "size", "revision", "name"];
 
 impl EntryList {
+    /// Returns one row for each entry, with the columns of `HEAD`. Only a folder has a number of keys.
     fn cells(&self) -> Vec<Vec<String>> {
         let cells = |entry: &KeyEntry| {
             let name = key_text(&entry.key);
@@ -43,6 +45,7 @@ impl Printable for EntryList {
         }
         let head = HEAD.iter().map(|name| name.to_uppercase()).collect();
         let rows: Vec<Vec<String>> = std::iter::once(head).chain(self.cells()).collect();
+        // All columns except the name are aligned to the right.
         align(&rows, HEAD.len() - 1).iter().for_each(|line| out.line(format_args!("{line}")));
     }
 
@@ -63,8 +66,9 @@ impl Printable for EntryList {
 #[derive(Debug)]
 pub(crate) struct UndoneChanges {
     pub(crate) response: UndoResponse,
-    /// The restored revision.
+    /// The earlier revision to whose state the keys are reset.
     pub(crate) revision: i64,
+    /// Whether the changes were only computed, and not applied.
     pub(crate) dry_run: bool,
 }
 
@@ -75,6 +79,7 @@ impl Printable for UndoneChanges {
             let action = if change.deleted { "DELETE" } else { "PUT" };
             out.line(format_args!("{action:<7} {}", key_text(&change.key)));
         }
+        // The server limits the list of changes, but `puts` and `deletes` count all of them.
         let unlisted = puts + deletes - i64::try_from(changes.len()).unwrap_or(i64::MAX);
         if unlisted > 0 {
             out.line(format_args!("... and {unlisted} more keys"));

@@ -15,7 +15,7 @@ use net::boxed;
 use std::sync::Arc;
 
 impl Proxy {
-    /// Responds to a call.
+    /// Responds to a gRPC call or another HTTP request that has arrived at `port`.
     pub(super) async fn serve_call(
         self: Arc<Self>,
         request: Request<RecvStream>,
@@ -26,6 +26,9 @@ impl Proxy {
         let content_type = request.headers().get("content-type");
         let is_call =
             content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        // Pages are the proxy's own responses to `/health`, `/metrics` and the like; any other path gets an error.
+        // The proxy is exclusive if it has a namespace or caches keys (leasing). All access to keys must then pass
+        // through `self.keys`, so requests for a member's JSON gateway are not forwarded.
         let has_only_pages = port == Port::Metrics || (self.keys.is_exclusive() && !is_call);
         if has_only_pages || pages::PATHS.contains(&&*path) {
             let page = boxed(self.page(request.method(), &path)).await;
@@ -50,7 +53,8 @@ impl Proxy {
         } else if !self.keys.is_exclusive() || is_of_locks(&path) || is_of_cluster(&path) {
             call::forward(&self.members, request, to).await;
         } else {
-            // A member could give access to keys outside of the namespace, or change cached keys.
+            // The proxy is exclusive, and the method may access keys. If it were forwarded, the client could reach keys
+            // outside of the namespace, or change keys that the proxy has cached.
             messages::respond(to, Err(unknown_method(&path))).await;
         }
     }

@@ -1,8 +1,8 @@
 //! Implements the calls of the client API, with one file for each service.
 //!
-//! Each function checks the form of its request, passes it to the member, and completes the
-//! response header. The state machine (crate `apply`) implements the semantics of requests, and
-//! `call.rs` the checks that all calls need.
+//! Each function validates the fields of its request, passes the request to the member, and completes the response
+//! header. The state machine (crate `apply`) implements the semantics of requests. `call.rs` implements the checks that
+//! all calls need.
 //!
 //! `service.rs` calls these functions for gRPC and JSON requests, by the table in `dispatch.rs`.
 //! For the frequent calls, `fast_calls` calls `kv.rs`, `lease.rs` and `watch.rs` directly.
@@ -44,10 +44,11 @@ mod written_keys;
 use api::etcdserverpb::ResponseHeader;
 use server::{Headers, Server};
 
-/// Maximum additional length of a message beyond the largest request (etcd `grpcOverheadBytes`).
+/// Bytes by which a received gRPC message may exceed `--max-request-bytes` (etcd `grpcOverheadBytes`).
 pub const OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// Adds the ids and the term to a header from the state machine, which contains only the revision.
+/// Adds the cluster id, the member id and the raft term to a header from the state machine, which contains only the
+/// revision. A missing header is created with revision 0.
 pub(crate) fn complete_header(headers: &Headers, header: &mut Option<ResponseHeader>) {
     *header = Some(headers.at(header.as_ref().map_or(0, |header| header.revision)));
 }

@@ -2,9 +2,11 @@
 //! start, and only a part of the records is in memory. The `http2` crate requests one part after
 //! the other.
 //!
-//! Invariant: while a [`RangeMessage`] exists, its records stay readable. It is dropped after the last
-//! part was produced, or when the call ends. The share of the memory budget is kept until the last part
-//! was sent. Otherwise, clients that request many ranges and read none of them could exhaust the memory.
+//! Invariant: while a [`RangeMessage`] exists, its records stay readable. The message is dropped after the last part
+//! was produced, or when the call ends.
+//!
+//! Large responses reserve a share of the server's memory budget (`budget`). The share is kept until the last part was
+//! sent. Otherwise, clients that request many ranges and read none of them could exhaust the memory.
 
 use super::encode::{field_len, put_header, put_range_end, put_record};
 use crate::budget::{MemoryShare, RANGE_PART_BYTES};
@@ -32,7 +34,7 @@ pub(crate) struct RangeMessage {
     next_index: usize,
     /// The fields after the records.
     end: Vec<u8>,
-    /// `None` after the last part was produced, which then keeps the share.
+    /// The reserved memory. It is moved into the last part, and released when that part is dropped.
     share: Option<MemoryShare>,
 }
 
@@ -48,8 +50,8 @@ impl RangeMessage {
         Self { records, head, next_index: 0, end, share }
     }
 
-    /// Returns the length of the whole message. This must be called before the first part is
-    /// produced.
+    /// Returns the length of the whole message in bytes. This must be called before the first part is produced, which
+    /// empties `head`.
     pub(crate) fn len(&self) -> usize {
         self.head.len() + records_len(&self.records, 0..self.records.len()) + self.end.len()
     }
@@ -91,7 +93,7 @@ impl http2::Parts for RangeMessage {
     }
 }
 
-/// Returns the length of the whole message.
+/// Returns the same length as [`RangeMessage::len`], without creating the message.
 pub(crate) fn parts_len(range: &RangeInParts) -> usize {
     let RangeInParts { header, records, .. } = range;
     let (mut head, mut end) = (Vec::new(), Vec::new());
@@ -113,7 +115,8 @@ mod tests {
     use mvcc::{RangeQuery, Read as _};
     use std::sync::Arc;
 
-    /// A client can request a list, and read only its start.
+    /// A client can request a range, and never read the whole response. The unsent part must still count towards the
+    /// budget.
     #[tokio::test]
     async fn the_last_part_keeps_the_memory_until_it_is_sent() {
         let member = Member::start().await;
@@ -138,7 +141,8 @@ mod tests {
     async fn a_part_has_as_many_records_as_its_size_allows() {
         let _limit = RANGE_PART_BYTES.set(56);
         let member = Member::start().await;
-        // Each record has 13 bytes in addition to its value.
+        // Each record has 13 bytes in addition to its value. So `a` and `b` fill a part exactly, `c` and `d` exceed one
+        // by a byte, and `e` alone is larger than a part.
         for (key, len) in [("a", 10), ("b", 20), ("c", 11), ("d", 20), ("e", 90), ("f", 1)] {
             member.put(key, len).await;
         }

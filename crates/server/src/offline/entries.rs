@@ -1,5 +1,5 @@
-//! Determines which releases of etcd can apply an entry of the log. A member of an older release stops at an unknown
-//! entry, or misinterprets it. So an export and `quorateutl migrate` check the entries first.
+//! Determines which releases of etcd can apply an entry of the log. A member of an older release crashes at an unknown
+//! entry, or misinterprets it. So an export to etcd's format and `quorateutl migrate` check the entries first.
 //!
 //! Source: the options `etcd_version_field` in `api/etcdserverpb/raft_internal.proto` and
 //! `rpc.proto`.
@@ -18,7 +18,8 @@ pub(super) fn unknown_to(release: Version, entry: &Entry) -> Option<String> {
         return None;
     }
     let Ok(request) = InternalRaftRequest::decode(entry.data()) else {
-        // Releases before 3.6 can apply requests of the old API.
+        // Data that cannot be decoded is assumed to be a request of the v2 API, which only releases before 3.6 can
+        // apply.
         let has_old_api = release < V3_6;
         return (!has_old_api).then(|| "a request of etcd's old API (v2)".to_owned());
     };
@@ -34,7 +35,7 @@ pub(super) fn unknown_to(release: Version, entry: &Entry) -> Option<String> {
 }
 
 /// Returns the first release that knows all fields of an entry, according to the rules of etcd's tools. Returns `None`
-/// if all releases know them.
+/// if all releases know them, or if the entry does not contain an `InternalRaftRequest`.
 #[must_use]
 pub fn first_release(entry: &Entry) -> Option<Version> {
     let is_normal = entry.r#type() == EntryType::EntryNormal;
@@ -45,7 +46,8 @@ pub fn first_release(entry: &Entry) -> Option<Version> {
     fields(&request).into_iter().map(|(since, _)| since).chain(release_in_test).max()
 }
 
-/// Returns the fields of a request that not every release knows, with the first release that does.
+/// Returns the fields that are set in a request and that not every release knows, each with the first release that
+/// does.
 fn fields(request: &InternalRaftRequest) -> Vec<(Version, &'static str)> {
     let adds_hashed = |add: &api::etcdserverpb::AuthUserAddRequest| !add.hashed_password.is_empty();
     let changes_hashed = |change: &api::etcdserverpb::AuthUserChangePasswordRequest| {
@@ -128,7 +130,7 @@ mod tests {
         let test = DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
         request.downgrade_version_test = Some(test);
         assert_eq!(first(&request), Some(release(6)));
-        // etcd's tools use such an entry to request any release.
+        // Such an entry can require any release, even one that does not exist yet.
         let test = DowngradeVersionTestRequest { ver: "3.9.0".to_owned() };
         request.downgrade_version_test = Some(test);
         assert_eq!(first(&request), Some(release(9)));
@@ -139,7 +141,7 @@ mod tests {
 
     #[test]
     fn requests_of_the_old_api_are_for_old_servers() {
-        // Method and path, as etcd 3.5 encodes them.
+        // A v2 request with the method `PUT` and the path `/0/x`, as etcd 3.5 encodes it.
         let old = Entry { data: Some(b"\x12\x03PUT\x1a\x04/0/x"[..].into()), ..Entry::default() };
         assert_eq!(unknown_to(release(5), &old), None);
         assert!(unknown_to(release(6), &old).unwrap().contains("v2"));

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use vfs::{File, Fs as _, OpenMode, OsFs};
 
-/// The options of a restore. Texts have the format of the flags with the same names.
+/// The options of a restore. Strings have the format of the flags with the same names.
 #[derive(Debug, Clone)]
 pub struct Restore<'a> {
     /// The file that `etcdctl snapshot save` wrote, or a copy of a database.
@@ -32,7 +32,7 @@ pub struct Restore<'a> {
     pub wal_dir: Option<PathBuf>,
     /// The member's name.
     pub name: String,
-    /// All members.
+    /// The names and peer URLs of all members of the new cluster, as in `a=http://h1:2380,b=http://h2:2380`.
     pub initial_cluster: &'a str,
     /// Distinguishes clusters that have the same URLs.
     pub initial_cluster_token: String,
@@ -40,30 +40,32 @@ pub struct Restore<'a> {
     pub initial_advertise_peer_urls: &'a str,
     /// Whether to accept a file without a hash, or with a wrong one.
     pub skip_hash_check: bool,
-    /// Number by which the revision increases. The history before the new revision is then compacted, so that clients
-    /// with watches read all keys again. With 0, neither happens.
+    /// Number that is added to the snapshot's revision. The history before the new revision is then compacted, so that
+    /// clients with watches read all keys again. With 0, the revision and the history stay unchanged.
     pub bump_revision: u64,
 }
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredMember {
-    /// The member's id.
+    /// The member's id, in hexadecimal.
     pub member_id: String,
-    /// Revision of the keys.
+    /// The revision of the restored store, including [`Restore::bump_revision`].
     pub revision: i64,
     /// Number of members in the new cluster.
     pub members: usize,
 }
 
-/// The last revision with which a cluster can start. It leaves half of all revisions for later changes.
+/// The highest revision that [`Restore::bump_revision`] may lead to. It leaves half of all revisions for later changes.
 const REVISION_MAX: i64 = i64::MAX / 2;
 
 /// The first term of a new cluster.
 const FIRST_TERM: u64 = 1;
 
-/// Size in bytes of the hash that follows the database, whose size is a multiple of [`HASHED_UNIT`].
+/// Size in bytes of the SHA-256 hash that follows the database in a snapshot file.
 const HASH_BYTES: usize = 32;
+/// The size of a database is a multiple of this number of bytes. So the size of a file shows whether it ends with a
+/// hash.
 const HASHED_UNIT: u64 = 512;
 
 limits::limit! {
@@ -135,7 +137,8 @@ fn config(restore: &Restore<'_>) -> Result<Config, Fatal> {
     })
 }
 
-/// Checks that the snapshot file is complete and unchanged.
+/// Checks that the snapshot file is a database. Unless `skip_hash_check` is set, also checks that the file ends with a
+/// matching hash.
 fn check_file(
     restore: &Restore<'_>,
     report_progress: &mut ProgressCallback<'_>,
@@ -168,7 +171,7 @@ fn check_file(
     hash_error(path, report_progress)?.map_or(Ok(()), invalid)
 }
 
-/// Returns true if a snapshot file ends with its hash. A copy of a database has none.
+/// Returns true if the size of a snapshot file shows that it ends with a hash. A copy of a database has none.
 ///
 /// # Errors
 /// [`Fatal::Disk`].
@@ -231,6 +234,8 @@ struct RestoredDatabase<'a, R> {
 const KEY: &[u8] = b"key";
 
 impl<R: ReadAt> RestoredDatabase<'_, R> {
+    /// Emits all revisions of the bucket `key`, and sets `self.last`. With a bump, appends a record with the raised
+    /// revision.
     fn visit_keys(&mut self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
         let mut last = Revision::default();
         self.reader.visit(KEY, &mut |key, value| {
@@ -268,8 +273,8 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
         if bucket == Bucket::Meta {
             new_items.insert(b"consistent_index".to_vec(), self.index.to_be_bytes().to_vec());
             new_items.insert(b"term".to_vec(), FIRST_TERM.to_be_bytes().to_vec());
-            // Compat: `confState` stays as it was until the members change, as etcdutl leaves it. Otherwise
-            // members that were restored with different tools report different hashes.
+            // Compat: like etcdutl, keep the snapshot's `confState`, which is only replaced when the membership
+            // changes. Otherwise, members that were restored with different tools would report different hashes.
             if self.bump > 0 {
                 let last = RevisionKey::new(self.last, false).as_bytes().to_vec();
                 new_items.insert(b"scheduledCompactRev".to_vec(), last);
@@ -296,7 +301,8 @@ impl<R: ReadAt> Source for RestoredDatabase<'_, R> {
         let known = Bucket::ALL.into_iter().find(|bucket| bucket.name().as_bytes() == name);
         // Other tools may have added buckets, which are copied.
         let Some(bucket) = known else { return self.reader.visit(name, emit) };
-        // The buckets with members are replaced. The other known buckets are kept with changes.
+        // The old members and removed members are dropped. The other known buckets keep their items, except for those
+        // that `new_items` replaces.
         let is_kept = !matches!(bucket, Bucket::Members | Bucket::MembersRemoved)
             && self.reader.bucket(name)?.is_some();
         let mut items = BTreeMap::new();
@@ -320,7 +326,7 @@ mod tests {
     use mvcc::{RangeQuery, Read as _};
     use std::sync::Arc;
 
-    /// The buckets of a database, each with one item.
+    /// A database with one item in each bucket, as pairs of bucket name and key.
     struct Items(Vec<(&'static str, &'static str)>);
 
     impl Source for Items {
@@ -334,7 +340,7 @@ mod tests {
         }
     }
 
-    /// Writes a database without a hash, and restores it.
+    /// Writes a database without a hash, and restores it into `dir`. `options` can change the options of the restore.
     fn restore_database(
         dir: &Path,
         database: &mut impl Source,
@@ -405,7 +411,8 @@ mod tests {
     fn a_member_that_was_removed_before_the_backup_can_be_restored() {
         let new = InternalRaftRequest::default;
         let mut single = SingleMember::start(Config::default());
-        // The id of this member is computed from the same URL and token as that of the restored one.
+        // An id is computed from the peer URLs and the cluster token. Both equal those of the member that is restored
+        // below, so the backup lists the restored member's id as removed.
         let urls = vec!["http://localhost:1".to_owned()];
         let removed = member::Member::new("", urls, "etcd-cluster", None);
         let removed = member::Member { is_learner: true, ..removed };
@@ -489,6 +496,8 @@ mod tests {
         let _limit = HASH_CHUNK_BYTES.set(4);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("backup.db");
+        // Checks a file with `content` and the hash of `hashed`. Returns whether the check fails, and the progress
+        // reports.
         let check = |content: &[u8], hashed: &[u8]| {
             let hash = aws_lc_rs::digest::digest(&SHA256, hashed);
             std::fs::write(&path, [content, hash.as_ref()].concat()).expect("there is space");
@@ -507,6 +516,7 @@ mod tests {
 
     #[test]
     fn buckets_of_other_tools_are_restored() {
+        // The key of revision 2: the main revision in 8 bytes, `_`, and the sub revision in 8 bytes.
         let first_revision = "\0\0\0\0\0\0\0\u{2}_\0\0\0\0\0\0\0\0";
         let mut database = Items(vec![("key", first_revision), ("other", "item")]);
         let dir = tempfile::tempdir().expect("a temporary directory");

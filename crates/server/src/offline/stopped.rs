@@ -8,8 +8,8 @@ use apply::{Image, RestoredMachine};
 use bolt::{ItemCallback, Source};
 use std::path::Path;
 
-/// The data of a stopped member, in the form of the database that etcd would have in its place. Repairs are made only
-/// in memory.
+/// The data of a stopped member, as the buckets that etcd's database would contain. If the files need a repair, for
+/// example after a crash, the repair is made only in memory, and the files stay unchanged.
 #[derive(Debug)]
 pub struct StoppedMember {
     /// Keeps the store locked, so that no member can use it.

@@ -1,4 +1,4 @@
-//! Linearizable reads, and reads of the data that this member has.
+//! Linearizable reads, and serializable reads of this member's own data.
 
 use crate::requests::waiters::{Outcome, RequestKind, Waiter};
 use crate::shared::Shared;
@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 
 limits::limit! {
     /// Maximum number of election timeouts without a leader before streams that require a leader are closed, as in
-    /// etcd. Their clients then connect to another member, which costs more than to wait for an election.
+    /// etcd. A lower limit would make their clients connect to another member during a normal election, which costs
+    /// more than waiting.
     const LEADERLESS_TIMEOUTS_MAX: u32 = 3, least 1;
 }
 
@@ -34,8 +35,8 @@ impl Server {
         self.shared.confirm(waiter);
     }
 
-    /// Returns true if this member's state is always up to date, so that linearizable reads need not wait: this member
-    /// is the only one that acknowledges writes, and all acknowledged writes are visible.
+    /// Returns true if linearizable reads currently need not wait: this member is the leader and the only member,
+    /// without learners, and has applied all entries that other members could have committed before.
     #[must_use]
     pub fn is_single_voter_leader(&self) -> bool {
         self.shared.is_single_voter_leader()
@@ -66,7 +67,8 @@ impl Server {
         self.shared.leader_lost().await;
     }
 
-    /// Returns the current keys of this member.
+    /// Returns a view of the keys at the latest revision that this member has applied. The view can lag behind the
+    /// cluster, unless [`Server::linearizable`] was called first.
     #[must_use]
     pub fn view(&self) -> View {
         self.shared.views.latest()
@@ -116,14 +118,15 @@ mod tests {
         let single = SingleMember::start(Config { election_ticks: 20, ..Config::default() });
         let (shared, began) = (single.member.shared(), Instant::now());
         let interruptions = async {
+            // Each pair is a pause, and the id of the leader after the pause; 0 means no leader.
             for (seconds, lead) in [(5, 0), (3, 7), (10, 0)] {
                 sleep(Duration::from_secs(seconds)).await;
                 shared.lead.send_replace(lead);
             }
         };
         tokio::join!(shared.leader_lost(), interruptions);
-        // The first interruption takes 3 s, and the second one starts after 18 s. An election
-        // timeout is 2 s.
+        // An election timeout is 2 s, so the limit is 4 s. The first period without a leader takes only 3 s. The second
+        // one starts after 18 s.
         assert_eq!(began.elapsed(), Duration::from_secs(18 + 4));
     }
 }

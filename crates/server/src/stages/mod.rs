@@ -1,7 +1,8 @@
 //! The stages of a member, and the channels between them.
 //!
-//! The driver runs on the thread that exchanges messages with other members. The log, the apply stage, the store's writer
-//! and the watches each have a thread.
+//! A stage is a plain struct that does one step of a member's work. The driver runs raft, on the thread that exchanges
+//! messages with other members. The log, the apply stage, the store's writer and the watches each have a thread. The
+//! driver's thread can also run the log or the apply stage itself, if that is cheaper than waking their thread.
 //!
 //! ```text
 //!            inbox                 appends              acks
@@ -17,7 +18,8 @@
 //! - the driver of a member with peers never waits for another stage;
 //! - the log and the apply stage never wait for the driver, because the channel for their results has no limit;
 //! - a stage processes one batch after the other, whichever thread runs it;
-//! - any disk failure ends the member.
+//! - a failure to write new data to the log or the store stops the member. In contrast, a rewrite that reclaims space
+//!   in the store is retried if it cannot write its new file.
 
 pub(crate) mod apply;
 pub(crate) mod channels;

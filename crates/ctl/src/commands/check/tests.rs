@@ -1,4 +1,7 @@
-//! The report of `check perf`, and checks with few keys.
+//! Tests `check perf` and `check datascale`, with few keys and a fake server.
+//!
+//! `check_rate(call, rate, count, writers)` runs `check perf`, and `check_memory(call, count, writers)` runs `check
+//! datascale`. Both put `count` keys; `rate` is in puts per second.
 
 use super::*;
 use crate::testing::{Output, call};
@@ -11,6 +14,7 @@ use tokio::net::TcpListener;
 
 #[test]
 fn the_report_has_a_line_for_each_criterion() {
+    // Evaluates 20 puts at `rate` per second, against a target of 20. Their durations alternate between both `seconds`.
     let check = |rate: u32, seconds: [f64; 2], has_passed: bool, lines: [&str; 3]| {
         let durations = std::iter::repeat_n(seconds, 10).flatten().collect();
         let total = 20 * SECOND / rate;
@@ -55,6 +59,7 @@ async fn listen(server: &FakeServer, memory_usage: &'static [u64]) -> SocketAddr
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut first_byte = [0];
             stream.peek(&mut first_byte).await.expect("the client sends a request");
+            // A request for the metrics page starts with `GET`, and a gRPC connection with the HTTP/2 preface.
             if first_byte != *b"G" {
                 let mut served = server.open();
                 tokio::spawn(async move { copy_bidirectional(&mut stream, &mut served).await });
@@ -72,7 +77,7 @@ async fn listen(server: &FakeServer, memory_usage: &'static [u64]) -> SocketAddr
     address
 }
 
-/// Returns a call of `check` with these words, and its output.
+/// Returns a call of `check` with the subcommand and flags in `words`, and the call's output.
 fn check_call(words: &str, address: SocketAddr) -> (Call, Output) {
     call(&format!("check {words} --prefix p/ --endpoints {address}"))
 }
@@ -93,6 +98,7 @@ async fn a_check_deletes_its_keys_and_reports_the_used_memory() {
     );
     assert_eq!(output.text(), want);
     let puts: Vec<PutRequest> = server.requests("Put");
+    // Each key has the prefix `p/` and 512 further bytes.
     assert!(puts.iter().all(|put| put.key.len() == 514 && put.value.len() == 512));
     assert_eq!(puts.len(), 5);
     // The first revision is 1. The five puts, the deletion of their keys and this put add one each.
@@ -140,6 +146,7 @@ async fn a_check_fails_if_its_report_does() {
     let address = server.listen().await;
     for slow in [false, true] {
         if slow {
+            // The check fails if a request takes longer than 0.5 seconds.
             server.set_next_outcome("Put", fake_server::Outcome::Delay(SECOND * 3 / 5));
         }
         let (mut call, output) = check_call("perf", address);
@@ -161,7 +168,7 @@ async fn a_failed_cleanup_is_reported() {
     let _ = check_rate(&mut call, 1000, 2, 1).await;
     let error = "FAIL: Cleanup failed during key deletion: ERROR(etcdserver: mvcc: database space exceeded)\n";
     assert!(output.text().starts_with(error), "{}", output.text());
-    // The next check finds the keys.
+    // The keys were not deleted, so the next check rejects the prefix.
     let (mut call, _) = check_call("perf", address);
     let text = "prefix \"p/\" has keys. Delete with 'etcdctl del --prefix p/' first";
     assert_eq!(check_rate(&mut call, 1000, 2, 1).await, Err(Exit::invalid_input(text)));
@@ -183,7 +190,8 @@ async fn errors_of_the_metrics_page() {
         let result = metrics(&call).await.expect_err(&flags);
         assert!(result.contains(error), "{result}");
     }
-    // With TLS, the endpoint needs no scheme. The first listener still has the connection of the call that timed out.
+    // With TLS flags, an endpoint without a scheme uses HTTPS. This needs a new listener, because the first one would
+    // accept the connection of the call that timed out above.
     let (listener, address) = bind().await;
     let (call, _) = call(&format!(
         "check datascale --insecure-skip-tls-verify --insecure-transport=false --endpoints {address}"

@@ -1,4 +1,8 @@
 //! Batches, limits and clean-ups, which only matter with many leases or many timers.
+//!
+//! The helpers are in `../tests.rs`: `lease(id, ttl)` creates a lease, `s` and `ms` are times since the member became
+//! the leader, and `leader(true)` enables the feature gate `LeaseCheckpoint`. A new leader extends existing leases by
+//! `EXTENSION`, one second. The 9 in calls of `due` and `due_checkpoints` is a batch size that no test reaches.
 
 use super::*;
 
@@ -13,6 +17,7 @@ fn a_renewed_lease_expires_after_outdated_timers_were_removed() {
         expiry.grant(lease(id, 10), s(4));
         expiry.revoke(id);
     }
+    // At most twice the number of leases, plus `OUTDATED_TIMERS_MAX`.
     assert!(expiry.timers.len() <= 6 && expiry.checkpoint_timers.len() <= 6);
     assert_eq!(expiry.due_checkpoints(s(5), 9).len(), 1, "lease 2 is idle");
     assert_eq!(expiry.due(s(10), 9), [2]);
@@ -38,6 +43,7 @@ fn checkpoints_are_returned_in_batches() {
         let due = expiry.due_checkpoints(s(1), max);
         (due.into_iter().map(|(id, _)| id).collect::<Vec<_>>(), expiry.next_checkpoint())
     };
+    // All five checkpoints were due at 500 ms. `next_checkpoint` returns that time until the last one is taken.
     assert_eq!(batch(2), (vec![1, 2], Some(ms(500))));
     assert_eq!(batch(2), (vec![3, 4], Some(ms(500))));
     assert_eq!(batch(2), (vec![5], None));
@@ -52,7 +58,8 @@ fn rejected_checkpoints_are_due_again() {
     assert_eq!(expiry.due_checkpoints(s(2), 9).len(), 1);
 }
 
-/// With the feature gate, this lease has only one checkpoint.
+/// With the feature gate, a checkpoint is due every 300 seconds, so a lease of 400 seconds has only one. If it fails,
+/// it must be retried after `REVOKE_RETRY` (3 seconds), because the lease expires before the next interval ends.
 #[test]
 fn a_rejected_last_checkpoint_of_a_long_lease_is_due_again() {
     let mut expiry = leader(true);
@@ -77,7 +84,8 @@ fn expired_leases_have_no_checkpoints() {
     assert_eq!(expiry.due_checkpoints(s(301), 9), []);
 }
 
-/// A renewed lease is recorded when half of its time has passed, and then after half of the remaining time.
+/// The remaining time of a renewed lease is recorded when half of its TTL has passed without another renewal. Each
+/// further checkpoint follows after half of the remaining time, but after at least 500 ms.
 #[test]
 fn a_lease_that_becomes_idle_is_recorded_ever_more_often() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, []);
@@ -106,14 +114,18 @@ fn with_many_leases_a_new_leader_waits_for_renewals_before_it_records_remaining_
 fn the_spread_of_deadlines_is_not_added_again_by_the_next_leader() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10), lease(2, 10)]);
+    // The TTL of 10 seconds, 1 second of `EXTENSION`, and a delay of 2 seconds that spreads the deadlines.
     assert_eq!(expiry.remaining(2, s(0)), Ok(TimeToLive { granted: 10, remaining: 13 }));
-    // With many leases, remaining times are recorded after half of the time to live.
+    // With many leases, remaining times are recorded after half of the time to live. They must contain neither the
+    // extension nor the delay, so both leases have 5 seconds left.
     let recorded = expiry.due_checkpoints(s(5), 9);
     let next = Terms { current: 6, previous: 5 };
     let remaining = recorded.iter().map(|(_, remaining_ttl)| left_after(*remaining_ttl, next));
     assert_eq!(remaining.collect::<Vec<_>>(), [s(5), s(5)]);
 }
 
+/// At most two leases may expire per second. So the third lease of each group with equal TTLs is delayed by 1.5
+/// seconds.
 #[test]
 fn each_group_of_deadlines_is_spread_separately() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(2));
@@ -139,5 +151,7 @@ fn many_leases_keep_their_recorded_remaining_times() {
     expiry.load([1, 2].map(|id| Lease { id, ttl: 100, remaining_ttl: 10 }));
     expiry.promote(EXTENSION, s(0));
     let remaining = [1, 2].map(|id| expiry.remaining(id, s(0)).map(|time| time.remaining));
+    // The recorded 10 seconds and `EXTENSION`. Spreading delays lease 2 by 2 seconds, and does not restore its full
+    // TTL.
     assert_eq!(remaining, [Ok(11), Ok(13)]);
 }

@@ -1,8 +1,9 @@
-//! Tests which prefixes, bytes and operations are counted for a request.
+//! Tests which key prefix, bytes and keys the usage statistics count for a request.
 
 use super::*;
 use api::etcdserverpb::Compare;
 
+/// Returns a put with a value of `len` bytes.
 fn put(key: &'static str, len: usize) -> RequestOp {
     let (key, value) = (key.into(), vec![0; len].into());
     RequestOp { request: Some(Request::RequestPut(PutRequest { key, value, ..<_>::default() })) }
@@ -23,6 +24,8 @@ fn nested(success: Vec<RequestOp>) -> RequestOp {
     RequestOp { request: Some(Request::RequestTxn(txn)) }
 }
 
+/// The success branch is counted, or the failure branch if the success branch changes nothing. The expected values are
+/// the common prefix of the changed keys, and the bytes of the keys and values in puts.
 #[test]
 fn the_changes_of_a_transaction_are_those_of_one_branch() {
     let check = |success: Vec<RequestOp>, failure: Vec<RequestOp>, prefix, put_bytes| {
@@ -50,12 +53,14 @@ fn a_read_only_transaction_has_the_prefix_of_all_its_keys() {
 
 #[test]
 fn only_visited_keys_are_counted() {
+    // The range contains 1000 keys, and the response contains `records` of them.
     let check = |range: RangeRequest, records, visited| {
         assert_eq!(visited_keys(&range, records, 1000), visited, "{range:?}");
     };
     let all = || RangeRequest { key: "a".into(), range_end: "b".into(), ..<_>::default() };
     check(all(), 1000, 1000);
     check(RangeRequest { limit: 10, ..all() }, 10, 10);
+    // A filter must visit all keys, despite the limit.
     check(RangeRequest { limit: 10, min_mod_revision: 7, ..all() }, 10, 1000);
     check(RangeRequest { count_only: true, ..all() }, 0, 0);
 }

@@ -1,4 +1,5 @@
-//! Returns the revisions of a key with their values.
+//! Quorate's `History` call: returns one page of the revisions of a key, the newest first. Only revisions below
+//! `before` are included, unless `before` is 0.
 
 use super::{ReadResult, Reader, entries_max, signed};
 use crate::grpc::call::Call;
@@ -11,12 +12,12 @@ use mvcc::{Page, PageLimits, PastRevision, Read as _, View};
 use prost::Message as _;
 
 limits::limit! {
-    /// Bytes of a page of a history, unless it has a single revision. Most clients show a few values at once, and a
-    /// page with many large ones would take them long to receive.
+    /// Maximum size in bytes of a page of a history. A single larger revision gets a page of its own. Most clients show
+    /// a few values at once, and would wait long for a page with many large ones.
     pub(super) const HISTORY_PAGE_BYTES: u64 = 1 << 20, least 1;
 }
 
-/// The revisions on a page, if the client does not limit them.
+/// Maximum number of revisions on a page, if the request has no limit.
 const HISTORY_PAGE_REVISIONS: usize = 100;
 
 pub(crate) async fn history(
@@ -33,13 +34,15 @@ pub(crate) async fn history(
     let key_to_read = key.clone();
     let reading = reader.page(HISTORY_PAGE_BYTES.get(), move |view, bytes| {
         let page = view.revisions(&key_to_read, before, !keys_only, PageLimits { entries, bytes });
-        // If the page is larger than `bytes`, `Reader::page` reserves more memory, and calls this again.
+        // A single revision can exceed `bytes`, the reserved memory. Its value is then not read yet: `Reader::page`
+        // discards this result, reserves more memory, and calls this closure again.
         let reads_values = !keys_only && page.bytes <= bytes;
         let revisions =
             if reads_values { with_values(view, &page)? } else { without_values(&page) };
         Ok(((revisions, page.more), page.bytes))
     });
     let ReadResult { view, result: (revisions, more), bytes, share } = reading.await?;
+    // Add the read to the usage statistics.
     reader.count(&key, revisions.len() as u64, bytes);
     let header = Some(call.server().headers().at(view.revision()));
     let compact_revision = view.compact_revision().max(0);
@@ -47,7 +50,7 @@ pub(crate) async fn history(
     Ok(BudgetedResponse { response, share })
 }
 
-/// Returns the revisions with the data in the index.
+/// Returns the revisions without values and leases. This needs only the index, and reads no records.
 fn without_values(page: &Page<PastRevision>) -> Vec<Revision> {
     let revision = |PastRevision { entry, .. }: &PastRevision| Revision {
         kv: Some(KeyValue {

@@ -1,4 +1,4 @@
-//! The format of profiles: `profile.proto` of `github.com/google/pprof`, compressed with gzip.
+//! Encodes a CPU profile in the format of pprof: `profile.proto` of `github.com/google/pprof`, compressed with gzip.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -31,7 +31,8 @@ struct Profile {
     period: i64,
 }
 
-/// As in all messages below, strings are indexes into `string_table`.
+/// The type and the unit of a sample's value. Here and in the messages below, each string is stored as an index into
+/// `Profile::string_table`.
 #[derive(Clone, PartialEq, Message)]
 struct ValueType {
     #[prost(int64, tag = "1")]
@@ -42,7 +43,7 @@ struct ValueType {
 
 #[derive(Clone, PartialEq, Message)]
 struct Sample {
-    /// The innermost function first.
+    /// The call stack, with the innermost function first.
     #[prost(uint64, repeated, tag = "1")]
     location_id: Vec<u64>,
     #[prost(int64, repeated, tag = "2")]
@@ -119,15 +120,17 @@ impl StringTable {
     }
 }
 
-/// Encodes the samples that a profiler has collected in `time`.
+/// Encodes the samples that a profiler has collected during a run of length `time`.
 pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
     let mut strings = StringTable::default();
     // The format requires an empty string at the start of the table.
     strings.index_of("");
     let count = ValueType { kind: strings.index_of("samples"), unit: strings.index_of("count") };
     let cpu = ValueType { kind: strings.index_of("cpu"), unit: strings.index_of("nanoseconds") };
+    // Nanoseconds between two samples.
     let period = 1_000_000_000 / i64::from(report.timing.frequency.max(1));
     let thread = strings.index_of("thread");
+    // `Ids` starts at 0, but the format requires ids above 0. So 1 is added to each id below.
     let (mut location_ids, mut function_ids) = (Ids(HashMap::new()), Ids(HashMap::new()));
     let (mut location, mut function, mut sample) = (Vec::new(), Vec::new(), Vec::new());
     // Samples without a known function also used CPU time, so they are included. For example, a
@@ -137,6 +140,7 @@ pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
         let frames = if stack.frames.is_empty() { &unknown_frame[..] } else { &stack.frames };
         let mut location_id = Vec::with_capacity(frames.len());
         for frame in frames {
+            // A frame has several symbols if functions were inlined.
             let lines: Vec<Line> = frame
                 .iter()
                 .map(|symbol| {

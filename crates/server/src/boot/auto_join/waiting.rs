@@ -1,14 +1,14 @@
-//! Log lines of a member without data that waits for others.
+//! Logs why a member without data can neither join nor create a cluster yet (`--initial-cluster-state auto`).
 
 use super::replies::Obstacle;
 use std::time::Duration;
 use tokio::time::Instant;
 
 limits::limit! {
-    /// Time until a member without data logs again that it waits for the same reason.
+    /// Time after which a member without data repeats its log line, if the reason for waiting is still the same.
     const WAITING_LOG_PERIOD: Duration = Duration::from_secs(30), least Duration::from_secs(1);
-    /// Time without a leader after which a member without data reports that the cluster needs help. An election takes a
-    /// few seconds.
+    /// Time without a leader after which a member without data logs an error that asks the operator to act. Nothing is
+    /// logged earlier, because a normal election takes a few seconds.
     const NO_LEADER_TIME: Duration = Duration::from_secs(5), least Duration::from_millis(500);
 }
 
@@ -17,12 +17,12 @@ limits::limit! {
 pub(super) struct WaitingLog {
     /// The current reason, and the time of its first occurrence.
     current: Option<(String, Instant)>,
-    /// The time of the last line with the current reason.
+    /// The time of the last line with the current reason, or `None` if that reason was not logged yet.
     logged: Option<Instant>,
 }
 
 impl WaitingLog {
-    /// Records the result of a round.
+    /// Records why the latest round of requests to the other members has failed, and logs the reason if a line is due.
     pub(super) fn record(&mut self, obstacle: &Obstacle) {
         let (reason, details) = match obstacle {
             Obstacle::NoLeader { .. } => ("the cluster has no leader", ""),

@@ -1,4 +1,5 @@
-//! Tests with mocks of other members.
+//! Tests the requests that a member without data sends before its first start. The other members are mocks. Unless a
+//! test sets another name, the starting member is `a`.
 
 use super::*;
 use crate::peer_api::mock::{MockMember, json_of};
@@ -9,7 +10,7 @@ use tokio::net::TcpListener;
 
 const VERSIONS: &str = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0"}"#;
 
-/// Replies like a member that knows these members.
+/// Replies to `/version` with [`VERSIONS`], and to any other path with the JSON list `members`. The cluster id is 0xc1.
 async fn serve(listener: TcpListener, members: String) {
     while let Ok((mut stream, _)) = listener.accept().await {
         let mut request = vec![0; 4096];
@@ -22,7 +23,8 @@ async fn serve(listener: TcpListener, members: String) {
     }
 }
 
-/// Lets member a join the members b and c. Each of them also reports the members in its element of `replies`.
+/// Lets member `a`, with the peer URL `http://h:1`, join the members `b` and `c`. Both reply with a list of `b` and
+/// `c`, followed by their element of `replies`: either a comma and the JSON of `a`, or nothing if they do not know `a`.
 async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
     let mut listeners = Vec::new();
     for _ in replies {
@@ -49,12 +51,14 @@ async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
 async fn one_matching_reply_is_enough_to_join() {
     let active = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a","clientURLs":["http://h:9"]}"#;
     let [added, replaced] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
+    // Member 7 has replaced member 5. A lagging member lists no member with this URL, or still lists member 5.
     for lagging in ["", active] {
         let joined = join([lagging, &replaced]).await.expect("one reply matches");
         assert_eq!((joined.id, joined.cluster_id), (7, 0xc1));
     }
     let unknown = join(["", ""]).await.expect_err("no reply matches").to_string();
     assert!(unknown.contains("member count is unequal"), "{unknown}");
+    // The id is rejected if any reply shows that a member with this id has started before.
     let without_client_urls = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a"}"#;
     for replies in [[active, &added], [&added, active], [without_client_urls, &added]] {
         let error = join(replies).await.expect_err("its disk was emptied");
@@ -68,7 +72,7 @@ async fn a_member_does_not_join_while_the_others_report_different_ids() {
         JOIN_RETRY_TIME.set(Duration::from_millis(1)),
         FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20)),
     );
-    // The first member with these URLs has never started, and was replaced.
+    // Member 5 has never started, and member 7 with the same URL has replaced it. So both replies match the flags.
     let [replaced, added] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
     for replies in [[&*replaced, &*added], [&*added, &*replaced]] {
         let error = join(replies).await.expect_err("one member lags behind").to_string();
@@ -82,7 +86,7 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
     let time = Duration::from_secs(20);
     let _limits = (JOIN_RETRY_TIME.set(time), FOUNDERS_REPLY_TIMEOUT.set(time));
     let urls = Arc::<Mutex<Vec<String>>>::default();
-    // The first reply of one member contains the removed member with the same URL.
+    // The first reply of the lagging member still lists the removed member 5, which has the same URL as member 7.
     let others = [true, false].map(|is_lagging| {
         let (urls, mut requests) = (Arc::clone(&urls), 0);
         MockMember::start(move |path, _| {
@@ -103,6 +107,8 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
     assert_eq!(joined.expect("the second replies match").id, 7);
 }
 
+/// Published client URLs normally show that a member has started before. For a member that has none, the cluster's
+/// version shows it: the version stays 3.0.0 until all initial members have started.
 #[tokio::test]
 async fn an_initial_member_without_client_urls_does_not_return_without_its_data() {
     let _limit = FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20));
@@ -146,6 +152,7 @@ fn member(id: u64, url: &str) -> Member {
 
 #[tokio::test]
 async fn errors_name_the_members_without_a_usable_reply() {
+    // The mocks reply with an empty list, with JSON that is not a list, and with status 500.
     let [joining, invalid, down] = [&b"[]"[..], b"{}", b""].map(|body| {
         MockMember::start(move |_, _| (if body.is_empty() { 500 } else { 200 }, body.to_vec()))
     });
@@ -185,6 +192,7 @@ async fn members_that_do_not_reply_are_asked_again_if_no_reply_matches() {
     assert_eq!(joined.expect("the second reply matches").id, 5);
 }
 
+/// One reply does not match the flags, and another member has not replied. `Ok(None)` requests another round.
 #[test]
 fn requests_are_repeated_until_the_limit() {
     let _limit = JOIN_RETRY_TIME.set(Duration::from_millis(700));
@@ -206,7 +214,7 @@ fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
         joined.map(|joined| joined.id).map_err(|error| error.to_string())
     };
     let own = member::SERVER_VERSION;
-    // A cluster's version has no patch number, and that of the server may be higher.
+    // Only the major and minor numbers are compared, so a higher patch number is accepted.
     let newer = Version { minor: own.minor + 1, patch: 0, ..own };
     assert_eq!(error("a", Version { patch: own.patch + 1, ..own }), Ok(5));
     let text = error("a", newer).expect_err("the cluster is newer");
@@ -241,13 +249,14 @@ fn members_are_matched_by_their_urls() {
     let others = [member(7, "http://h:2"), member(5, "http://h:3")];
     let unmatched = matched(&others).unwrap_err().to_string();
     assert!(unmatched.contains("unmatched member while checking PeerURLs"), "{unmatched}");
+    // `a` and `c` match by the text of their URLs. Only `b` needs a lookup, and only member 5 remains for it.
     let initial = InitialCluster::parse("a=http://x:1,b=http://y:1,c=http://z:1").unwrap();
     let members =
         [member(5, "http://10.0.0.1:1"), member(7, "http://z:1"), member(9, "http://x:1")];
     let matcher = PeerUrlMatcher::with_lookup(|_| vec![[10, 0, 0, 1].into()]);
     let matched = match_by_urls(&initial, &members, matcher).unwrap();
     assert_eq!(matched, [("a", 9), ("b", 5), ("c", 7)]);
-    // It is unknown which of two members with the same address is meant.
+    // Ambiguous lookups fail: first, `b` could be member 5 or 7; then, both `b` and `c` would be member 5.
     for urls in [["http://10.0.0.1:1", "http://w:1"], ["http://10.0.0.1:1", "http://10.0.0.2:1"]] {
         let members = [member(5, urls[0]), member(7, urls[1]), member(9, "http://x:1")];
         let matcher = PeerUrlMatcher::with_lookup(|_| vec![[10, 0, 0, 1].into()]);

@@ -31,7 +31,7 @@ impl Driver {
         self.applied
     }
 
-    /// Returns the term of an entry, if it is known.
+    /// Returns the term of the entry at `index`, or `None` if raft's log does not know that index.
     pub(crate) fn log_term(&self, index: u64) -> Option<u64> {
         self.raw.term(index)
     }

@@ -1,4 +1,5 @@
-//! A stream of the watch stage, with a store that the test changes.
+//! Tests the responses on one watch stream. The tests change a store directly, and run the watch stage on their own
+//! thread.
 
 mod model;
 mod watchers;
@@ -45,7 +46,7 @@ impl WatchOutbox for Pausing {
     }
 }
 
-/// A watch stage with stream 1, and its store.
+/// A watch stage with one open stream, whose id is 1, and the store that the stage reads.
 struct Watching {
     stage: HubStage,
     changes: ChangesSender,
@@ -75,7 +76,8 @@ impl Watching {
         assert_eq!(self.responses(), ["created"]);
     }
 
-    /// Runs a transaction, and does not send its changes to the watch stage.
+    /// Runs a transaction, and does not send its changes to the watch stage. `puts` has keys and the sizes of their
+    /// values in bytes.
     fn write(&mut self, puts: &[(&'static str, usize)]) -> Changes {
         let mut txn = self.mvcc.begin(&mut self.store);
         for (key, bytes) in puts {
@@ -86,6 +88,7 @@ impl Watching {
         changes
     }
 
+    /// Commits the finished transaction as the next raft entry, in term 1, and makes it visible to readers.
     fn publish(&mut self) {
         self.store.commit(self.store.consistent_index() + 1, 1);
         self.mvcc.publish();
@@ -104,6 +107,7 @@ impl Watching {
         self.send(changes);
     }
 
+    /// Sends changes to the watch stage, with a compact revision of 0.
     fn send(&self, changes: Changes) {
         self.changes.send(vec![Arc::new(changes)], 0, || self.stage.views.latest());
     }
@@ -122,6 +126,7 @@ impl Watching {
         std::mem::take(&mut *self.client.0.lock().expect("the lock is not poisoned"))
     }
 
+    /// Like `items`, but returns only the type of each response.
     fn responses(&mut self) -> Vec<&'static str> {
         let name = |item| match item {
             WatchItem::Created { .. } => "created",
@@ -158,6 +163,7 @@ fn progress_is_sent_after_a_period_without_events() {
     }
 }
 
+/// The stage receives no changes for the revisions in a snapshot, only `replaced`. It must read them from the store.
 #[test]
 fn events_of_an_installed_snapshot_are_sent() {
     let mut watching = Watching::start();
@@ -171,8 +177,9 @@ fn events_of_an_installed_snapshot_are_sent() {
     assert_eq!(watching.responses(), ["events"]);
 }
 
-/// The stage starts with the published state, and then receives the report of an earlier snapshot. A client that receives an
-/// earlier revision would receive the events after it again when it reconnects.
+/// The stage starts at the store's latest revision, and then receives a delayed report of a snapshot with an earlier
+/// revision. A progress notification must not contain that earlier revision: the client would resume its watch there
+/// after a reconnect, and receive events twice.
 #[test]
 fn progress_does_not_return_to_the_revision_of_a_snapshot() {
     let mut watching = Watching::start();
@@ -190,7 +197,7 @@ fn progress_does_not_return_to_the_revision_of_a_snapshot() {
     );
 }
 
-/// Otherwise, the client would wait forever for events that the member cannot send.
+/// If the watch stayed open, the client would wait forever for events that the member cannot send.
 #[test]
 fn a_watch_ends_if_its_past_events_cannot_be_read() {
     let mut single = SingleMember::start_with_unreadable_store();
@@ -228,8 +235,9 @@ fn a_watcher_that_a_compaction_has_canceled_keeps_its_id_until_its_client_cancel
     assert_eq!(request(create()), ["created", "canceled"]);
 }
 
-/// Returns the number of events in each response to a watcher of all keys that starts at the first revision. Each
-/// transaction puts as many keys as `transactions` says, with values of different lengths.
+/// Returns the number of events in each response to a watcher of all keys that starts at the first change, revision 2.
+/// `transactions` has the number of puts in each transaction. The values of the transactions have 0, 500, 20, 3000 and
+/// 1 bytes, in this order.
 fn past_events(transactions: &[usize]) -> Vec<usize> {
     let mut watching = Watching::start();
     for (count, bytes) in transactions.iter().zip([0, 500, 20, 3000, 1]) {
@@ -258,6 +266,7 @@ fn no_event_is_lost_if_both_limits_of_a_response_are_exceeded() {
 
 #[test]
 fn a_watcher_that_lags_receives_a_number_of_bytes_at_once() {
+    // Returns the bytes that these transactions count towards the limit, with the same values as in `past_events`.
     let bytes = |transactions: &[usize]| {
         let mut watching = Watching::start();
         for (count, bytes) in transactions.iter().zip([0, 500, 20]) {
@@ -271,6 +280,7 @@ fn a_watcher_that_lags_receives_a_number_of_bytes_at_once() {
         });
         lengths.sum::<u64>()
     };
+    // A response ends with the first transaction that exceeds the limit.
     let two = bytes(&[1, 3]);
     let _limit = WATCH_CATCH_UP_BYTES.set(two);
     assert_eq!(past_events(&[1, 3, 2, 1]), [6, 1], "the third transaction exceeds the limit");
@@ -307,7 +317,8 @@ fn responses_wait_until_the_client_reads() {
     assert_eq!((received(), hub.blocked.len()), (2, 0));
 }
 
-/// As in etcd, where the requests themselves wait. Clients create thousands of watchers again after a lost connection.
+/// Responses to requests are never dropped, however many wait. etcd loses none either, because it delays the requests
+/// instead. This matters because clients recreate thousands of watchers at once after a lost connection.
 #[test]
 fn a_client_that_reads_late_receives_the_responses_to_all_its_requests() {
     const WATCHERS: i64 = 5000;
