@@ -1,12 +1,14 @@
 //! Decodes the requests in normal log entries, and checks them before they enter the log.
 //!
-//! An entry that a member cannot decode stops the member, also after a restart. So this decoder
-//! accepts every entry that a member of any etcd release accepts. The protobuf library is stricter:
+//! An entry that a member cannot decode stops the member, also after a restart. So this decoder accepts the entries
+//! that a member of any etcd release accepts, except for transactions that are nested deeper than `TXN_DEPTH_MAX`. The
+//! protobuf library is stricter in two cases, for which this module has fallbacks:
 //!
-//! - It rejects messages that are nested more than 100 levels deep. etcd allows as many levels as a
-//!   transaction may have operations.
-//! - It rejects names that are not valid UTF-8. Members before etcd 3.7 accept them. Compat: etcd 3.7
-//!   stops at such an entry.
+//! - The library rejects messages that are nested more than 100 levels deep, which are about 50 transactions. etcd
+//!   allows about as many levels of transactions as its `--max-txn-ops`.
+//! - The library rejects names of users, roles and members that are not valid UTF-8. Members before etcd 3.7 accept
+//!   them. So in a decoded request, each invalid byte is escaped as a character: 0xF6 becomes U+10FFF6 (`names.rs`).
+//!   Encoding restores the bytes. Compat: a member of etcd 3.7 exits at such an entry; this member applies it.
 
 mod names;
 
@@ -20,8 +22,8 @@ use member::Version;
 use prost::{DecodeError, Message};
 use raftpb::{ConfChange, Entry, EntryType};
 
-/// Maximum depth of nested transactions that can be applied. etcd accepts 128 by
-/// default. Each level takes up to 7 KiB of the stack in a debug build.
+/// Maximum depth of nested transactions that can be applied. etcd only commits deeper ones if its `--max-txn-ops` is
+/// at least this number; the default is 128. Each level takes up to 7 KiB of the stack in a debug build.
 const TXN_DEPTH_MAX: usize = 200;
 
 /// The reason why an entry cannot be applied by this version.
@@ -47,13 +49,14 @@ pub enum EntryError {
 /// The largest entry that [`is_quick`] accepts.
 const QUICK_BYTES_MAX: usize = 64 << 10;
 
-/// The first byte of an encoded request with a put: the tag of field 4. All fields before it are unset.
+/// The first byte of an encoded request with a put: the tag of field 4. Fields are encoded in the order of their
+/// numbers, and this member sets none of the fields 1 to 3 in such a request.
 const PUT_TAG: u8 = 4 << 3 | 2;
 /// The first byte of an encoded request with a transaction: the tag of field 6.
 const TXN_TAG: u8 = 6 << 3 | 2;
 
-/// Returns true if an entry certainly takes only microseconds to apply: a put, or a small transaction that accesses
-/// single keys.
+/// Returns true if an entry certainly takes only microseconds to apply: a small put, or a small transaction that
+/// accesses single keys. The driver can then apply the entry on its own thread, without delaying raft's messages.
 #[must_use]
 pub fn is_quick(data: &[u8]) -> bool {
     let is_single = |op: &RequestOp| match &op.request {
@@ -118,7 +121,7 @@ pub fn check_new_name(request: &InternalRaftRequest) -> Result<(), api::Error> {
     user.or(role).map_or(Ok(()), |name| auth::check_name_length(name))
 }
 
-/// The database in a backup or snapshot must be able to contain each name.
+/// Names of users and roles are keys in the bbolt database of a backup or snapshot, so each must fit into such a key.
 const _: () = assert!(auth::NAME_BYTES_MAX == bolt::KEY_BYTES_MAX);
 
 /// Decodes the payload of a normal entry. Falls back to the decoders of this crate if the protobuf library rejects a
@@ -126,10 +129,11 @@ const _: () = assert!(auth::NAME_BYTES_MAX == bolt::KEY_BYTES_MAX);
 pub(crate) fn decode(data: &Bytes) -> Result<InternalRaftRequest, EntryError> {
     let error = match InternalRaftRequest::decode(data.clone()) {
         Ok(request) => return Ok(request),
-        // The callers have another decoder for these requests.
+        // A request of etcd's v2 API needs no fallback: the callers pass it to `v2_requests`.
         Err(error) if v2_requests::is_v2_request(data) => return Err(error.into()),
         Err(error) => error,
     };
+    // Replace the bytes of names that are not valid UTF-8, so that the library accepts the names.
     let Some(data) = names::escape(data).map(Bytes::from) else { return Err(error.into()) };
     let error = match InternalRaftRequest::decode(data.clone()) {
         Ok(request) => return Ok(request),
@@ -158,8 +162,10 @@ pub fn request_id(data: &Bytes) -> u64 {
 pub fn encode_request(request: &InternalRaftRequest) -> Bytes {
     let data = request.encode_to_vec();
     let user = request.header.as_ref().map_or("", |header| &header.username);
-    let has_names = !user.is_ascii() || needs_admin(request) || reads_users(request);
-    let encoded = if has_names { names::unescape(&data) } else { None };
+    // Searching for escaped names costs a copy, so most requests skip it. This member only proposes such names in the
+    // header, and in requests about users and roles, which `needs_admin` and `reads_users` together cover.
+    let may_have_names = !user.is_ascii() || needs_admin(request) || reads_users(request);
+    let encoded = if may_have_names { names::unescape(&data) } else { None };
     encoded.unwrap_or(data).into()
 }
 
@@ -185,7 +191,7 @@ struct ShallowTxn {
     failure: Vec<Bytes>,
 }
 
-/// An operation, of which only a nested transaction is decoded.
+/// An operation of a transaction. `txn` has its bytes if it is a nested transaction, and is `None` otherwise.
 #[derive(Clone, PartialEq, Message)]
 struct ShallowOp {
     #[prost(bytes = "bytes", optional, tag = "4")]
@@ -334,6 +340,8 @@ mod tests {
         }
     }
 
+    /// A name that is too long for bbolt cannot be proposed, but is applied if it is already committed. The exception
+    /// is a name above 65,535 bytes, the longest key of the store: that request fails, and the member continues.
     #[test]
     fn long_names_are_only_rejected_before_they_are_committed() {
         let requests = |length| {
@@ -344,7 +352,6 @@ mod tests {
             let add = AuthRoleAddRequest { name };
             [user, InternalRaftRequest { auth_role_add: Some(add), ..<_>::default() }]
         };
-        // The last length is that of a name that would stop each member that stores it.
         for (length, can_be_proposed, can_be_applied) in [
             (32_768, true, true),
             (32_769, false, true),
@@ -355,8 +362,8 @@ mod tests {
                 let entry = entry(EntryType::EntryNormal, request.encode_to_vec());
                 let expected = if can_be_proposed { Ok(()) } else { Err(EntryError::LongName) };
                 assert_eq!(check_entry(&entry), expected, "{length}");
-                // A member of an earlier release can have committed the entry, and increased its
-                // auth revision.
+                // A member of an earlier Quorate release can have applied the entry, and increased its auth revision.
+                // This member must have the same result.
                 let mut machine = machine();
                 let reply = machine.apply_request(&request).reply;
                 assert_eq!(reply.is_ok(), can_be_applied, "{length}: {reply:?}");
@@ -479,6 +486,7 @@ mod tests {
         ];
         for request in requests {
             let encoded = encode_request(&request);
+            // The escaped name would start with 0xf4, the first byte of U+10FFFF in UTF-8.
             assert!(encoded.contains(&0xff) && !encoded.contains(&0xf4), "{request:?}");
             assert_eq!(decode(&encoded), Ok(request));
         }

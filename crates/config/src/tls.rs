@@ -1,7 +1,8 @@
 //! Checks the TLS flags of the client ports and the peer ports.
 //!
-//! Error messages are etcd's (`embed/config.go: Validate`, `embed/etcd.go`, `client/pkg/transport`). The files are not
-//! read here.
+//! Error messages are etcd's (`embed/config.go: Validate`, `embed/etcd.go`, `client/pkg/transport`). So is the phase of
+//! each error, which determines the exit code and the output: etcd detects a `verification_error` while it verifies its
+//! flags, and a `start_error` while it starts the server. The files are not read here.
 
 use super::error::{ConfigError, start_error, verification_error};
 use super::raw_settings::RawSettings;
@@ -10,7 +11,7 @@ use super::values::{Url, convert, number};
 use net::{SocketOptions, TlsOptions, Version};
 use std::path::PathBuf;
 
-/// The TLS settings and the socket options.
+/// The settings of the client ports and the peer ports: TLS, and also the options of their sockets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
     /// The TLS settings of the client ports.
@@ -36,6 +37,8 @@ pub(super) fn tls(
     let common = common_options(raw)?;
     let path = |name| Some(raw.get(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     let on = |name| raw.get(name) == "true";
+    // `client` is for the client ports, and `peer` for the peer ports. In both, `client_cert_file` is the certificate
+    // that this server presents when it opens a connection itself, as a TLS client.
     let client = TlsOptions {
         cert_file: path(Flag::CertFile),
         key_file: path(Flag::KeyFile),
@@ -63,6 +66,7 @@ pub(super) fn tls(
     };
     let (client_auto, peer_auto) = (on(Flag::AutoTls), on(Flag::PeerAutoTls));
     for url in client_urls.iter().filter(|url| url.address.secure) {
+        // `is_empty` means that neither a certificate nor a key is configured.
         if client.is_empty() && !client_auto {
             let reason = format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {} with HTTPS scheme",
@@ -70,7 +74,8 @@ pub(super) fn tls(
             );
             return Err(start_error(Flag::ListenClientUrls, &reason));
         }
-        client.check().map_err(|wrong| start_error(Flag::CertFile, &wrong.to_string()))?;
+        // Compat: this check is in the loop, so that it is skipped if no client URL has TLS.
+        client.check().map_err(|error| start_error(Flag::CertFile, &error.to_string()))?;
     }
     for url in peer_urls.iter().filter(|url| url.address.secure) {
         if peer.is_empty() && !peer_auto {
@@ -82,7 +87,7 @@ pub(super) fn tls(
         }
     }
     // Connections to other members also use these settings, so they are checked even if no URL has TLS.
-    peer.check().map_err(|wrong| start_error(Flag::PeerCertFile, &wrong.to_string()))?;
+    peer.check().map_err(|error| start_error(Flag::PeerCertFile, &error.to_string()))?;
     Ok(Tls {
         client,
         peer,
@@ -102,13 +107,14 @@ fn common_options(raw: &RawSettings) -> Result<TlsOptions, ConfigError> {
         return Err(verification_error(Flag::CipherSuites, reason));
     }
     let options = TlsOptions { cipher_suites, min_version, max_version, ..TlsOptions::default() };
-    options.check().map_err(|wrong| start_error(Flag::CipherSuites, &wrong.to_string()))?;
+    options.check().map_err(|error| start_error(Flag::CipherSuites, &error.to_string()))?;
     Ok(options)
 }
 
 fn self_signed_years(raw: &RawSettings) -> Result<u32, ConfigError> {
     let flag = Flag::SelfSignedCertValidity;
-    match (convert(flag, number(raw, flag)?)?, raw.file()) {
+    let years: u32 = convert(flag, number(raw, flag)?)?;
+    match (years, raw.file()) {
         // Compat: in a configuration file, 0 means 1.
         (0, Some(_)) => Ok(1),
         (years, _) => Ok(years),
@@ -118,7 +124,7 @@ fn self_signed_years(raw: &RawSettings) -> Result<u32, ConfigError> {
 fn versions(raw: &RawSettings) -> Result<(Version, Option<Version>), ConfigError> {
     let version = |name| {
         let parsed = Version::parse(&raw.get(name).to_ascii_uppercase());
-        // The second call returns the error, which contains the value as the user has typed it.
+        // An invalid value is parsed again, only so that the error shows it as it was typed, and not in upper case.
         parsed
             .or_else(|_| Version::parse(raw.get(name)))
             .map_err(|reason| verification_error(name, &reason))
@@ -173,15 +179,15 @@ mod tests {
         assert_eq!(tls.self_signed_years, 3);
         let auto = checked(&format!("{SECURE} --auto-tls --peer-auto-tls")).expect("no files");
         assert!(auto.tls.client_auto && auto.tls.peer_auto);
-        // Compat: without a URL that has TLS, the certificate files are not checked.
+        // Compat: if no client URL has TLS, the certificate flags of the client ports are not checked.
         checked("--key-file=k").expect("a key alone, and no TLS");
     }
 
     #[test]
     fn invalid_values_have_etcds_errors() {
         let check = |line: &str, want: &str| {
-            let told = checked(line).expect_err(line).to_string();
-            assert!(told.contains(want), "{line}: {told}");
+            let error = checked(line).expect_err(line).to_string();
+            assert!(error.contains(want), "{line}: {error}");
         };
         check(
             SECURE,

@@ -2,22 +2,24 @@
 //! and checkpointed leases. Only the leader's [`Expiry`] measures time. The current time is an argument: the time since
 //! any fixed moment.
 //!
-//! Each lease has one timer in a min-heap. A renewal only changes the deadline, and not the timer. If a timer fires
-//! before the deadline, it is set again. So a renewal costs one hash lookup, and a lease costs one heap operation per
-//! time to live, however often it is renewed. Timers of revoked leases remain in the heap until they fire, or until
-//! they are more than half of it.
+//! Each lease has one timer in a min-heap. A renewal only changes the deadline; a timer that fires before it is set
+//! again. So a renewal costs one hash lookup, and a lease one heap operation per time to live, however often it is
+//! renewed. Timers of revoked leases remain in the heap until they fire, or until they are more than half of it.
 //!
 //! A hierarchical timer wheel would set a timer in constant time. But the heap's logarithmic cost is small
-//! (`benches/expiry.rs`), it has no problem with times to live from 2 seconds to 285 years, and it returns the leases
-//! in the order of their deadlines.
+//! (`benches/expiry.rs`), it supports times to live from 2 seconds to 285 years, and it returns the timers in order.
 //!
-//! A leader also records the remaining time of idle leases for its successor, in term checkpoints
-//! (`term_checkpoint.rs`). A lease that was not renewed since the start of the term is recorded after 0.5, 1, 2, 4
-//! seconds and so on. Any other lease is recorded if half of its time has passed without a renewal. So clients that
-//! renew in time cause no such records, except after a change of leader.
+//! Renewals are not in the log, so a new leader gives a lease its full time again, unless the log has a checkpoint with
+//! the lease's remaining time. The sign of a checkpoint's `remaining_ttl` shows its kind, and 0 removes a checkpoint:
 //!
-//! [`Expiry::due`] returns expired leases, and the caller revokes them through the log. A lease that is not revoked is
-//! returned again some time later. Source: etcd `server/lease/lessor.go`.
+//! - Positive: etcd's checkpoint, in seconds, for long leases with [`Options::checkpoints`]. Valid for all leaders.
+//! - Negative: a term checkpoint (`term_checkpoint.rs`), for all other leases. It encodes a term and a time, and is
+//!   only valid for the next leader after that term. A lease that was not renewed in this term gets one 0.5, 1, 2, 4
+//!   seconds and so on after the term's start; among many leases, not before half of its time. Any other lease gets one
+//!   after half of its time without a renewal. So clients that renew in time cause none, except after an election.
+//!
+//! No lease is removed by itself: [`Expiry::due`] returns expired leases, and the caller revokes them through the log.
+//! A lease that is not revoked is returned again some time later. Source: etcd `server/lease/lessor.go`.
 
 use crate::Lease;
 use crate::term_checkpoint::TermCheckpoint;
@@ -66,10 +68,10 @@ type Timers = BinaryHeap<Reverse<(Duration, i64)>>;
 #[derive(Debug)]
 struct LeaseState {
     ttl: i64,
-    /// The value in the last checkpoint that was applied or proposed.
+    /// The `remaining_ttl` of the last checkpoint that was applied or proposed; negative for a term checkpoint.
     remaining_ttl: i64,
-    /// The value in the last checkpoint that was applied.
-    applied_ttl: i64,
+    /// The `remaining_ttl` of the last checkpoint that was applied.
+    last_applied: i64,
     /// Whether the checkpoint with `remaining_ttl` was proposed but is not applied yet.
     in_flight: bool,
     /// The time at which the lease expires. This field and the following ones are only valid on the leader.
@@ -126,22 +128,22 @@ pub const REVOKE_BATCH: usize = 500;
 pub const CHECKPOINT_BATCH: usize = 1000;
 
 limits::limit! {
-    /// Time between two checkpoints of a lease, as in etcd. A lease with less time has no checkpoints.
+    /// Time between two checkpoints of a lease, as in etcd. Only leases that were granted a longer time get them.
     const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300), least Duration::from_millis(500);
-    /// Time before the first term checkpoint of a lease, and between two. With less, there are more log entries.
+    /// Minimum time before and between term checkpoints of a lease. A shorter time would cause more log entries.
     const TERM_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500), least Duration::from_millis(1);
-    /// Number of leases from which on a new leader spreads the deadlines of leases that would expire together. Their
-    /// clients could not renew them without a leader, and need time for it.
+    /// Minimum number of leases for which a new leader spreads deadlines that are close together, and delays term
+    /// checkpoints. The clients could not renew their leases without a leader, and need time for it.
     const SPREAD_FROM: usize = 1000, least 1;
     /// Maximum number of leases that a new leader lets expire in the same second, as etcd does.
     const EXPIRING_PER_SECOND_MAX: u32 = 750, least 1;
-    /// Maximum number of timers of renewed leases that one search for due leases or checkpoints sets again. More would
-    /// block grants and renewals for longer than a few milliseconds.
+    /// Maximum number of renewed leases after which a search for due leases or checkpoints stops. Each needs a new
+    /// timer, so a higher limit would block grants and renewals for longer than a few milliseconds.
     const RENEWED_BATCH: usize = 10_000, least 1;
     /// Time after which a failed revocation of a lease, or a failed checkpoint of a long lease, is repeated.
     const REVOKE_RETRY: Duration = Duration::from_secs(3), least Duration::from_millis(1);
-    /// Maximum number of timers of revoked leases that are kept in addition to twice the number of leases. Fewer would
-    /// mean more clean-ups.
+    /// Number of timers that a heap may have beyond two per lease, before its outdated timers are removed. A lower
+    /// limit would cause more clean-ups.
     const OUTDATED_TIMERS_MAX: usize = 64, least 1;
 }
 
@@ -186,26 +188,26 @@ impl Expiry {
         self.remove_outdated_timers();
     }
 
-    /// Records that a checkpoint was applied: the lease has `remaining_ttl` seconds left, or its full time if that is
-    /// 0. This does not change the deadline, and only matters for the next leader. Unknown ids are ignored.
+    /// Records that a checkpoint was applied. `remaining_ttl` is in seconds if positive, a term checkpoint if negative,
+    /// and 0 for the full time. Only the next leader uses it: the deadline does not change. Unknown ids are ignored.
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Duration) {
         let Some(state) = self.leases.get_mut(&id) else { return };
-        state.applied_ttl = remaining_ttl;
-        // Ignore a checkpoint that was proposed before the one in flight: the later one replaces it.
+        state.last_applied = remaining_ttl;
+        // If a later checkpoint is in flight, `state.remaining_ttl` keeps its value, because it will replace this one.
         if !state.in_flight || state.remaining_ttl == remaining_ttl {
             (state.remaining_ttl, state.in_flight) = (remaining_ttl, false);
             self.schedule_checkpoint(id, now);
         }
     }
 
-    /// Plans checkpoints again that [`Expiry::due_checkpoints`] returned and that did not enter the log.
+    /// Reschedules checkpoints that [`Expiry::due_checkpoints`] returned and that did not enter the log.
     pub fn checkpoints_failed(&mut self, ids: impl IntoIterator<Item = i64>, now: Duration) {
         for id in ids {
             let Some(state) = self.leases.get_mut(&id) else { continue };
             // The log may contain an earlier checkpoint, so keep `remaining_ttl`: a renewal must still remove it.
             state.in_flight = false;
             if self.primary && state.uses_etcd_checkpoints(self.options) {
-                // After the usual interval, the lease could have expired.
+                // Retry early, because the lease could expire before another `CHECKPOINT_INTERVAL` has passed.
                 let at = now + REVOKE_RETRY.get();
                 state.checkpoint_timer = Some(at);
                 self.checkpoint_timers.push(Reverse((at, id)));
@@ -215,8 +217,8 @@ impl Expiry {
         }
     }
 
-    /// Records the start of a leader's term, after all checkpoints of earlier terms were applied. If this member is the
-    /// leader, the caller must promote it again.
+    /// Records the start of a leader's term, after all checkpoints of earlier terms were applied. Stops measuring time.
+    /// If this member is the new leader, the caller must call [`Expiry::promote`] after this call, and not before.
     pub fn start_term(&mut self, terms: Terms) {
         self.terms = terms;
         self.demote();
@@ -247,8 +249,7 @@ impl Expiry {
             return Err(ExpiryError::Expired);
         }
         if state.remaining_ttl != 0 && state.has_checkpoint_for_next_leader(self.terms.current) {
-            // The client renewed in time, so the lease must not expire while the log removes the
-            // checkpoint.
+            // The client renewed in time, so the lease must not expire while the log removes the checkpoint.
             let until = now + duration(state.ttl);
             if until > state.deadline {
                 (state.deadline, state.extension) = (until, Duration::ZERO);
@@ -290,13 +291,11 @@ impl Expiry {
         self.primary && self.leases.get(&id).is_some_and(|state| state.deadline <= now)
     }
 
-    /// Starts to measure time, because this member has become the leader. Every lease gets its remaining time from the
-    /// last checkpoint, or its full time. `extend` is added, because clients could not renew leases during the
-    /// election.
+    /// Starts to measure time, because this member has become the leader. Every lease gets the remaining time in a
+    /// valid checkpoint, or its full time. `extend` is added, because clients could not renew during the election.
     ///
     /// Leases with the same time to live would then all expire together if their clients have failed. If there are
-    /// many, the deadlines of later ones are extended, so that at most 750 leases expire per second. This also gives
-    /// clients time to reconnect.
+    /// many, the later ones are extended by about a second for each 750 leases. This gives clients time to reconnect.
     pub fn promote(&mut self, extend: Duration, now: Duration) {
         self.demote();
         (self.primary, self.promoted_at) = (true, now);
@@ -327,7 +326,7 @@ impl Expiry {
             (state.checkpoint_timer, state.in_flight) = (None, false);
             // A checkpoint that is still in flight was lost with the leadership. It must not shorten the lease if this
             // member leads again, because another leader may have renewed it.
-            state.remaining_ttl = state.applied_ttl;
+            state.remaining_ttl = state.last_applied;
         }
     }
 
@@ -337,11 +336,11 @@ impl Expiry {
         self.primary
     }
 
-    /// Returns the ids of up to `max` expired leases, earliest deadline first; see [`REVOKE_BATCH`]. The caller must
+    /// Returns the ids of up to `max` expired leases, earliest timer first; see [`REVOKE_BATCH`]. The caller must
     /// propose to revoke them. A lease that is not revoked is returned again after three seconds.
     ///
-    /// A call takes a few milliseconds at most: after many renewed leases it returns early, and [`Expiry::next_timer`]
-    /// is then not later than `now`.
+    /// To take only a few milliseconds, a call returns early after many renewed leases, and [`Expiry::next_timer`] is
+    /// then not later than `now`. Timers of revoked leases do not count towards this limit.
     pub fn due(&mut self, now: Duration, max: usize) -> Vec<i64> {
         let mut due = Vec::new();
         let mut renewed = 0;
@@ -390,8 +389,7 @@ impl Expiry {
                     (state.remaining_ttl, state.in_flight) = (remaining_ttl, true);
                     due.push((id, remaining_ttl));
                 }
-                // The lease was renewed recently. There is nothing to record now, but there may be
-                // later.
+                // The lease was renewed recently. There is nothing to record now, but there may be later.
                 None => {
                     self.schedule_checkpoint(id, now);
                     renewed += 1;
@@ -437,8 +435,8 @@ impl Expiry {
 
     /// Spreads the deadlines of leases after a change of leader. `order` is sorted by deadline.
     fn spread(&mut self, order: &[(Duration, i64)], extend: Duration, now: Duration) {
-        // A window starts with a lease that expires after the end of the previous window. It grows
-        // with each lease whose deadline is moved.
+        // A window starts with a lease that expires after the end of the previous window. Compat: as in etcd, each
+        // moved lease sets `end` from its delay, so a window can also shrink, and the rate is only approximate.
         let (mut begin, _) = order[0];
         let mut end = begin + Duration::from_secs(1);
         // The number of leases in the window so far.
@@ -454,10 +452,10 @@ impl Expiry {
             if expiring <= EXPIRING_PER_SECOND_MAX.get() {
                 continue;
             }
-            // Subtract the time by which the lease already expires after the start of the window.
-            let share = Duration::from_secs(1)
+            // The lease should expire at `begin + offset`. Subtract the time by which it already expires after `begin`.
+            let offset = Duration::from_secs(1)
                 .mul_f64(f64::from(expiring) / f64::from(EXPIRING_PER_SECOND_MAX.get()));
-            let delay = share.saturating_sub(*deadline - begin);
+            let delay = offset.saturating_sub(*deadline - begin);
             end = begin + delay;
             let state = self.leases.get_mut(id).expect("`order` contains only existing leases");
             state.extension = delay + extend;
@@ -469,9 +467,9 @@ impl Expiry {
         let are_many = self.leases.len() >= SPREAD_FROM.get();
         let Some(state) = self.leases.get_mut(&id).filter(|_| self.primary) else { return };
         let at = if state.uses_etcd_checkpoints(self.options) {
-            // Compat: a checkpoint that is not longer than the interval is the last one. A term checkpoint must not
-            // replace it: the term checkpoint would be invalid after the second change of leader, or if a member of
-            // etcd leads next.
+            // Compat: no checkpoint follows one whose remaining time is at most the interval. Do not continue with term
+            // checkpoints either: one would replace this checkpoint, and be invalid after the second change of leader,
+            // or if a member of etcd leads next. The lease would then get its full time again.
             let remaining = if state.remaining_ttl > 0 { state.remaining_ttl } else { state.ttl };
             if duration(remaining) <= CHECKPOINT_INTERVAL.get() {
                 return;
@@ -479,11 +477,10 @@ impl Expiry {
             now + CHECKPOINT_INTERVAL.get()
         } else if self.terms.current > 0 {
             let at = state.next_term_checkpoint(self.promoted_at, now);
-            // Most clients renew their leases soon after a change of leader, and a renewal that
-            // must remove a term checkpoint needs a log entry. So if there are many leases, wait
-            // for the renewals.
-            let half_of_ttl = self.promoted_at + duration(state.ttl) / 2;
-            if are_many && !state.renewed { at.max(half_of_ttl) } else { at }
+            // Most clients renew their leases soon after a change of leader, and a renewal that must remove a term
+            // checkpoint needs a log entry. So if there are many leases, wait for the renewals.
+            let halfway = self.promoted_at + duration(state.ttl) / 2;
+            if are_many && !state.renewed { at.max(halfway) } else { at }
         } else {
             return;
         };
@@ -494,13 +491,13 @@ impl Expiry {
 
     /// Removes outdated timers once they are more than half of all timers.
     fn remove_outdated_timers(&mut self) {
-        let many = 2 * self.leases.len() + OUTDATED_TIMERS_MAX.get();
+        let timers_max = 2 * self.leases.len() + OUTDATED_TIMERS_MAX.get();
         let leases = &self.leases;
-        if self.timers.len() > many {
+        if self.timers.len() > timers_max {
             self.timers
                 .retain(|Reverse((at, id))| leases.get(id).is_some_and(|state| state.timer == *at));
         }
-        if self.checkpoint_timers.len() > many {
+        if self.checkpoint_timers.len() > timers_max {
             self.checkpoint_timers.retain(|Reverse((at, id))| {
                 leases.get(id).is_some_and(|state| state.checkpoint_timer == Some(*at))
             });
@@ -513,7 +510,7 @@ impl LeaseState {
         Self {
             ttl: lease.ttl,
             remaining_ttl: lease.remaining_ttl,
-            applied_ttl: lease.remaining_ttl,
+            last_applied: lease.remaining_ttl,
             in_flight: false,
             deadline: Duration::ZERO,
             extension: Duration::ZERO,
@@ -523,8 +520,8 @@ impl LeaseState {
         }
     }
 
-    /// Returns the time that a new leader gives the lease: the remaining time in its last checkpoint, if that is valid
-    /// after the term `previous`, else the full time.
+    /// Returns the time that a new leader gives the lease: the remaining time in etcd's checkpoint, or in a term
+    /// checkpoint that the leader of the term `previous` wrote. Otherwise, it is the full time.
     fn time_for_new_leader(&self, previous: u64) -> Duration {
         if self.remaining_ttl > 0 {
             return duration(self.remaining_ttl);
@@ -534,7 +531,7 @@ impl LeaseState {
         checkpoint.unwrap_or(duration(self.ttl))
     }
 
-    /// Returns true if the last checkpoint is valid for the leader after the term `current`.
+    /// Returns true if the next leader would use the last checkpoint: it is etcd's, or from the term `current`.
     fn has_checkpoint_for_next_leader(&self, current: u64) -> bool {
         let checkpoint = TermCheckpoint::decode(self.remaining_ttl);
         self.remaining_ttl > 0

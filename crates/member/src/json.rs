@@ -1,8 +1,8 @@
 //! Reads and writes JSON like Go (`encoding/json`), for the few types in this crate.
 //!
-//! The output has no spaces. `<`, `>`, `&` and the two line separators of Unicode are escaped, so that the log and the
-//! store contain the same bytes as with members of etcd. In the input, names of fields are case-insensitive, unknown
-//! fields are ignored, and null leaves a field unchanged, except for a list, which becomes empty.
+//! The output has no spaces. `<`, `>`, `&`, U+2028 and U+2029 are escaped, so that the log and the store contain the
+//! same bytes as with members of etcd. In the input, names of fields are case-insensitive, unknown fields are ignored,
+//! and null leaves a field unchanged, except for a list, which becomes empty.
 
 use go::quote_json;
 use serde_core::Deserializer;
@@ -29,6 +29,7 @@ pub(crate) fn push_list<T>(
 /// null.
 pub(crate) fn push_strings(out: &mut String, strings: &[String]) {
     if strings.is_empty() {
+        // An early return: `push_str` has no result.
         return out.push_str("null");
     }
     push_list(out, strings, |out, text| out.push_str(&quote_json(text)));
@@ -47,12 +48,12 @@ where
     D: Deserializer<'de>,
     T: Fields<'de>,
 {
-    deserializer.deserialize_any(Object(std::marker::PhantomData))
+    deserializer.deserialize_any(ObjectVisitor(std::marker::PhantomData))
 }
 
-struct Object<T>(std::marker::PhantomData<T>);
+struct ObjectVisitor<T>(std::marker::PhantomData<T>);
 
-impl<'de, T: Fields<'de>> Visitor<'de> for Object<T> {
+impl<'de, T: Fields<'de>> Visitor<'de> for ObjectVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,7 +75,8 @@ impl<'de, T: Fields<'de>> Visitor<'de> for Object<T> {
     }
 }
 
-/// Reads a value into `field`. Null leaves it unchanged. Returns `true`, as the result of [`Fields::read_field`].
+/// Reads a value into `field`. Null leaves the field unchanged. Always returns `true` on success, so that
+/// [`Fields::read_field`] can return the result directly.
 pub(crate) fn read_value<'de, A, T>(map: &mut A, field: &mut T) -> Result<bool, A::Error>
 where
     A: MapAccess<'de>,
@@ -87,7 +89,7 @@ where
 }
 
 /// Reads a list of strings into `field`. Null is read as an empty list, and null within the list as an empty string.
-/// Returns `true`, as the result of [`Fields::read_field`].
+/// Always returns `true` on success, so that [`Fields::read_field`] can return the result directly.
 pub(crate) fn read_strings<'de, A: MapAccess<'de>>(
     map: &mut A,
     field: &mut Vec<String>,

@@ -30,7 +30,8 @@ pub type Elsewhere<H> = OnRuntime<H>;
 /// The old name of [`request_once`](crate::request_once).
 ///
 /// # Errors
-/// [`GetError`], except `Status`.
+/// [`GetError`], which this function shares with `get`. The variant `GetError::Status` does not occur, because a
+/// response with any HTTP status is returned.
 #[deprecated(note = "use `request_once`")]
 pub async fn ask_apart(
     dialer: &Dialer,
@@ -46,7 +47,7 @@ impl Transport {
     /// The old name of [`Transport::request`].
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// [`RequestError`], if the member is not a peer or the request fails at all its URLs.
     #[deprecated(note = "use `request`")]
     pub async fn ask(&self, to: u64, request: &PeerRequest) -> Result<PeerResponse, RequestError> {
         self.request(to, request).await
@@ -68,15 +69,17 @@ mod tests {
     #[tokio::test]
     async fn the_old_names_still_work() {
         let ((url, _), transport) = (server(200, "text").await, transport());
-        let request = Question::get("/version", 10);
+        let response_bytes_max = 10;
+        let request = Question::get("/version", response_bytes_max);
         let timeout = Duration::from_secs(20);
-        let alone = ask_apart(&Dialer::plain(), &url, 1, &request, timeout).await;
+        let direct = ask_apart(&Dialer::plain(), &url, 1, &request, timeout).await;
         transport.add_peer(2, vec![url]);
-        for reply in [alone.expect("a response"), transport.ask(2, &request).await.expect("a peer")]
+        for reply in
+            [direct.expect("a response"), transport.ask(2, &request).await.expect("a peer")]
         {
             assert_eq!((reply.status, &reply.body[..]), (200, &b"text"[..]));
         }
-        // Without URLs, no task changes the state of this peer.
+        // This peer has no URLs, so no task connects to it and changes its state during the test.
         transport.add_peer(3, Vec::new());
         assert!(!transport.is_steady(3));
         transport.shared.peer_state(3).expect("a peer").set_active();

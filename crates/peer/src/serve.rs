@@ -23,17 +23,17 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
-/// Maximum number of connections to the peer port. A member of etcd opens a connection for each lease renewal that it
-/// forwards, so there can be one connection for each simultaneous renewal.
+/// The value of `PEER_CONNECTIONS_MAX` in release builds, for other programs. [`connections_max`] returns the limit
+/// that applies to a process, which is lower if the process can open only few files.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 limits::limit! {
-    /// Maximum number of connections to the peer port. With more, idle ones are closed. A member of etcd opens a
-    /// connection for each lease renewal that it forwards.
+    /// Maximum number of connections to the peer port. At the limit, idle ones are closed. A member of etcd opens a
+    /// connection for each lease renewal that it forwards, so there can be one for each simultaneous renewal.
     const PEER_CONNECTIONS_MAX: usize = CONNECTIONS_MAX, least 64;
     /// Time after which a connection to the peer port is closed if it is idle, or if the header of a request is
-    /// incomplete. Members reuse connections every few seconds. With etcd's five minutes, slow senders could occupy
-    /// connections for that time.
+    /// incomplete. It is well above the few seconds after which members reuse a connection. etcd waits five
+    /// minutes, which lets slow senders occupy connections for that long.
     const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), least Duration::from_millis(100);
 }
 
@@ -44,8 +44,9 @@ pub fn open_files_max() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(current, _)| current)
 }
 
-/// Returns the maximum number of connections to the peer port for a limit of open files: a quarter of it. At the
-/// maximum, idle connections are closed in favour of new ones; if none is idle, new ones are rejected.
+/// Returns the maximum number of connections to the peer port: a quarter of `open_files`, and at most
+/// [`CONNECTIONS_MAX`]. At the maximum, idle connections are closed in favour of new ones; if none is idle, new ones
+/// are rejected. A new connection does not wait until the idle one is closed, so the maximum can be exceeded.
 #[must_use]
 pub fn connections_max(open_files: u64) -> usize {
     usize::try_from(open_files / 4).unwrap_or(usize::MAX).min(PEER_CONNECTIONS_MAX.get())
@@ -53,13 +54,14 @@ pub fn connections_max(open_files: u64) -> usize {
 
 /// A listener for connections from peers.
 pub trait Accept {
-    /// Returns the next connection, or `None` if the listener is closed.
+    /// Returns the next connection, or `None` if the listener is closed. An error ends [`Transport::serve`] with all
+    /// its connections, so an implementation should retry after temporary errors.
     fn accept(&mut self) -> impl Future<Output = io::Result<Option<net::Incoming>>> + Send;
 }
 
 /// A handler for requests whose paths are not part of the peer protocol.
 pub trait FallbackHandler: Clone + Send + Sync + 'static {
-    /// Responds to a request. Returns `None` if the path does not exist.
+    /// Handles a request, and returns the response. Returns `None` if the path does not exist, which results in a 404.
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>>;
 }
 
@@ -152,17 +154,19 @@ impl Body for BusyBody {
         self.body.is_end_stream()
     }
 
-    /// Without a size hint, the response has no `Content-Length` header.
+    /// Forwards the size of the body. With the default method, hyper would omit the `Content-Length` header.
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
 }
 
-/// [`FallbackHandler`] without the type parameter.
+/// A type-erased [`FallbackHandler`], so that `serve_connection` need not be generic.
 type HandlerFn = Arc<
     dyn Fn(Request<Incoming>) -> BoxFuture<'static, Option<Response<ResponseBody>>> + Send + Sync,
 >;
 
+/// Boxes the future of `serve_connection`, so that it is compiled once in this crate, and not again in each crate that
+/// calls the generic [`Transport::serve`].
 fn connection(
     transport: Transport,
     handler: HandlerFn,
@@ -192,6 +196,7 @@ async fn serve_connection(
             }
             let response = match transport.handle(request).await {
                 Ok(response) => response,
+                // This is no failure: `handle` returns the request if its path is not part of the peer protocol.
                 Err(request) => match handler(*request).await {
                     Some(mut response) => {
                         transport.shared.local.response_headers(response.headers_mut());
@@ -433,8 +438,9 @@ mod tests {
             let state = ConnectionState::new(&idle);
             let serving = tokio::spawn(connection(transport(), handler, incoming, state));
             assert!(is_served(&mut stream).await);
-            // The system reports both events at once, in this order. So this task closes the connection before the
-            // other task runs and reads the request.
+            // The request must arrive before `close_oldest`, but the task `serving` must not have read it yet. So this
+            // task waits for a byte on a Unix socket, which it sends just before the request. The system reports both
+            // sockets as readable at once, in this order, so this task runs first.
             let (mut sender, mut receiver) = UnixStream::pair().unwrap();
             sender.write_all(b"1").await.unwrap();
             stream.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();

@@ -16,14 +16,13 @@ pub struct Settings {
     pub dialer: Dialer,
 }
 
-/// Minimum for the read and write timeouts (etcd's `DefaultConnReadTimeout`). The sender of a stream sends a heartbeat
-/// after each third of its own read timeout. If the receiver had a lower one, it could close the stream between two
-/// heartbeats.
+/// Minimum for the read and write timeouts (etcd's `DefaultConnReadTimeout`). The sender of a stream sends three
+/// heartbeats per read timeout of its own, and the receiver closes the stream if its read timeout passes between two.
+/// The minimum prevents this, unless the sender's read timeout is at least three times the receiver's.
 pub const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 impl Settings {
-    /// Returns the settings for connections without TLS. The connect timeout is one second longer than the election
-    /// timeout.
+    /// Returns the settings for connections without TLS. `dial_timeout` is one second longer than `election_timeout`.
     #[must_use]
     pub fn plain(election_timeout: Duration) -> Settings {
         Settings {

@@ -5,7 +5,7 @@
 //! the same results. The application owns a [`RawNode`]; in a member, this is the driver stage
 //! (`crates/server/src/stages/driver.rs`). It advances the time with [`RawNode::tick`], delivers received messages with
 //! [`RawNode::step`], and obtains the resulting work from [`RawNode::ready`]: messages to send, state to store, and
-//! committed entries to apply.
+//! committed entries to apply. The node reads the stored state through the application's [`Storage`].
 //!
 //! Start reading at [`RawNode::ready`], then `raft::Raft::step`.
 
@@ -14,6 +14,7 @@ mod config;
 mod describe;
 mod log;
 mod memory_storage;
+// Deliberate bugs that the simulator must find. They can only be switched on with the feature `planted-bugs`.
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 #[cfg(not(feature = "planted-bugs"))]
@@ -42,11 +43,12 @@ pub use storage::{Storage, StorageError};
 /// The id that means "no node".
 pub const NONE: u64 = 0;
 
-/// Id of the append thread, which writes the log. With [`Config::async_storage_writes`], a node sends messages to it.
+/// Id of the append thread: the application's thread that writes the log. With [`Config::async_storage_writes`], a node
+/// addresses messages to it.
 pub const LOCAL_APPEND_THREAD: u64 = u64::MAX;
 
-/// Id of the apply thread, which applies committed entries. With [`Config::async_storage_writes`], a node sends
-/// messages to it.
+/// Id of the apply thread: the application's thread that applies committed entries. With
+/// [`Config::async_storage_writes`], a node addresses messages to it.
 pub const LOCAL_APPLY_THREAD: u64 = u64::MAX - 1;
 
 /// Returns true if `id` is that of a storage thread, which is either the append thread or the apply thread. No node can
@@ -72,7 +74,7 @@ pub enum Error {
     /// for an invalid proposal or bootstrap.
     #[error("raft: refused {what}")]
     Malformed {
-        /// The invalid part.
+        /// A description of the input and its defect, such as "a proposal without entries".
         what: &'static str,
     },
     /// The current configuration does not allow the change.

@@ -19,10 +19,11 @@ pub(crate) struct Status {
     pub(crate) revision: i64,
     /// Number of live keys at the last revision.
     pub(crate) keys: usize,
+    /// The size of the database as a file.
     pub(crate) bytes: u64,
-    /// The etcd version of the format. etcd stores it since 3.6.
+    /// The etcd release that can read the database (`storageVersion`). Empty before etcd 3.6, which introduced it.
     version: String,
-    /// Index of the last applied entry. `snapshot status` does not print it.
+    /// Index of the last applied entry; 0 if it is missing or malformed. `snapshot status` does not print it.
     pub(crate) index: u64,
 }
 
@@ -32,14 +33,17 @@ pub(crate) fn status(call: &mut Call) -> Result<(), Exit> {
     };
     let file = path(file);
     check_exists(&file)?;
+    // Stores the format of `--write-out` in `call`. An unknown format is rejected before the long read.
     call.read_format()?;
     let status = read(&mut Database::open(call, &file)?);
     call.show(&status.map_err(|error| with_remedy(&file, error))?)
 }
 
-/// Reads a database completely. Errors contain no remedy.
+/// Reads a database completely. Errors do not yet contain advice for the user on what to do with a damaged file:
+/// `plain_error` omits this advice, and the caller can add it with `with_remedy`.
 pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
     let bytes = database.check().map_err(|error| {
+        // Compat: etcd's text. The number is always 1, because the check stops at the first error.
         let text =
             |why: &str| format!("snapshot file integrity check failed. 1 errors found.\n{why}");
         database.plain_error(&error).map_text(text)
@@ -49,16 +53,16 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
     let names = database.buckets().map_err(|error| database.plain_error(&error))?;
     for name in names {
         status.hash = crc32c_append(status.hash, &name);
-        let (is_key, is_meta) = (name == b"key", name == b"meta");
+        let (is_key_bucket, is_meta_bucket) = (name == b"key", name == b"meta");
         let visited = database.visit(&name, &mut |key, value| {
             status.hash = crc32c_append(crc32c_append(status.hash, key), value);
-            if is_meta && key == b"storageVersion" {
+            if is_meta_bucket && key == b"storageVersion" {
                 status.version = String::from_utf8_lossy(value).into_owned();
             }
-            if is_meta && key == b"consistent_index" {
+            if is_meta_bucket && key == b"consistent_index" {
                 status.index = value.try_into().map_or(0, u64::from_be_bytes);
             }
-            if is_key {
+            if is_key_bucket {
                 let (revision, is_deletion) = revision(key)?;
                 status.revision = revision.main;
                 let record = KeyValue::parse(value);

@@ -1,9 +1,11 @@
 //! `k8s`: the load of a Kubernetes API server.
 //!
 //! An update is one transaction: it puts the object if it still has the revision that the API server knows, and reads
-//! it otherwise. A list reads the objects of one type in pages of 500 at one revision. A watch for each type receives
-//! every change. Kubernetes events, which are objects too, are put with leases. The requests have the same fields and
-//! sizes as those of `apiserver/pkg/storage/etcd3`; flags set the percentages of the operations.
+//! it otherwise. A list reads the objects of one kind (resource type) in pages of 500 at one revision. A watch for each
+//! kind receives every change. The requests have the same fields and sizes as those of `apiserver/pkg/storage/etcd3`.
+//! Kubernetes events, which are objects too, are simplified: each is a plain put with a lease of its own.
+//!
+//! The flags `lists` and `leases` are percentages of all operations, and `conflicts` is a percentage of the updates.
 
 use crate::args;
 use crate::bench::Bench;
@@ -49,14 +51,15 @@ pub(crate) fn run(mut bench: Bench, flags: &args::K8s) -> Result<()> {
     let run_length = bench.run_length();
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
     for (name, recorder) in names.iter().zip(&recorders) {
+        // Skip a recorder without operations. Only the errors in its statistics are used, so any duration will do.
         if recorder.count() > 0 || recorder.figures(1.0).errors.values().sum::<u64>() > 0 {
             print!("\n{name}:");
             bench.show(recorder, outcome.seconds)?;
         }
     }
-    println!("\nConflicts:\t{}\nWatch events:\t{}", load.conflicts, load.events);
+    println!("\nConflicts:\t{}\nWatch events:\t{}", load.conflicts, load.watch_events);
     bench.json.insert("conflicts".into(), load.conflicts.into());
-    bench.json.insert("events".into(), load.events.into());
+    bench.json.insert("events".into(), load.watch_events.into());
     bench.show_cost(&outcome)?;
     bench.finish()
 }
@@ -72,13 +75,14 @@ struct K8s {
     revisions: Vec<i64>,
     /// Whether an update of each object is in flight.
     busy: Vec<bool>,
-    /// The operation in flight, by slot.
+    /// The operation in flight, by slot. A slot is a simulated client, which has one operation in flight at a time.
     operations: Vec<Operation>,
     /// The number of Kubernetes events that were put.
-    events_put: u64,
+    k8s_events: u64,
+    /// The number of updates whose comparison failed.
     conflicts: u64,
     /// The number of received watch events.
-    events: u64,
+    watch_events: u64,
 }
 
 /// The operation of a slot.
@@ -88,11 +92,11 @@ enum Operation {
     Nothing,
     /// An update of this object.
     Update(usize),
-    /// A list of the objects of one type, with the revision of its first page and the number of objects so far.
+    /// A list of the objects of one kind, with the revision of its first page and the number of objects so far.
     List { kind: u64, revision: i64, found: u64 },
-    /// The grant of a lease for an event.
+    /// The grant of a lease for a Kubernetes event.
     Grant,
-    /// The put of an event with its lease.
+    /// The put of a Kubernetes event with its lease.
     Event,
 }
 
@@ -104,13 +108,13 @@ const LEASE: usize = 2;
 /// The page size of API servers.
 const PAGE: i64 = 500;
 
-/// The time to live of events in seconds. One hour is the default of API servers.
+/// The time to live of Kubernetes events in seconds. One hour is the default of API servers.
 const EVENT_SECONDS: i64 = 3600;
 
 /// The seed for values, operations and objects.
 const SEED: u64 = 6;
 
-/// The number of attempts to choose an object without an update in flight.
+/// The number of attempts to choose an object without an update in flight. After them, a busy object is updated.
 const CHOICE_ATTEMPTS: usize = 16;
 
 impl K8s {
@@ -126,9 +130,9 @@ impl K8s {
             revisions: vec![0; objects],
             busy: vec![false; objects],
             operations: Vec::new(),
-            events_put: 0,
+            k8s_events: 0,
             conflicts: 0,
-            events: 0,
+            watch_events: 0,
         }
     }
 
@@ -158,6 +162,8 @@ impl K8s {
         self.busy[object] = true;
         self.operations[slot] = Operation::Update(object);
         let revision = self.revisions[object];
+        // `share` returns a random number in `0.0..1.0`. An outdated update compares with a revision that is one too
+        // low, which forces a conflict.
         let is_outdated = !self.creating && self.rng.share() * 100.0 < self.flags.conflicts;
         let key = self.key(object);
         let compare = Compare {
@@ -213,6 +219,7 @@ impl K8s {
             // Field 1 of KeyValue is the key.
             last = scan::bytes(kv, 1);
         }
+        // The expected number of objects in the list: object `n` has the kind `n % kinds`.
         let objects = (self.flags.objects + self.flags.kinds - 1 - kind) / self.flags.kinds;
         match last {
             Some(last) if scan::number(response, MORE) == 1 => {
@@ -258,8 +265,8 @@ impl Load for K8s {
             Operation::List { .. } => self.handle_page(slot, response, message),
             Operation::Grant => {
                 self.operations[slot] = Operation::Event;
-                self.events_put += 1;
-                let key = format!("/registry/events/event-{:010}", self.events_put).into();
+                self.k8s_events += 1;
+                let key = format!("/registry/events/event-{:010}", self.k8s_events).into();
                 let lease = scan::number(response, GRANTED_ID);
                 let put =
                     PutRequest { key, value: self.value.clone(), lease, ..Default::default() };
@@ -277,18 +284,23 @@ impl Load for K8s {
     }
 
     fn stream_message(&mut self, received: StreamMessage<'_>, _: &mut [Recorder]) {
-        self.events += scan::all_bytes(received.message, EVENTS).count() as u64;
+        self.watch_events += scan::all_bytes(received.message, WATCH_EVENTS).count() as u64;
     }
 }
 
-/// Field numbers of the responses to a transaction, an operation within it, and a grant, and those of KeyValue and
-/// WatchResponse.
+// Protobuf field numbers.
+/// `TxnResponse::succeeded`.
 const SUCCEEDED: u64 = 2;
+/// `TxnResponse::responses`.
 const RESPONSES: u64 = 3;
+/// The range response in a `ResponseOp`.
 const OP_RANGE: u64 = 1;
+/// `LeaseGrantResponse::id`.
 const GRANTED_ID: u64 = 2;
+/// `KeyValue::mod_revision`.
 const KV_MOD_REVISION: u64 = 3;
-const EVENTS: u64 = 11;
+/// `WatchResponse::events`.
+const WATCH_EVENTS: u64 = 11;
 
 fn prefix(kind: u64) -> String {
     format!("/registry/kind-{kind:02}/")

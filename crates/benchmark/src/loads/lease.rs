@@ -9,6 +9,9 @@ use anyhow::{Context as _, Result};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use prost::Message as _;
 
+/// The index of the only recorder of latencies.
+const RECORDER: usize = 0;
+
 /// Runs the sub-command.
 pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
     let mut granting = Grants { ttl: flags.ttl, ids: Vec::new() };
@@ -35,7 +38,7 @@ impl Load for Grants {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
         let grant = LeaseGrantRequest { ttl: self.ttl, id: 0 };
         grant.encode(message).expect("writing to a vector succeeds");
-        Call::new(Method::LeaseGrant, 0)
+        Call::new(Method::LeaseGrant, RECORDER)
     }
 
     fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
@@ -52,8 +55,9 @@ struct KeepAlives {
     kind: CallKind,
 }
 
-/// Field numbers of the responses to a grant and a renewal.
+/// The protobuf field number of `id` in `LeaseGrantResponse`.
 const ID: u64 = 2;
+/// The protobuf field number of `ttl` in `LeaseKeepAliveResponse`.
 const TTL: u64 = 3;
 
 impl Load for KeepAlives {
@@ -61,12 +65,12 @@ impl Load for KeepAlives {
         let renewal = LeaseKeepAliveRequest { id: self.ids[self.next] };
         self.next = (self.next + 1) % self.ids.len();
         renewal.encode(message).expect("writing to a vector succeeds");
-        Call { method: Method::LeaseKeepAlive, recorder: 0, kind: self.kind }
+        Call { method: Method::LeaseKeepAlive, recorder: RECORDER, kind: self.kind }
     }
 
     fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
-        // For an unknown lease, the response has a time to live of 0. A renewed lease has more than the requested time
-        // if that is below the server's minimum.
+        // For an unknown lease, the response has a time to live of 0, and `self.ttl` is at least 1. The response can
+        // also exceed `self.ttl`, because the server raises a short time to live to its minimum.
         let is_renewed = scan::number(response, TTL) >= self.ttl;
         if is_renewed { Step::Done } else { Step::Failed("a lease was not renewed") }
     }

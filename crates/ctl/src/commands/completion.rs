@@ -1,6 +1,6 @@
-//! `completion`: prints a script for a shell, which calls this program with the hidden command `__complete` for
-//! completions. [`complete`] returns commands, flags and values of flags. [`print_keys`] prints keys, up to the next
-//! slash.
+//! `completion`: prints a completion script for a shell. The script gets its suggestions by calling this program with
+//! the hidden command `__complete`. [`complete`] returns commands, flags and values of flags. [`print_keys`] prints
+//! keys, up to the next slash.
 
 use crate::command::{Call, Command, ParsedCommand, Word, accepted_flags};
 use crate::exit::Exit;
@@ -14,11 +14,13 @@ limits::limit! {
     /// readable.
     pub(super) const COMPLETION_KEYS_MAX: i64 = 200, least 1;
 
-    /// Time limit of the completion for an unreachable cluster, which would block the shell.
+    /// Time limit of the request that reads keys for a completion. An unreachable cluster would block the shell.
     const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(100);
 }
 
-/// The script for `bash`, which splits words at colons and equals signs, and expects only the last part.
+/// The script for `bash`, which also splits words at colons and equals signs, and replaces only the text after the last
+/// of them. For `--order=D`, `last` is the whole word and `part` is `D`. So the loop removes the text before `part`,
+/// here `--order=`, from each suggestion.
 const BASH: &str = r#"# Completes PROGRAM in bash.
 _PROGRAM() {
     local line="${COMP_LINE:0:COMP_POINT}" words last part found
@@ -95,14 +97,15 @@ pub(crate) fn complete(program: &str, root: &'static Command, words: &[Word]) ->
         let choices = command.choices.iter().map(|choice| ((*choice).to_owned(), ""));
         return with_prefix(choices, &last);
     }
-    let below =
+    let children =
         subcommands(program, command).map(|command| (command.name.to_owned(), command.about));
-    with_prefix(below, &last)
+    with_prefix(children, &last)
 }
 
 fn with_prefix<'a>(all: impl Iterator<Item = (String, &'a str)>, typed: &str) -> Vec<String> {
-    let fit = all.filter(|(name, _)| name.starts_with(typed));
-    fit.map(|(name, about)| if about.is_empty() { name } else { format!("{name}\t{about}") })
+    let matching = all.filter(|(name, _)| name.starts_with(typed));
+    matching
+        .map(|(name, about)| if about.is_empty() { name } else { format!("{name}\t{about}") })
         .collect()
 }
 
@@ -122,11 +125,12 @@ fn flag_values(path: &[&'static Command], rest: &[Word], last: &str) -> Option<V
     if flag.kind == Kind::Switch {
         return None;
     }
-    let fit = flag.choices.iter().filter(|choice| choice.starts_with(typed));
-    Some(fit.map(|choice| format!("{start}{choice}")).collect())
+    let matching = flag.choices.iter().filter(|choice| choice.starts_with(typed));
+    Some(matching.map(|choice| format!("{start}{choice}")).collect())
 }
 
-/// Returns the typed command if its last word is a key.
+/// Parses the command line that the user has entered so far, if its last word can be completed with keys. Returns
+/// `None` otherwise.
 pub(crate) fn command_with_key(
     program: &str,
     root: &'static Command,
@@ -134,14 +138,18 @@ pub(crate) fn command_with_key(
 ) -> Option<ParsedCommand> {
     let (last, before) = words.split_last()?;
     let (path, rest) = find_command(program, root, before).ok()?;
+    // A command takes keys if the synopsis on its help page starts with `<key` or `[key`.
     let takes_keys = path.last()?.synopsis.trim_start_matches(['<', '[']).starts_with("key");
     let found = parse_arguments(path, &rest).ok()??;
+    // `args` are the arguments before the last word. Only the first two arguments are completed: a key and the end of a
+    // range. The second one is also completed if it is something else, such as the value of `put`.
     (takes_keys && !last.starts_with(b"-") && found.args.len() < 2).then_some(found)
 }
 
-/// Prints the keys that start with the typed text, each up to its next slash.
+/// Prints the keys that start with the text `typed`, each up to its next slash. Only the first `COMPLETION_KEYS_MAX`
+/// keys are read, even if they all result in the same suggestion.
 pub(crate) async fn print_keys(call: &mut Call, typed: &[u8]) -> Result<(), Exit> {
-    // The shell would insert a prompt into the line, and the user's next key would be read as the password.
+    // A password prompt would appear within the command line, and the user's next keystrokes would be the password.
     call.can_prompt = false;
     let client = call.prepare_config()?.timeout(COMPLETION_TIMEOUT.get()).connect()?;
     let found = client
@@ -208,7 +216,7 @@ mod tests {
         assert!(!wants("get --li") && !wants("lock a") && !wants("get a b c"));
     }
 
-    /// The shell is blocked until the command ends.
+    /// A completion ignores a longer `--command-timeout`, because the shell is blocked until the completion ends.
     #[test]
     fn a_completion_does_not_wait_for_a_cluster_without_a_response() {
         let _limit = COMPLETION_TIMEOUT.set(millis(100));

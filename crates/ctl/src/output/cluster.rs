@@ -1,4 +1,7 @@
-//! Formats responses about members, and responses of several members.
+//! Formats the responses of the commands `member`, `endpoint` and `alarm`. The `endpoint` commands list one response
+//! for each contacted member. Commands for users and roles also use [`Summary`].
+//!
+//! [`Printable`] has a method for each format of `--write-out`. `fields` returns true if that format is supported.
 
 use super::json::Value;
 use super::{Json, Printable, Rows, TextOutput};
@@ -8,12 +11,13 @@ use api::etcdserverpb::AlarmType;
 use go::quote;
 use prost::Message;
 
-/// A response for which the command has prepared the text for people. It does not support the
-/// formats `fields` and `table`.
+/// A response for which the command has prepared the output in the format `simple`. It does not support the formats
+/// `fields` and `table`.
 pub(crate) struct Summary<M> {
+    /// The output in the format `simple`. It is written unchanged, so it must include its final newline.
     pub(crate) text: String,
     pub(crate) response: M,
-    /// The result of [`Printable::has_hex_ids`]: whether the response is about members.
+    /// Whether `--hex` changes the ids in JSON to hexadecimal text. Set for responses about members.
     pub(crate) has_hex_ids: bool,
 }
 
@@ -169,10 +173,11 @@ impl Printable for StatusList {
     fn fields(&self, out: &mut TextOutput) -> bool {
         for (endpoint, status) in &self.0 {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
-            let text = |text: &str| quote(text);
+            let quoted = |text: &str| quote(text);
+            // Compat: `RaftTerm` is only printed once, with the header, and `--hex` does not apply to `Leader`.
             out.header(status.header.as_ref());
-            out.line(format_args!("\"Version\" : {}", text(&status.version)));
-            out.line(format_args!("\"StorageVersion\" : {}", text(&status.storage_version)));
+            out.line(format_args!("\"Version\" : {}", quoted(&status.version)));
+            out.line(format_args!("\"StorageVersion\" : {}", quoted(&status.storage_version)));
             out.line(format_args!("\"DBSize\" : {}", status.db_size));
             out.line(format_args!("\"DBSizeInUse\" : {}", status.db_size_in_use));
             out.line(format_args!("\"DBSizeQuota\" : {}", status.db_size_quota));
@@ -181,8 +186,8 @@ impl Printable for StatusList {
             out.line(format_args!("\"RaftIndex\" : {}", status.raft_index));
             out.line(format_args!("\"RaftAppliedIndex\" : {}", status.raft_applied_index));
             out.line(format_args!("\"Errors\" : [{}]", status.errors.join(" ")));
-            out.line(format_args!("\"Endpoint\" : {}", text(endpoint)));
-            let target = text(&downgrade.target_version);
+            out.line(format_args!("\"Endpoint\" : {}", quoted(endpoint)));
+            let target = quoted(&downgrade.target_version);
             out.line(format_args!("\"DowngradeTargetVersion\" : {target}"));
             out.line(format_args!("\"DowngradeEnabled\" : {}\n", downgrade.enabled));
         }
@@ -203,7 +208,9 @@ impl StatusList {
         let row = |(endpoint, status): &(String, pb::StatusResponse)| {
             let member = status.header.unwrap_or_default().member_id;
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
-            let used = (status.db_size_in_use * 100).checked_div(status.db_size).unwrap_or(100);
+            // A database of size 0 is shown without unused space.
+            let used_percent =
+                (status.db_size_in_use * 100).checked_div(status.db_size).unwrap_or(100);
             vec![
                 endpoint.clone(),
                 format!("{member:x}"),
@@ -211,7 +218,7 @@ impl StatusList {
                 status.storage_version.clone(),
                 size(status.db_size),
                 size(status.db_size_in_use),
-                format!("{}%", 100 - used),
+                format!("{}%", 100 - used_percent),
                 size(status.db_size_quota),
                 (status.leader == member).to_string(),
                 status.is_learner.to_string(),
@@ -282,7 +289,7 @@ impl HashList {
     }
 }
 
-/// Whether a member can commit a request.
+/// The health of a member. It is healthy if a linearizable read reaches a quorum, and no alarm is active.
 #[derive(Debug, Clone)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,

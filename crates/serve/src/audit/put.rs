@@ -1,7 +1,8 @@
-//! The lines of successful puts.
+//! Creates the lines of the audit log for successful puts.
 //!
-//! A put is the most frequent change, and the thread that applies it creates its line. So this code copies user and key
-//! from the entry of the raft log to the line, and decodes nothing else. `write.rs` creates the lines of rejected puts.
+//! A put is the most frequent change, and its line is created on the thread that applies entries, so it must be cheap.
+//! This code therefore copies user and key from the entry of the raft log to the line, and decodes nothing else.
+//! `write.rs` creates the lines of rejected puts, and of entries that this code cannot decode.
 
 use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;
@@ -10,7 +11,7 @@ use crate::audit::request::{Class, Subject};
 use crate::audit::rules::Rules;
 use prost::encoding::decode_varint;
 
-/// The names in the entry of a put.
+/// The user and the key in the entry of a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PutNames<'a> {
     /// Empty without authentication.
@@ -19,7 +20,8 @@ pub(super) struct PutNames<'a> {
 }
 
 impl<'a> PutNames<'a> {
-    /// Returns the names in an encoded `InternalRaftRequest`, or `None` if it is not a put with an id.
+    /// Returns the user and the key in an encoded `InternalRaftRequest`. Returns `None` unless the request starts with
+    /// a put, followed by a header with an id, as in the entries that this member proposes.
     pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {
         // Each field starts with its tag and type, and the fields are in the order of their tags.
         const PUT: [u8; 1] = [0x22];
@@ -51,13 +53,15 @@ impl AuditedClient {
     pub(super) fn put_completed(&self, names: PutNames<'_>, revision: i64) {
         let PutNames { user, key } = names;
         let rules = &self.log.rules;
+        // Without rules, every change is logged.
         if !rules.is_empty() && !is_logged(rules, names) {
             return;
         }
-        self.log.buffer.add(Importance::High, |fields| {
-            let out = fields.out();
+        self.log.buffer.add(Importance::High, |line| {
+            let out = line.out();
             out.extend_from_slice(b",\"user\":");
             push_user(out, user);
+            // The client's address and certificate, which are already formatted as JSON fields.
             out.extend_from_slice(&self.fields);
             out.extend_from_slice(b",\"method\":\"Put\",\"keys\":[{\"op\":\"put\",");
             push_bytes(out, "key", key);
@@ -74,6 +78,7 @@ fn is_logged(rules: &Rules, PutNames { user, key }: PutNames<'_>) -> bool {
     let class = Class::Change;
     let subject = Subject { user: user.as_bytes(), method: "Put", class, is_denied: false };
     let mut decision = rules.decide(&subject);
+    // An empty range end means a single key.
     decision.add_key(key, b"");
     decision.is_logged()
 }

@@ -1,7 +1,8 @@
-//! Counts requests for keys by client, prefix and user (crate `usage`), for all transports.
+//! Adds KV requests to the usage statistics by client, prefix and user (crate `usage`), for all transports.
 //!
-//! A request counts when it is proposed or read, even if the result is an error. At this time, the executed branch of a
-//! transaction is unknown. So the changes of `success` count, or those of `failure` if `success` changes nothing.
+//! A request is counted when it is proposed or read, even if the result is an error. When a transaction is proposed,
+//! the branch that will be executed is unknown. So the changes in `success` are counted, or those in `failure` if
+//! `success` changes nothing.
 
 use crate::budget::Connection;
 use crate::grpc::resources::Resources;
@@ -14,7 +15,7 @@ use api::etcdserverpb::{
 use server::Identity;
 use usage::{Sender, prefix};
 
-/// Returns the sender of a request.
+/// Returns the client and the user for which a request is counted.
 pub(super) fn sender<'a>(connection: &'a Connection, identity: &'a Identity) -> Sender<'a> {
     Sender { client: connection.usage.as_ref(), user: identity.info().username }
 }
@@ -24,7 +25,7 @@ pub(super) fn sender<'a>(connection: &'a Connection, identity: &'a Identity) -> 
 pub(super) struct Changes<'a> {
     /// The common prefix of the changed keys; `None` if no key is changed.
     pub prefix: Option<&'a [u8]>,
-    /// Bytes of the keys and values of all puts; `None` if there are only deletions.
+    /// Bytes of the keys and values of all puts; `None` if there is no put.
     pub put_bytes: Option<usize>,
 }
 
@@ -39,7 +40,9 @@ pub(super) trait CountedWrite: Sized {
 }
 
 impl Resources {
-    /// Counts a request that is proposed. `response_bytes` is the size of a large response.
+    /// Counts a request that is proposed: as a deletion if it only deletes, and otherwise as a write, even if it
+    /// changes nothing. `response_bytes` is the estimated size of the response if memory is reserved for it. It is
+    /// `None` for a response of up to `SMALL_RESPONSE_BYTES`, whose bytes are not counted.
     pub(super) fn count_write(
         &self,
         changes: Changes<'_>,
@@ -54,6 +57,7 @@ impl Resources {
             }
         }
         if let Some(bytes) = response_bytes {
+            // Add the response to the bytes that were read. This counts no further request, and 0 visited keys.
             self.usage.read_more(sender, prefix, 0, bytes);
         }
     }
@@ -86,6 +90,8 @@ impl<'a> Changes<'a> {
     fn add_txn(&mut self, txn: &'a TxnRequest) {
         let before = *self;
         self.add_all(&txn.success);
+        // Equal if `success` changes nothing. In a nested transaction, also equal if `success` only deletes keys within
+        // the prefix that earlier operations have set.
         if *self == before {
             self.add_all(&txn.failure);
         }
@@ -138,7 +144,8 @@ impl CountedWrite for TxnRequest {
     }
 }
 
-/// Returns the common prefix of all keys that a read-only transaction reads.
+/// Returns the common prefix of all keys that a read-only transaction compares, or reads in either branch. Such a
+/// transaction contains only ranges: one with a nested transaction is treated as a write (`apply::is_read_only`).
 pub(super) fn read_prefix(txn: &TxnRequest) -> &[u8] {
     let ranges = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
         Some(Request::RequestRange(range)) => Some(range_prefix(range)),
@@ -153,16 +160,18 @@ pub(super) fn range_prefix(range: &RangeRequest) -> &[u8] {
     prefix::of_range(&range.key, &range.range_end)
 }
 
-/// Returns the number of keys that a range has visited in the index. `records` is the number of keys in the response, and
-/// `count` is the number of keys in the range.
-pub(super) fn visited_keys(range: &RangeRequest, records: usize, count: i64) -> u64 {
+/// Returns the number of keys that a range request has visited in the store's index, as a measure of its cost.
+/// `returned` is the number of keys in the response, and `count` is the number of all keys in the range.
+pub(super) fn visited_keys(range: &RangeRequest, returned: usize, count: i64) -> u64 {
     let count = unsigned(count);
     if range.count_only {
         // The index stores the number of keys below each of its nodes, so it visits no keys.
         0
-    } else if records as u64 == count || !apply::range_query(range).visits_all_keys() {
-        records as u64
+    } else if returned as u64 == count || !apply::range_query(range).visits_all_keys() {
+        // The response has all keys, or the read could stop at the limit of the request.
+        returned as u64
     } else {
+        // To sort or filter, the read has also visited the keys that it did not return.
         count
     }
 }

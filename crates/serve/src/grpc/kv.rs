@@ -1,8 +1,8 @@
 //! Implements the requests for keys and values, for all transports.
 //!
-//! `put`, `txn`, `delete_range` and `range` are for the frequent calls in `fast_calls`. They never block, and call
-//! `done` with the response on any thread. They start a task only if a request must wait. `put_async`, `txn_async`,
-//! `delete_range_async` and `range_async` are the async versions for all other callers.
+//! `put`, `txn`, `delete_range` and `range` are for the frequent calls, which the module `fast_calls` serves. They
+//! never block, and call `done` with the response on any thread. They start a task only if a request must wait.
+//! `put_async`, `txn_async`, `delete_range_async` and `range_async` are the async versions for all other callers.
 
 use crate::grpc::call::Call;
 use crate::grpc::range::{PendingRange, RangeReply};
@@ -31,7 +31,7 @@ pub(crate) fn put(
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
         return reject(call.server(), error, done);
     }
-    // The response to a put has no share of the memory budget.
+    // No memory is reserved for the response to a put, so there is no reservation (`share`) to pass on.
     let done =
         |result: Result<BudgetedResponse<_>, _>| done(result.map(|budgeted| budgeted.response));
     call.resources().write(request, call.caller(), done);
@@ -76,7 +76,8 @@ pub(crate) fn txn(
     resources.read(ReadOnlyTxn::new(request, slow_log), serializable, caller, done);
 }
 
-/// Reads keys. With `in_parts`, a large response is returned in parts.
+/// Reads keys. With `in_parts`, a large response can be returned as `RangeReply::Parts`: it is still one gRPC message,
+/// but is read from the store and encoded piece by piece while it is sent.
 pub(crate) fn range(
     call: Call<'_>,
     request: RangeRequest,
@@ -153,7 +154,7 @@ pub(crate) async fn compact(
 /// The receiver of a response.
 type ResponseReceiver<T> = oneshot::Receiver<Result<T, Status>>;
 
-/// Returns a callback, and the receiver of its argument.
+/// Returns a callback to pass as `done`, and a receiver for the result with which the callback is called.
 fn callback<T: Send + 'static>()
 -> (impl FnOnce(Result<T, Status>) + Send + 'static, ResponseReceiver<T>) {
     let (sender, receiver) = oneshot::channel();
@@ -209,9 +210,10 @@ mod tests {
     ) -> T {
         let (other, mut response) = (Arc::default(), pin!(response));
         let all = member.resources().budget().reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
+        // The reservation succeeds, because all memory is still free.
         let all = all.expect("free memory");
         assert!(response.as_mut().now_or_never().is_none(), "there is no free memory");
-        // The response contains changes during the wait.
+        // Change the value to 300 bytes during the wait. The callers check that the response has this new value.
         member.put("a", 300).await;
         drop(all);
         response.await.expect("free memory")
@@ -247,7 +249,8 @@ mod tests {
         assert_eq!(receive(response).await, Err(api::Error::Stopped.into()));
     }
 
-    /// A client must not receive a value after its permission was revoked, however long the response waits.
+    /// A client must not receive a value after its permission was revoked, however long the response waits. So any
+    /// change of users or roles during the wait rejects the range, even an unrelated one such as this new role.
     #[tokio::test]
     async fn a_change_of_permissions_rejects_a_waiting_range() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
@@ -271,7 +274,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Its client has given up, and may have put the keys again.
+    /// The request timeout also limits the wait for memory. A deletion must not take effect later, because its client
+    /// would have given up by then, and may have put the keys again.
     #[tokio::test]
     async fn a_deletion_waits_no_longer_for_memory_than_for_its_entry() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
@@ -291,7 +295,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Otherwise, the other calls of the thread would wait while the response is read.
+    /// Building a large response from the store takes long, and would delay the other calls on the caller's thread.
+    /// So only a small response is built there.
     #[tokio::test]
     async fn another_thread_reads_the_large_response_of_a_transaction() {
         let _limit = SMALL_RESPONSE_BYTES.set(600);
@@ -299,8 +304,8 @@ mod tests {
         member.put("a", 300).await;
         member.put("b", 300).await;
         let call = member.call(&caller, Method::Txn).await;
-        // Returns true if this thread reads the response.
-        let reads_here = async |range_end: &'static str| {
+        // Returns true if this thread builds the response. One key is below the limit, and two are above it.
+        let builds_here = async |range_end: &'static str| {
             let (key, range_end) = ("a".into(), range_end.into());
             let range = RangeRequest { key, range_end, ..RangeRequest::default() };
             let success = vec![RequestOp { request: Some(Op::RequestRange(range)) }];
@@ -310,7 +315,7 @@ mod tests {
             });
             receive(reader).await.expect("free memory") == std::thread::current().id()
         };
-        assert_eq!((reads_here("b").await, reads_here("c").await), (true, false));
+        assert_eq!((builds_here("b").await, builds_here("c").await), (true, false));
         member.server.stop().await;
     }
 
@@ -319,7 +324,8 @@ mod tests {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 200).await;
-        // Memory for single keys is not reserved in short transactions.
+        // This range has an end, although it contains only one key: a transaction with a few operations reserves no
+        // memory for reads of single keys (`UNCOUNTED_READS_MAX` in the crate `apply`), and would not wait.
         let range =
             RangeRequest { key: "a".into(), range_end: "b".into(), ..RangeRequest::default() };
 

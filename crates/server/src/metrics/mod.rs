@@ -33,7 +33,8 @@ use std::time::Duration;
 /// All metrics of a member. They can be updated on any thread.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Alarms that have been active since the start: member and kind.
+    /// Alarms that are active, or were active at any time since the start: member id and `AlarmType`. None is removed,
+    /// because an alarm that has ended is still exported, with the value 0.
     alarms: Mutex<BTreeSet<(u64, i32)>>,
     /// Number of times that this member found a new leader.
     pub leader_changes: Counter,
@@ -43,7 +44,7 @@ pub struct Metrics {
     pub proposals_failed: Counter,
     /// Learners that this member has promoted as the leader.
     pub promotions: Counter,
-    /// Failed promotions by this member as the leader, by their error.
+    /// Number of failed promotions by this member as the leader, by the text of their error.
     promotions_failed: Mutex<BTreeMap<String, u64>>,
     /// Read index requests that timed out.
     pub reads_slow: Counter,
@@ -51,27 +52,27 @@ pub struct Metrics {
     pub reads_failed: Counter,
     /// 1 while a snapshot from another member replaces the state.
     pub snapshot_applying: Gauge,
-    /// Time from the arrival of a request to its response.
+    /// Histograms of the time from the arrival of a request to its response.
     pub requests: OutcomesByRequest,
     /// Time from the arrival of a read-only transaction to its response. These transactions do not enter the log.
     pub read_only_txns: OutcomeHistograms,
-    /// Time to apply one entry.
+    /// Histograms of the time to apply one entry.
     pub applies: OutcomesByRequest,
-    /// Time to execute one range request, without the wait for a read index.
+    /// Histograms of the time to execute one range request, without the wait for a read index.
     pub ranges: OutcomeHistograms,
     /// Entries and reads that took longer than `warning_apply`.
     pub slow_applies: Counter,
-    /// The times of the last batches in each stage.
+    /// Timestamps and durations of the last batches in each stage, to log where a slow write has spent its time.
     pub(crate) stages: StageClock,
-    /// Writes to the log.
+    /// Disk writes and syncs of the raft log.
     pub log: Disk,
-    /// Writes to the files of raft's snapshots.
+    /// Disk writes and syncs of the files of raft's snapshots.
     pub snapshots: Disk,
-    /// Writes to the databases in snapshots that this member receives.
+    /// Disk writes and syncs of the databases in snapshots that this member receives.
     pub databases: Disk,
-    /// Writes to the store.
+    /// Disk writes and syncs of the store.
     pub store: Disk,
-    /// The last error of a change to the store's files.
+    /// The last I/O error from opening for writing, writing, syncing or renaming a file of the store. Never cleared.
     store_error: Mutex<Option<vfs::Error>>,
     /// Time to encode a snapshot of raft.
     pub snapshot_encodes: Histogram,
@@ -87,11 +88,12 @@ pub struct Metrics {
     pub hashes: Histogram,
     /// Time to hash the whole store: the keys, and the other buckets, such as those of leases and users.
     pub whole_hashes: Histogram,
-    /// Number of times that a comparison found different recent changes on this member and on another one.
+    /// Number of times that this member, as the leader, found that another member's hash of the recent changes differs
+    /// from its own (`corruption/history.rs`).
     pub histories_differ: Counter,
-    /// Operations of applied transactions.
+    /// Numbers of operations on keys in applied entries.
     pub applied: KeyOperations,
-    /// Operations of reads, which do not enter the log.
+    /// Numbers of operations on keys in reads, which do not enter the log.
     pub read: KeyOperations,
     /// Metrics of compactions.
     pub compactions: Compactions,
@@ -106,9 +108,9 @@ pub struct Metrics {
 /// Histograms for successful and failed operations.
 #[derive(Debug)]
 pub struct OutcomeHistograms {
-    /// Successful operations.
+    /// Durations of successful operations.
     pub good: Histogram,
-    /// Failed operations.
+    /// Durations of failed operations.
     pub bad: Histogram,
 }
 
@@ -117,7 +119,7 @@ impl OutcomeHistograms {
         Self { good: make(), bad: make() }
     }
 
-    /// Records an operation.
+    /// Records the duration of an operation. `good` is true if the operation succeeded.
     pub fn record(&self, good: bool, duration: Duration) {
         if good { &self.good } else { &self.bad }.record(duration);
     }
@@ -153,7 +155,8 @@ pub struct KeyOperations {
 }
 
 impl KeyOperations {
-    /// Sets the totals to those that the state machine has counted.
+    /// Sets the totals to those that the state machine has counted. This overwrites the counters, so the caller must be
+    /// their only writer.
     pub(crate) fn set_totals(&self, operations: &Operations) {
         self.ranges.set_total(operations.ranges);
         self.puts.set_total(operations.puts);
@@ -162,7 +165,7 @@ impl KeyOperations {
         self.put_bytes.set_total(operations.put_bytes);
     }
 
-    /// Adds the operations of one read.
+    /// Adds the operations of one read. Ignores the numbers of puts and deletions, which a read cannot have.
     pub fn add(&self, operations: &Operations) {
         self.ranges.add(operations.ranges);
         self.txns.add(operations.txns);
@@ -172,15 +175,16 @@ impl KeyOperations {
 /// Metrics of compactions.
 #[derive(Debug)]
 pub struct Compactions {
-    /// The longest time for which each compaction delayed entries.
+    /// The longest of the `pauses` of a compaction. Each compaction adds one sample.
     pub pauses_max: Histogram,
-    /// Each time for which a compaction ran without a pause. Entries are not applied during that time.
+    /// Durations for which the apply stage paused its other work, such as applying entries, to run a few steps of a
+    /// compaction. A long compaction adds many samples.
     pub pauses: Histogram,
-    /// Total duration of each compaction.
+    /// Duration of each compaction from its start to its end, including the time between its steps.
     pub totals: Histogram,
     /// Number of removed revisions.
     pub revisions: Counter,
-    /// End of the last compaction, in seconds since 1970.
+    /// The time at which the last compaction ended, in seconds since 1970; 0 before the first one.
     pub last: Gauge,
 }
 
@@ -207,7 +211,7 @@ const BUCKETS: usize = 14;
 /// Number of buckets for applied entries: from 0.1 ms to 52 s.
 const APPLY_BUCKETS: usize = 20;
 
-/// Returns a histogram of durations. The first bucket ends at `millis`.
+/// Returns a histogram of durations with `BUCKETS` buckets, of which the first ends at `millis` milliseconds.
 fn from_millis(millis: u64) -> Histogram {
     Histogram::seconds(Duration::from_millis(millis), BUCKETS)
 }
@@ -280,7 +284,7 @@ impl Metrics {
         failed.iter().map(|(reason, count)| (reason.clone(), *count)).collect()
     }
 
-    /// Returns the alarms that have been active since the start: member and kind.
+    /// Returns the alarms that are active, or were active at any time since the start: member id and `AlarmType`.
     #[must_use]
     pub fn alarms(&self) -> BTreeSet<(u64, i32)> {
         lock(&self.alarms).clone()
@@ -292,8 +296,8 @@ impl Metrics {
         lock(&self.alarms).extend(active);
     }
 
-    /// Returns the last error of a change to the store's files, if there was one. The store repeats a failed rewrite
-    /// later, and does not return the error.
+    /// Returns the last I/O error from writing the store's files, if there was one. The store itself does not return
+    /// the error of a failed rewrite of a segment, because it repeats the rewrite later.
     pub(crate) fn store_error(&self) -> Option<vfs::Error> {
         lock(&self.store_error).clone()
     }

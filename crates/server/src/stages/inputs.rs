@@ -11,13 +11,14 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 limits::limit! {
-    /// Maximum number of requests and messages that wait for the driver. With more, requests are rejected, and messages
-    /// of other members are dropped: a client would wait longer than its timeout. With fewer than the number of
-    /// members, votes that arrive together would be dropped in each election.
+    /// Maximum number of requests and messages that wait for the driver. If the queue is full, requests are rejected,
+    /// and messages of other members are dropped. With a higher limit, a client would wait longer than its timeout.
+    /// With a limit below the number of members, votes that arrive together would be dropped in each election.
     const DRIVER_INPUTS_MAX: usize = 16_384, least 8;
 }
 
-/// The sender of the driver's queue. An idle member uses no memory for the queue.
+/// The sender of the driver's queue. The channel is unbounded, and `try_send` enforces the limit, because a bounded
+/// channel would allocate all its memory at the start, even for an idle member.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     inputs: Sender<Input>,
@@ -49,8 +50,8 @@ impl Inbox {
     }
 }
 
-/// The sender for the results of the log and the apply stage. The channel needs no limit of its own: there is one
-/// result for each append and each batch, and the driver limits their number.
+/// The sender with which the log stage and the apply stage return their results, as further inputs of the driver. The
+/// channel needs no limit: there is one result for each append and each batch, and the driver limits their number.
 #[derive(Clone, Debug)]
 pub(crate) struct Results {
     results: Sender<Input>,
@@ -74,11 +75,13 @@ impl Results {
 
 /// Requests to the apply stage, other than to apply entries.
 pub(crate) enum ApplyRequest {
-    /// Checks whether a lease exists. The reply is `None` if not, and contains the attached keys only if `keys` is set.
+    /// Looks up a lease. The reply is `None` if the lease does not exist. Otherwise, it is the list of attached keys,
+    /// which is empty unless `keys` is set.
     Lease { id: i64, keys: bool, reply: oneshot::Sender<Option<Vec<Bytes>>> },
     /// Requests the ids of all leases, each with its deadline if this member leads.
     Leases { reply: oneshot::Sender<Vec<(Option<Duration>, i64)>> },
-    /// Records in the store that the keys equal those of the other members (`corruption/unchecked.rs`).
+    /// Marks the store as checked, so that later starts skip the check. A store of the first Quorate version can
+    /// contain writes that other members rejected, so its keys are compared with theirs (`corruption/unchecked.rs`).
     Checked { reply: oneshot::Sender<()> },
     /// Requests the present state for a snapshot of the log.
     Snapshot { reply: oneshot::Sender<SnapshotState> },
@@ -105,20 +108,22 @@ pub(crate) struct SnapshotState {
 
 /// A request to the store's thread.
 pub(crate) enum StoreRequest {
-    /// Writes and syncs all records that may be written. Returns the index up to which the store is durable.
+    /// Writes and syncs all records whose entries are durable in the log; the store must never be ahead of the log.
+    /// The reply is the index up to which the store is durable.
     Sync(oneshot::Sender<u64>),
-    /// Reclaims the space of all unused records. The sender receives a notification once none is left.
+    /// Reclaims the space of all unused records. The reply is sent once no unused record remains.
     Defragment(oneshot::Sender<()>),
     /// Closes the store and opens another one.
     Replace(Replacing),
 }
 
-/// The channels for the replacement of the store, between the apply stage, which opens the new store, and the store's
-/// thread.
+/// The two channels with which the store's thread switches to another store. The thread closes the old store, and the
+/// apply stage then opens the new one.
 pub(crate) struct Replacing {
-    /// Notifies the apply stage that the old store is closed.
+    /// Notifies the apply stage that the old store is closed. From then on, nothing is written to the old store.
     pub closed: Sender<()>,
-    /// Receives the new store. If the apply stage cannot open one, it drops the sender, and the store's thread exits.
+    /// Receives the new store. If the apply stage cannot open one, it drops the sender. The store's thread then exits,
+    /// and the member stops.
     pub next: Receiver<(Flusher, Compactor)>,
 }
 
@@ -126,7 +131,8 @@ pub(crate) struct Replacing {
 #[derive(Debug)]
 pub(crate) struct WalSnapshot {
     pub record: raftpb::wal::Snapshot,
-    /// Segments of the log that only have entries up to this index may be deleted.
+    /// The argument for `Wal::release_lock_to`, which unlocks old segments of the log so that they can be deleted. Only
+    /// segments without entries after this index are unlocked.
     pub lock_to: u64,
     /// Notified once the record is durable.
     pub done: oneshot::Sender<()>,

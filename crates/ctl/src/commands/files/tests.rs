@@ -1,4 +1,4 @@
-//! Exports of more keys than one request reads, edited keys, and completions.
+//! Tests of `export`, `import`, `tree`, `diff` and `edit`, and of the completion of keys.
 
 use super::{EXPORT_PAGE_KEYS, create_temporary_file};
 use crate::testing::{CommandResult, TestServer};
@@ -22,6 +22,8 @@ fn exported_keys_have_one_revision_and_can_be_imported() {
         let line = |nth| format!("{{\"key\":\"k{nth}\",\"value\":\"value {nth}\"}}\n");
         assert_eq!(text, (0..keys).map(line).collect::<String>());
         let sent: Vec<RangeRequest> = server.requests("Range");
+        // The first request reads the latest revision (0), and the others repeat the revision of its response. An empty
+        // store has revision 1, and the put of "j" and of each other key adds one.
         let mut revisions = vec![0];
         revisions.resize(requests, i64::try_from(keys).expect("a few") + 2);
         assert_eq!(sent.iter().map(|range| range.revision).collect::<Vec<_>>(), revisions);
@@ -41,19 +43,20 @@ fn differences_between_revisions_are_found_on_all_pages() {
     for key in ["a", "b", "c", "d", "e"] {
         test_server.server.put(key, "1");
     }
+    // The five puts have the revisions 2 to 6. `diff 6` compares revision 6 with the latest one.
     assert_eq!(test_server.succeed(&["diff", "6"], ""), "");
     test_server.server.put("c", "2");
     test_server.server.delete("e");
     test_server.server.put("f", "1");
-    let ended = test_server.run(&["diff", "6"], "");
+    let result = test_server.run(&["diff", "6"], "");
     let expected = "- \"c\" \"1\"\n+ \"c\" \"2\"\n- \"e\" \"1\"\n+ \"f\" \"1\"\n";
-    assert_eq!((ended.code, &*ended.output), (1, expected));
-    let ended = test_server.run(&["diff", "7", "8"], "");
-    assert_eq!((ended.code, &*ended.output), (1, "- \"e\" \"1\"\n"));
+    assert_eq!((result.code, &*result.output), (1, expected));
+    let result = test_server.run(&["diff", "7", "8"], "");
+    assert_eq!((result.code, &*result.output), (1, "- \"e\" \"1\"\n"));
     test_server.server.compact(8);
-    let ended = test_server.run(&["diff", "7"], "");
-    assert_eq!(ended.code, 1);
-    assert!(ended.errors.contains("required revision has been compacted"), "{ended:?}");
+    let result = test_server.run(&["diff", "7"], "");
+    assert_eq!(result.code, 1);
+    assert!(result.errors.contains("required revision has been compacted"), "{result:?}");
 }
 
 #[test]
@@ -101,6 +104,7 @@ fn a_comparison_of_two_clusters_prompts_once_for_the_password() {
         server.require_login("root", "secret");
     }
     let other = other.address.to_string();
+    // Revision 0 means the latest one.
     let words = ["diff", "0", "--with", &other, "--user", "root"];
     assert_eq!(test_server.succeed(&words, "secret\n"), "Password: \n");
 }
@@ -115,10 +119,11 @@ fn keys_of_any_bytes_are_exported_and_shown_as_a_tree() {
     assert_eq!(test_server.succeed(&["tree", "a"], ""), "\"a\\nb\"  1 B\n");
 }
 
-/// Returns the reason for a failed `edit`, and the text in the file that it has left, if that is readable.
-fn edit_error(ended: &CommandResult) -> (String, Option<String>) {
-    assert_eq!((ended.code, &*ended.output), (1, ""), "{ended:?}");
-    let (reason, file) = ended.errors.split_once("; your text is in ").expect("the file is named");
+/// Returns the reason for a failed `edit`, and the text in the temporary file that the command has kept for the user
+/// (`None` if it is unreadable). Deletes that file.
+fn edit_error(result: &CommandResult) -> (String, Option<String>) {
+    assert_eq!((result.code, &*result.output), (1, ""), "{result:?}");
+    let (reason, file) = result.errors.split_once("; your text is in ").expect("the file is named");
     let file = file.trim_end();
     let text = fs::read_to_string(file).ok();
     fs::remove_file(file).expect("it is there");
@@ -178,6 +183,8 @@ fn temporary_files_have_different_names() {
     assert!(error.text.ends_with("-0: no such file or directory"), "{error:?}");
 }
 
+/// `edit` removes one final newline from the edited text, unless the previous value also ended with a newline. It never
+/// adds a newline.
 #[test]
 fn an_edited_value_ends_as_before() {
     let mut test_server = TestServer::start();
@@ -212,6 +219,7 @@ fn an_edited_value_ends_as_before() {
     assert!(names.lines().all(|name| !Path::new(name).exists()), "a temporary file is left");
 }
 
+/// With `--with`, the first revision refers to the cluster of `--endpoints`, and the second one to the other cluster.
 #[test]
 fn each_revision_of_a_comparison_belongs_to_its_cluster() {
     let (test_server, other) = (TestServer::start(), TestServer::start());

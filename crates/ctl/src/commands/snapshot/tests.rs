@@ -1,4 +1,5 @@
-//! Backups that arrive in parts of any size, and damaged ones.
+//! Tests of `snapshot save`. The command downloads an image, which is a database followed by its SHA-256 hash, to the
+//! temporary file `<file>.part`, and then renames that file. In these tests, `part` is that temporary file.
 
 use super::save;
 use crate::testing::{TestServer, call};
@@ -12,15 +13,18 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-/// Makes the server send an image in parts of this size.
-fn send(test_server: &TestServer, image: &[u8], part: usize) {
-    let parts = image.chunks(part).enumerate().map(|(nth, blob)| {
+/// The exit code of a failed `snapshot save`, as in etcdctl.
+const INTERRUPTED: u8 = 5;
+
+/// Makes the server respond to the next snapshot request with `image`, in chunks of `chunk_bytes`.
+fn set_snapshot(test_server: &TestServer, image: &[u8], chunk_bytes: usize) {
+    let chunks = image.chunks(chunk_bytes).enumerate().map(|(nth, blob)| {
         let blob = blob.to_vec().into();
-        // Only the first part has the version.
+        // Only the first chunk has the version.
         let version = if nth == 0 { "3.7.4".to_owned() } else { String::new() };
         SnapshotResponse { blob, version, ..Default::default() }.encode_to_vec()
     });
-    test_server.server.set_next_outcome("Snapshot", Outcome::Respond(parts.collect()));
+    test_server.server.set_next_outcome("Snapshot", Outcome::Respond(chunks.collect()));
 }
 
 #[test]
@@ -31,26 +35,26 @@ fn only_complete_backups_are_saved() {
     let save = || test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
     let data: Vec<u8> = (0..=255).collect();
     let image = [&data[..], digest(&SHA256, &data).as_ref()].concat();
-    for part in [1, 31, 32, 33, 256, 1000] {
-        send(&test_server, &image, part);
-        let ended = save();
-        assert_eq!(ended.code, 0, "{ended:?}");
-        assert!(ended.output.ends_with("Server version 3.7.4\n"), "{ended:?}");
-        assert!(fs::read(&file).expect("it is saved") == image, "parts of {part} bytes");
+    for chunk_bytes in [1, 31, 32, 33, 256, 1000] {
+        set_snapshot(&test_server, &image, chunk_bytes);
+        let result = save();
+        assert_eq!(result.code, 0, "{result:?}");
+        assert!(result.output.ends_with("Server version 3.7.4\n"), "{result:?}");
+        assert!(fs::read(&file).expect("it is saved") == image, "parts of {chunk_bytes} bytes");
     }
     // A failed backup does not replace the previous one.
     let mut damaged = image.clone();
     damaged[100] ^= 1;
-    for wrong in [&damaged[..], &image[..image.len() - 1], &image[..20], &image[32..], &[]] {
-        send(&test_server, wrong, 50);
-        let ended = save();
-        assert_eq!(ended.code, 5, "{ended:?}");
-        assert!(ended.errors.contains("the snapshot is damaged"), "{ended:?}");
+    for invalid in [&damaged[..], &image[..image.len() - 1], &image[..20], &image[32..], &[]] {
+        set_snapshot(&test_server, invalid, 50);
+        let result = save();
+        assert_eq!(result.code, INTERRUPTED, "{result:?}");
+        assert!(result.errors.contains("the snapshot is damaged"), "{result:?}");
         assert!(fs::read(&file).expect("it was saved before") == image);
         assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no other file stays");
     }
     test_server.server.set_next_outcome("Snapshot", Outcome::LoseRequest);
-    assert_eq!(save().code, 5);
+    assert_eq!(save().code, INTERRUPTED);
     assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1);
 }
 
@@ -59,18 +63,20 @@ fn files_that_cannot_be_written_are_reported() {
     let test_server = TestServer::start();
     let folder = tempfile::tempdir().expect("a folder");
     let save = |name: &str| {
+        // The smallest valid image: a database of 0 bytes, followed by its hash.
         let image = digest(&SHA256, b"");
-        send(&test_server, image.as_ref(), 50);
+        set_snapshot(&test_server, image.as_ref(), 50);
         let file = folder.path().join(name);
-        let ended = test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
-        assert_eq!(ended.code, 5, "{ended:?}");
-        ended.errors.replace(&folder.path().display().to_string(), "DIR")
+        let result = test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
+        assert_eq!(result.code, INTERRUPTED, "{result:?}");
+        result.errors.replace(&folder.path().display().to_string(), "DIR")
     };
     // A disk without space.
     let part = folder.path().join("full.part");
     std::os::unix::fs::symlink("/dev/full", &part).expect("a link");
     assert_eq!(save("full"), "Error: could not write snapshot: no space left on device\n");
     assert!(!part.is_symlink(), "no part stays");
+    // The target is a directory, so the temporary file cannot be renamed.
     fs::create_dir_all(folder.path().join("taken/file")).expect("a folder");
     let error = save("taken");
     let start = "Error: could not rename DIR/taken.part to DIR/taken (";
@@ -84,9 +90,10 @@ fn an_unknown_version_is_not_shown() {
     let test_server = TestServer::start();
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("backup.db").display().to_string();
+    // A database of 0 bytes, followed by its hash.
     let blob = digest(&SHA256, b"").as_ref().to_vec().into();
-    let part = SnapshotResponse { blob, ..Default::default() };
-    test_server.server.set_next_outcome("Snapshot", Outcome::message(&part));
+    let response = SnapshotResponse { blob, ..Default::default() };
+    test_server.server.set_next_outcome("Snapshot", Outcome::message(&response));
     let output = test_server.succeed(&["snapshot", "save", &file], "");
     assert_eq!(output, format!("Snapshot saved at {file}\n"));
 }
@@ -98,15 +105,18 @@ fn a_rejected_user_gets_no_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("backup.db").display().to_string();
     let save = |user| test_server.run(&["snapshot", "save", &file, "--user", user], "");
-    let ended = save("root:wrong");
+    let result = save("root:wrong");
     let error = "authentication failed, invalid user ID or password\n";
-    assert!(ended.code == 5 && ended.errors.ends_with(error), "{ended:?}");
+    assert!(result.code == INTERRUPTED && result.errors.ends_with(error), "{result:?}");
     let denied = Outcome::Fail(EtcdError::PermissionDenied);
     test_server.server.set_next_outcome("Snapshot", denied);
-    let ended = save("root:secret");
+    let result = save("root:secret");
     assert_eq!(
-        (ended.code, &*ended.errors),
-        (5, "Error: rpc error: code = PermissionDenied desc = etcdserver: permission denied\n")
+        (result.code, &*result.errors),
+        (
+            INTERRUPTED,
+            "Error: rpc error: code = PermissionDenied desc = etcdserver: permission denied\n"
+        )
     );
     assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no file stays");
 }
@@ -117,8 +127,11 @@ fn a_server_that_sends_no_data_is_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("backup.db").display().to_string();
     test_server.server.set_next_outcome("Snapshot", Outcome::Ignore);
-    let ended = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
-    assert!(ended.code == 5 && ended.errors.ends_with("context deadline exceeded\n"), "{ended:?}");
+    let result = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
+    assert!(
+        result.code == INTERRUPTED && result.errors.ends_with("context deadline exceeded\n"),
+        "{result:?}"
+    );
     assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no part stays");
 }
 
@@ -131,11 +144,11 @@ async fn an_unreachable_server_is_reported() {
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let error = save(&mut call).await.expect_err("no connection is possible");
-    assert_eq!((error.code, &*error.text), (5, "context deadline exceeded"));
+    assert_eq!((error.code, &*error.text), (INTERRUPTED, "context deadline exceeded"));
     assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no part stays");
 }
 
-/// Other commands end after five seconds.
+/// A backup still waits for data after 9 seconds, although the default timeout of other commands is 5 seconds.
 #[tokio::test(start_paused = true)]
 async fn by_default_a_backup_has_no_time_limit() {
     let server = FakeServer::default();
@@ -145,7 +158,7 @@ async fn by_default_a_backup_has_no_time_limit() {
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let disconnecting = async {
-        // The clock stands still until the request has arrived.
+        // While this loop keeps the runtime busy, tokio does not advance the paused clock to the next timer.
         while server.requests::<SnapshotRequest>("Snapshot").is_empty() {
             yield_now().await;
         }
@@ -157,33 +170,35 @@ async fn by_default_a_backup_has_no_time_limit() {
     assert!(!error.contains("deadline exceeded"), "{error}");
 }
 
-/// Two scheduled backups overlap if the first one takes too long.
+/// A second command fails while the first one has the lock on the temporary file. Two scheduled backups overlap in this
+/// way if the first one takes too long.
 #[test]
 fn a_file_that_another_command_is_writing_is_not_changed() {
     let test_server = TestServer::start();
     let folder = tempfile::tempdir().expect("a folder");
     let (file, part) = (folder.path().join("backup.db"), folder.path().join("backup.db.part"));
+    // A database of 0 bytes, followed by its hash.
     let image = digest(&SHA256, b"");
     let save = || {
-        send(&test_server, image.as_ref(), 50);
+        set_snapshot(&test_server, image.as_ref(), 50);
         test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "")
     };
     fs::write(&part, "an image that is longer than the next one").expect("there is space");
     let other = fs::File::open(&part).expect("it exists");
     other.lock().expect("nobody else has the lock");
-    let ended = save();
+    let result = save();
     let error = format!(
         "Error: could not open {} (another command is saving a snapshot to this file)\n",
         part.display()
     );
-    assert_eq!((ended.code, ended.errors), (5, error));
+    assert_eq!((result.code, result.errors), (INTERRUPTED, error));
     let left = fs::read_to_string(&part).expect("it stays");
     assert_eq!(left, "an image that is longer than the next one");
     assert!(!file.exists());
     // An interrupted command leaves its file, but not the lock.
     drop(other);
-    let ended = save();
-    assert_eq!(ended.code, 0, "{ended:?}");
+    let result = save();
+    assert_eq!(result.code, 0, "{result:?}");
     assert_eq!(fs::read(&file).expect("it is saved"), image.as_ref());
     assert!(!part.exists());
 }
