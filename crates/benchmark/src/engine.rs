@@ -6,8 +6,8 @@
 //! ones are complete, and the latency of a request counts from the time when it was due. So a server that stalls for a
 //! second delays all requests of that second, and the results show it (they avoid coordinated omission).
 //!
-//! Invariants: each operation is recorded once, with its result; the run waits for all operations that were due during
-//! the measurement.
+//! Invariants: each operation of the measurement ([`Window`]) is recorded once, with its result; after the measurement,
+//! the run waits up to `IDLE_TIMEOUT` for pending operations, and records those that remain as failed.
 
 use crate::meter::{Cost, Meter};
 use crate::recorder::Recorder;
@@ -27,7 +27,7 @@ pub(crate) trait Load {
         Step::Done
     }
 
-    /// Processes a response of which only the length is known.
+    /// Processes the response to a [`CallKind::Counted`] call, of which only the length is known.
     fn counted_response(&mut self, slot: usize, bytes: u64) -> Step {
         let _ = (slot, bytes);
         Step::Done
@@ -69,7 +69,7 @@ pub(crate) struct StreamMessage<'a> {
     pub(crate) window: Window,
 }
 
-/// The time during which operations are recorded.
+/// The measurement: the time during which operations are recorded. `end` is `None` while it is not known yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     begin: Instant,
@@ -82,7 +82,7 @@ impl Window {
     }
 }
 
-/// A request.
+/// The method of a request, and how its response is received and recorded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) method: Method,
@@ -122,11 +122,11 @@ pub(crate) enum Step {
 /// Clients with the same load.
 pub(crate) struct Group<'a> {
     pub(crate) load: &'a mut dyn Load,
-    /// The number of clients of a closed group.
+    /// The number of clients of a closed group. An open group adds a client whenever all its clients are busy.
     pub(crate) clients: usize,
     /// Requests per second. If set, the group is open.
     pub(crate) rate: Option<f64>,
-    /// The total number of requests, without those of the warmup.
+    /// The total number of operations, without those of the warmup. `None` means no limit.
     pub(crate) total: Option<u64>,
     /// Whether the group starts with the measurement instead of the warmup.
     pub(crate) starts_after_warmup: bool,
@@ -145,7 +145,7 @@ pub(crate) enum Length {
     Time(Duration),
     /// Until the total of every group is complete.
     Totals,
-    /// Until the total of this group is complete. The other groups stop then.
+    /// Until the total of the group with this index is complete. The other groups stop then.
     Group(usize),
 }
 
@@ -167,15 +167,15 @@ pub(crate) struct Outcome {
 pub(crate) const FIRST_STREAM_TOKEN: u32 = 1 << 31;
 
 limits::limit! {
-    /// The time without a response to any request after which a run of the load generator stops, and the time for
-    /// pending responses at its end. Even a compaction of a large store responds earlier.
+    /// Time without any response after which the load generator ends a run, and the time that it then waits for pending
+    /// responses. Even the response to a compaction of a large store arrives earlier.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(1);
 }
 
 /// The interval at which the server's memory usage is read.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs the groups. `count` returns the number of operations by which the resource costs are divided.
+/// Runs the groups. The resource costs are reported per operation; `count` returns the number of operations for this.
 pub(crate) fn run(
     pool: &mut Pool,
     groups: &mut [Group<'_>],
@@ -197,7 +197,7 @@ pub(crate) fn run(
             first_reading = Some(meter.read()?);
         }
         if run.in_flight == 0 && run.next_due(false).is_some() {
-            // Between the requests of a slow load, no response can arrive.
+            // An open group waits until its next request is due. No response is expected, so the server is not stuck.
             last_received = now;
         }
         // A server that never responds must not block the run forever.
@@ -255,11 +255,11 @@ struct Run<'a, 'b> {
     groups: &'a mut [Group<'b>],
     recorders: &'a mut [Recorder],
     states: Vec<GroupState>,
-    /// The slots of all groups. The index of a slot in this list is its token, which identifies its calls in
-    /// [`Events`].
+    /// The slots of all groups. The index of a slot is its token, which identifies its calls in [`Events`].
     slots: Vec<Slot>,
     /// The number of busy slots.
     in_flight: usize,
+    /// The encoded request that `send` sends next.
     message: Vec<u8>,
     window: Window,
     in_time: u64,
@@ -267,7 +267,7 @@ struct Run<'a, 'b> {
 
 /// The progress of a group.
 struct GroupState {
-    /// The time of the next request in an open group.
+    /// The time of the next request in an open group. `None` in a closed group, and after the last request.
     next: Option<Instant>,
     period: Duration,
     /// Whether the clients of a closed group have sent their first requests.
@@ -283,7 +283,7 @@ struct GroupState {
     idle: Vec<u32>,
 }
 
-/// A client with at most one operation in flight.
+/// A client with at most one operation in flight. `group` and `conn` are indexes, and `number` counts within the group.
 struct Slot {
     group: usize,
     number: usize,
@@ -342,7 +342,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    /// Returns true if enough operations are complete, for runs whose length depends on that.
+    /// Returns true if the totals that `length` requires are complete, or if no connection accepts calls any more.
     fn is_reached(&self, length: Length) -> bool {
         let completed = |index: usize| {
             let (group, state) = (&self.groups[index], &self.states[index]);
@@ -395,7 +395,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    /// Returns the time of the next request in an open group.
+    /// Returns the time of the next request of all open groups, or `None` if there is none or the run has `ended`.
     fn next_due(&self, ended: bool) -> Option<Instant> {
         self.states.iter().filter_map(|state| state.next).min().filter(|_| !ended)
     }

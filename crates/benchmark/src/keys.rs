@@ -20,7 +20,7 @@ impl Rng {
         word ^ (word >> 31)
     }
 
-    /// Returns a number below `bound`.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
@@ -37,7 +37,7 @@ impl Rng {
 }
 
 /// Returns the key for a number, as in etcd's benchmark: the prefix, the number as Go's signed varint, and zeros up to
-/// the size.
+/// `size` bytes after the prefix. The key is longer if the varint needs more than `size` bytes.
 ///
 /// Compat: etcd's benchmark writes all numbers to the same buffer. A short number does not overwrite all bytes of a
 /// longer one that was there before, so a number can have several keys. Here each number has exactly one key.

@@ -1,4 +1,6 @@
 //! The list of all failpoints, and the actions of those that tests have enabled.
+//!
+//! A test describes the actions with terms in gofail's syntax, such as `1*return("no")` (see `terms.rs`).
 
 use crate::terms::{Action, Terms};
 use std::collections::BTreeMap;
@@ -79,13 +81,14 @@ fn find(name: &str) -> Result<&'static str, String> {
     found.copied().ok_or_else(|| format!("failpoint: {name} does not exist"))
 }
 
-/// Enables a failpoint.
+/// Enables a failpoint with the terms in `text`. Replaces its previous terms, and resets its count.
 pub(crate) fn enable(name: &str, text: &str) -> Result<(), String> {
     enable_and(name, text, || ())
 }
 
-/// Enables a failpoint, then calls `respond`, which sends the response to the client. Other threads run no failpoint
-/// before `respond` returns. Otherwise, a panic could stop the process before the client has the response.
+/// Enables a failpoint, then calls `respond`, which sends the response to the client. The lock is held until `respond`
+/// returns, so no other thread can start an action before that. Otherwise, the action `panic` could stop the process
+/// before the client has the response.
 pub(crate) fn enable_and<T>(
     name: &str,
     text: &str,
@@ -118,7 +121,7 @@ pub(crate) fn disable(name: &str) -> Result<(), String> {
 pub(crate) fn status(name: &str) -> Result<(String, u64), String> {
     let name = find(name)?;
     let enabled = enabled();
-    let found = enabled.get(name).map(|its| (its.text.clone(), its.count));
+    let found = enabled.get(name).map(|point| (point.text.clone(), point.count));
     found.ok_or_else(|| "failpoint: failpoint is disabled".to_owned())
 }
 
@@ -161,15 +164,15 @@ pub(crate) fn eval(name: &str) -> Option<String> {
 /// Number of threads that sleep at failpoints of raft, whose names start with `raft`.
 static RAFT_SLEEPERS: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts a sleeping thread in [`RAFT_SLEEPERS`] until it is dropped. The field is 0 if the failpoint is not one of
-/// raft's.
+/// Counts a sleeping thread in [`RAFT_SLEEPERS`] until the guard is dropped. The field is the amount that was added: 1
+/// for a failpoint of raft, and 0 for any other.
 struct SleepGuard(usize);
 
 impl SleepGuard {
     fn new(name: &str) -> Self {
-        let its = Self(name.starts_with("raft").into());
-        RAFT_SLEEPERS.fetch_add(its.0, Ordering::AcqRel);
-        its
+        let guard = Self(name.starts_with("raft").into());
+        RAFT_SLEEPERS.fetch_add(guard.0, Ordering::AcqRel);
+        guard
     }
 }
 
@@ -179,6 +182,7 @@ impl Drop for SleepGuard {
     }
 }
 
+/// Returns true while a thread sleeps at a failpoint of raft.
 pub(crate) fn is_raft_delayed() -> bool {
     RAFT_SLEEPERS.load(Ordering::Acquire) > 0
 }
@@ -217,7 +221,7 @@ mod tests {
     #[test]
     fn raft_is_delayed_during_a_sleep() {
         enable("raftAfterSave", r#"sleep("300ms")"#).expect("there is such a point");
-        // On a busy machine, this thread may not run during the sleep of the other one.
+        // On a busy machine, this thread may not run during the sleep of the other thread, so try up to 100 times.
         let is_counted = (0..100).any(|_| {
             let sleeper = std::thread::spawn(|| eval("raftAfterSave"));
             while !sleeper.is_finished() && !is_raft_delayed() {}

@@ -52,8 +52,9 @@ fn push_escaped(text: &mut String, letter: char) {
         '\t' => text.push_str("\\t"),
         '\x0b' => text.push_str("\\v"),
         '\0'..' ' | '\x7f' => push(text, format_args!("\\x{:02x}", u32::from(letter))),
-        // Like Go, `escape_debug` escapes invisible characters. It also escapes a combining accent
-        // at the start of a text, so the character follows a letter here.
+        // Printable characters are not escaped. `escape_debug` serves as the test, because it escapes invisible
+        // characters as Go does. It would also escape a combining accent at the start of a text, so an `a` is put
+        // before the character.
         _ if letter.is_ascii() || !format!("a{letter}").escape_debug().any(|l| l == '\\') => {
             text.push(letter);
         }
@@ -63,8 +64,8 @@ fn push_escaped(text: &mut String, letter: char) {
 }
 
 /// Parses a quoted string at the start of `text`, in double quotes or backquotes
-/// (`strconv.Unquote`). Returns its content and the rest of `text`. Unlike Go, this keeps bytes
-/// that are not UTF-8.
+/// (`strconv.Unquote`). Returns its content and the rest of `text`, or `None` if `text` does not start with a valid
+/// quoted string. Unlike Go, this keeps bytes that are not UTF-8, and carriage returns between backquotes.
 #[must_use]
 pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let (&mark, mut rest) = text.split_first()?;
@@ -90,7 +91,8 @@ pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Appends the character or byte of an escape sequence after its backslash. Returns the text after the sequence.
+/// Decodes an escape sequence, and appends its character or byte to `unquoted`. `text` starts after the backslash.
+/// Returns the text after the sequence, or `None` if the sequence is invalid.
 fn unescape<'a>(text: &'a [u8], unquoted: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (&escape, after) = text.split_first()?;
     let number = |digits: &[u8], base| {

@@ -1,5 +1,6 @@
-//! The framing of messages: a flag, a length of four bytes, and the content. [`MessageReader`] finds the requests in
-//! the data that a server receives, and the responses in the data that a client receives.
+//! The framing of gRPC messages: a compression flag of one byte, a length of four bytes, and the content.
+//! [`MessageReader`] finds the requests in the data that a server receives, and the responses in the data that a client
+//! receives.
 //!
 //! - A message that arrives in one piece is returned as a slice of the received data. Only a message in several pieces
 //!   is copied.
@@ -30,7 +31,7 @@ struct Message {
     body: Bytes,
 }
 
-/// The length of a message exceeds the limit.
+/// The error for a message that exceeds the limit. Contains the announced length in bytes.
 #[derive(Debug, PartialEq, Eq)]
 struct TooLarge(usize);
 
@@ -43,9 +44,11 @@ impl MessageReader {
         Self { reserve_max, ..Self::default() }
     }
 
-    /// Removes the next message from `data`, and returns it without compression. If the message is incomplete, stores
-    /// all of `data` for the next call, and returns `None`. A message may have at most `max` bytes. It may be
-    /// compressed only if `compressed` is true: the header fields of the call announced it.
+    /// Removes the next message from `data`, and returns its content, decompressed if necessary. If the message is
+    /// incomplete, stores all of `data` for the next call, and returns `None`.
+    ///
+    /// A message may have at most `max` bytes, both before and after decompression. `compressed` is true if the header
+    /// fields of the call announced compression; otherwise, a compressed message is invalid.
     ///
     /// # Errors
     /// The message is too large or invalid. The rest of the stream is unusable.
@@ -101,7 +104,7 @@ impl MessageReader {
         Ok(Some(Message { flag, body }))
     }
 
-    /// Returns true if the last message is incomplete.
+    /// Returns true if the reader has received only a part of a message.
     #[must_use]
     pub fn is_incomplete(&self) -> bool {
         self.prefix_len > 0
@@ -207,6 +210,7 @@ mod tests {
 
     #[test]
     fn a_complete_message_is_not_copied_and_a_large_one_is_rejected() {
+        // A message of 3 bytes, which is the limit below, and the prefix of a message of 4 bytes.
         let mut data = Bytes::from_static(b"\0\0\0\0\x03abc\0\0\0\0\x04");
         let start = data.as_ptr();
         let mut reader = MessageReader::default();

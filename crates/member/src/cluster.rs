@@ -107,10 +107,11 @@ impl Cluster {
         Self { members, removed, version, downgrade: Downgrade::default() }
     }
 
-    /// Replaces the members and the version in a store.
+    /// Replaces the members, the removed ids and the cluster version in `store` with those of `self`. The stored state
+    /// of a downgrade does not change.
     ///
     /// # Errors
-    /// [`Error::ClusterTooNew`].
+    /// [`Error::ClusterTooNew`]. The members and the removed ids have then already been replaced.
     pub fn replace_in(&self, store: &mut Store) -> Result<(), Error> {
         for bucket in [Bucket::Members, Bucket::MembersRemoved] {
             let keys: Vec<Bytes> = store.buckets().bucket(bucket).keys().cloned().collect();
@@ -192,11 +193,13 @@ impl Cluster {
 
     /// Decodes and checks a membership change. A new learner is rejected if there are already `max_learners` learners.
     ///
-    /// Compat: the limit only applies if the type of the change and its context both describe a learner.
+    /// Compat: the limit only applies if the type of the change and its context (the member as JSON) both describe a
+    /// learner.
     ///
     /// # Errors
-    /// [`Error::Rejected`] if the change has no effect; the caller must then pass a change with node id 0 to raft. All
-    /// other errors mean that the change must not be in the log.
+    /// [`Error::Rejected`] if the change conflicts with the current membership, and so has no effect. The caller must
+    /// then pass a change with node id 0 to raft, which only marks the change as completed. All other errors mean that
+    /// the change is malformed, and should never have entered the log ([`check_change`]).
     pub fn validate(&self, change: &ConfChange, max_learners: usize) -> Result<ValidChange, Error> {
         let id = change.node_id();
         let number = change.r#type.unwrap_or_default();
@@ -308,7 +311,7 @@ impl Cluster {
     }
 
     /// Returns true if a new voter can be added: the voters that have already started are a quorum even before the new
-    /// one starts. Checked before the change is proposed.
+    /// one starts. A member counts as started if it has a name. Checked before the change is proposed.
     ///
     /// Compat: a single started voter can always get a second one, for example after a backup was restored.
     #[must_use]
@@ -333,8 +336,8 @@ impl Cluster {
         started + 1 >= quorum(voters + 1)
     }
 
-    /// Returns the number of voters, and how many of them count as started, because they have a name. `without` is not
-    /// counted.
+    /// Returns the number of voters, and how many of them count as started, because they have a name. The member with
+    /// the id `without` is not counted.
     fn count_voters(&self, without: Option<u64>) -> (usize, usize) {
         let counted = self.voters().filter(|member| Some(member.id) != without);
         counted.fold((0, 0), |(voters, started), member| {
@@ -354,8 +357,8 @@ impl Cluster {
     }
 }
 
-/// Checks a change before it enters the log. A change that passes cannot stop the members that apply it: depending on
-/// the members at that point of the log, all of them accept it, or all reject it.
+/// Checks the form of a change before it enters the log. A change that passes cannot cause a fatal error in the members
+/// that apply it: depending on the membership at that point of the log, all members accept it, or all reject it.
 ///
 /// # Errors
 /// [`Error::UnknownType`], [`Error::BadContext`], [`Error::IdMismatch`]: a member that applies such a change stops.

@@ -29,12 +29,12 @@ pub fn http_error(status: StatusCode, text: &str) -> Response<ResponseBody> {
     go::http_error(status, text).map(body)
 }
 
-/// Returns the response to a request with another method than `allowed`.
+/// Returns the response 405 for a request whose HTTP method is not `allowed`.
 pub fn method_not_allowed(allowed: &'static str) -> Response<ResponseBody> {
     go::http_method_not_allowed(allowed).map(body)
 }
 
-/// Returns a successful response without a body.
+/// Returns the response 204, which has no body.
 pub(crate) fn no_content() -> Response<ResponseBody> {
     with_body(StatusCode::NO_CONTENT, Bytes::new())
 }

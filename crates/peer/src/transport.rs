@@ -1,7 +1,8 @@
 //! Sends the local member's messages to its peers, and owns the tasks that receive the messages of the peers.
 //!
-//! Sending never waits: a message is either added to a bounded queue, or dropped and reported. For each peer, there are
-//! streams in both directions, a pipeline and a prober.
+//! Sending never waits: a message is either added to a bounded queue, or dropped and reported to raft. For each peer,
+//! there are streams in both directions (long-lived HTTP responses), a pipeline (separate POST requests) and a prober
+//! (which measures the round-trip time). A peer is active from its response until the next failure to reach it.
 //!
 //! A remote is a member that is not a peer, or not yet, and to which the local member must nevertheless respond. It has
 //! only a pipeline.
@@ -69,9 +70,9 @@ struct Remote {
 }
 
 limits::limit! {
-    /// Maximum number of members outside of the known cluster to which a member can respond; further ones are ignored.
-    /// Every sender that knows the cluster's id is added, and takes memory. A joining member adds all existing members,
-    /// and receives the data only if they do not exceed this limit.
+    /// Maximum number of remotes: members outside of the known cluster to which a member can respond. Further remotes
+    /// are ignored. The limit bounds the memory, because every sender that knows the cluster's id becomes a remote. A
+    /// joining member adds all existing members as remotes, and may not receive the data if they exceed this limit.
     const REMOTES_MAX: usize = 256, least 16;
 }
 
@@ -93,7 +94,8 @@ impl Transport {
     }
 
     /// Queues messages for their receivers. Messages to id 0, to one of raft's local storage threads, or to an unknown
-    /// member are dropped. Messages that do not fit into a queue are dropped and reported.
+    /// member are dropped. Messages that do not fit into a queue are dropped, and raft is notified that their receiver
+    /// is unreachable.
     pub fn send(&self, messages: Vec<Message>) {
         let connections = lock(&self.shared.connections);
         for message in messages {
@@ -111,7 +113,8 @@ impl Transport {
     }
 
     /// Sends a snapshot's message and bytes, and reports the result to raft. The task runs on the caller's runtime,
-    /// because several gigabytes would delay messages on the transport's runtime.
+    /// because several gigabytes would delay messages on the transport's runtime. If the receiver is not a peer, the
+    /// failure is reported at once.
     ///
     /// # Panics
     /// If called outside of a tokio runtime.
@@ -149,7 +152,8 @@ impl Transport {
         connections.peers.insert(id, self.shared.start_peer(id, urls));
     }
 
-    /// Adds a member that is not, or not yet, known to be in the cluster.
+    /// Adds a member that is not, or not yet, known to be in the cluster. Does nothing if `id` is the local member, a
+    /// peer or a remote already, if `urls` is empty, or if there are too many remotes.
     pub fn add_remote(&self, id: u64, urls: Vec<PeerUrl>) {
         let mut connections = lock(&self.shared.connections);
         let known = connections.peers.contains_key(&id) || connections.remotes.contains_key(&id);
@@ -188,7 +192,7 @@ impl Transport {
         }
     }
 
-    /// Returns the time since which a member has been active; `None` if it is inactive or unknown.
+    /// Returns the time since which a peer has been active; `None` if it is inactive, or `id` is not a peer.
     pub fn active_since(&self, id: u64) -> Option<SystemTime> {
         lock(&self.shared.connections).peers.get(&id)?.state.active_since()
     }
@@ -215,7 +219,7 @@ impl Transport {
         connections.peers.values().filter(|peer| peer.state.active_since().is_some()).count()
     }
 
-    /// Returns the number of dropped messages to a member.
+    /// Returns the number of dropped messages to a peer; 0 if `id` is not a peer.
     pub fn dropped(&self, id: u64) -> u64 {
         lock(&self.shared.connections).peers.get(&id).map_or(0, |peer| peer.state.dropped())
     }
@@ -249,7 +253,8 @@ impl Connections {
 }
 
 impl Peer {
-    /// Queues a message for the stream of its kind, for the other stream, or for the pipeline if no stream is open.
+    /// Queues a message. An append uses the stream for appends if that is open. Otherwise, a message uses the general
+    /// stream if that is open, and else the pipeline. A snapshot always uses the pipeline.
     fn send(&self, message: Message) {
         let kind = message.r#type();
         // A snapshot can be large and would block a stream.
@@ -337,7 +342,7 @@ mod tests {
         let _limit = PIPELINE_MESSAGES_MAX.set(3);
         let ((_listener, url), transport) = (unresponsive_server().await, transport());
         transport.add_peer(2, vec![url]);
-        // No task runs before the test awaits.
+        // No task empties the queue before the test awaits. So the first three messages fill it, whatever their length.
         let dropped = [0, 90, 1, 0, 7].map(|length| {
             transport.send(vec![message(2, length)]);
             transport.dropped(2)
@@ -385,7 +390,7 @@ mod tests {
             streams.push(buffers);
             transport.send(vec![append.clone()]);
             let buffer = streams.last_mut().expect("this stream").recv().await.expect("an append");
-            // The length of the message is preceded by the kind of the frame in one of the formats.
+            // Skip the length (8 bytes), and on the stream for appends also the kind of the frame (1 byte).
             let start = if kind == StreamKind::Append { 9 } else { 8 };
             assert_eq!(Message::decode(&buffer[start..]), Ok(append.clone()), "{kind:?}");
         }

@@ -19,11 +19,13 @@ pub(crate) struct ReadOnly {
     /// Requests in order of arrival, each with the commit index at its arrival. The first one has the number
     /// `confirmed + 1`.
     waiting: VecDeque<(Message, u64)>,
+    /// The number of the latest confirmed read; 0 if there is none.
     confirmed: u64,
 }
 
 impl ReadOnly {
-    /// Adds a read. The confirmation of the leader itself counts immediately.
+    /// Adds a read that arrived at the commit index `commit`. `leader` is the id of this node, which acknowledges the
+    /// read immediately.
     pub(crate) fn add_request(&mut self, leader: u64, request: Message, commit: u64) {
         self.waiting.push_back((request, commit));
         self.acks.insert(leader, self.newest());
@@ -48,9 +50,10 @@ impl ReadOnly {
         }
     }
 
-    /// Removes and returns the reads that a quorum has confirmed, in order.
+    /// Removes and returns the reads that a quorum has confirmed, in order, each with the commit index at its arrival.
     pub(crate) fn take_confirmed(&mut self, voters: &JointConfig) -> Vec<(Message, u64)> {
-        // Without voters, `committed_index` returns the maximum.
+        // `committed_index` returns the highest number that a quorum has reached. Without voters, that is `u64::MAX`,
+        // so the result is limited to the newest read.
         let confirmed = voters.committed_index(|id| self.acks.get(&id).copied()).min(self.newest());
         let count = confirmed.saturating_sub(self.confirmed);
         self.confirmed += count;
@@ -58,6 +61,7 @@ impl ReadOnly {
         self.waiting.drain(..count).collect()
     }
 
+    /// Returns the number of the latest read, whether it is waiting or confirmed.
     fn newest(&self) -> u64 {
         self.confirmed + self.waiting.len() as u64
     }
@@ -74,6 +78,7 @@ mod tests {
         JointConfig { incoming: (1..=3).collect(), ..JointConfig::default() }
     }
 
+    /// Removes the confirmed reads, and returns their commit indexes, by which the tests identify them.
     fn confirmed(reads: &mut ReadOnly) -> Vec<u64> {
         reads.take_confirmed(&voters()).into_iter().map(|(_, commit)| commit).collect()
     }

@@ -1,9 +1,14 @@
 //! The methods of the client API: their kinds, whether a learner serves them, and which users may
 //! call them.
 //!
-//! All calls use this table: the frequent ones of the client port (`fast_calls`), all others over HTTP/2 and as JSON
-//! (`grpc/service.rs`), and calls within the process (`grpc/direct.rs`). `grpc/call.rs` makes the checks, and
-//! `grpc/dispatch.rs` has the function that implements each method.
+//! All calls use this table:
+//! - fast calls: the frequent methods of the client port, which are handled without a task for each call
+//!   (`fast_calls`);
+//! - all other calls over HTTP/2, and calls as JSON (`grpc/service.rs`);
+//! - calls within the process (`grpc/direct.rs`).
+//!
+//! `grpc/call.rs` enforces the rules for learners and users, and `grpc/dispatch.rs` has the function that implements
+//! each method.
 
 /// Defines [`Method`], and the table with the properties of the methods.
 macro_rules! methods {
@@ -14,7 +19,7 @@ macro_rules! methods {
             $(#[doc = concat!("`", $name, "`")] $method,)*
         }
 
-        /// The properties of all methods, in the order of their numbers.
+        /// The properties of all methods, indexed by `method as usize`.
         const METHODS: &[Row] = &[$(Row {
             method: Method::$method,
             name: $name,
@@ -25,7 +30,8 @@ macro_rules! methods {
     };
 }
 
-// The columns are those of `Row`: the name, the kind, whether learners serve the method, and its users.
+// The columns are the fields of `Row`: the variant of `Method`, the name, the `Kind`, whether `Learners` serve the
+// method, and the `Access` that a caller needs.
 //
 // The order matters: the fast calls are the first `FAST_METHODS` rows, and metrics always show the
 // first `ALWAYS_SHOWN_METHODS` rows (`metrics/requests.rs`).
@@ -104,7 +110,7 @@ struct Row {
     access: Access,
 }
 
-/// The kind of a method.
+/// The kind of a method: which sides send a stream of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Unary,
@@ -118,7 +124,7 @@ pub(crate) enum Kind {
 pub(crate) enum Learners {
     Reject,
     Serve,
-    /// Only serializable requests.
+    /// A learner serves only serializable requests.
     ServeStale,
 }
 
@@ -136,7 +142,7 @@ pub(crate) enum Access {
 }
 
 impl Kind {
-    /// Compat: returns the name of the kind in metrics.
+    /// Returns the name of the kind in metrics. Compat: these are etcd's names.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Unary => "unary",
@@ -284,7 +290,8 @@ mod tests {
         assert_eq!(served, expected);
     }
 
-    /// `HealthCheck` is `grpc.health.v1.Health/Check`.
+    /// The name of a variant must equal the end of its path without the slash, as `HealthCheck` does for
+    /// `grpc.health.v1.Health/Check`. This detects a row with the path of another method.
     #[test]
     fn methods_are_named_after_their_paths() {
         for method in Method::all() {

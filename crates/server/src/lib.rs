@@ -8,8 +8,8 @@
 //! Invariants:
 //! - an acknowledged write is durable in the logs of a quorum;
 //! - a disk failure stops the member, and [`Server::failure`] returns the reason;
-//! - [`Server::stop`] joins every thread and task, except for those with long work, such as a copy of the store
-//!   (`background.rs`): they stop once their result is not needed any more.
+//! - [`Server::stop`] joins every thread and task, except for background threads with long work, such as a copy of the
+//!   store (`background.rs`): these threads stop by themselves once their result is not needed any more.
 
 mod assemble;
 mod background;

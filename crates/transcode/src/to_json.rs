@@ -7,7 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::io::Write as _;
 
-/// Appends the JSON of a message to `out`, without fields that have the value zero.
+/// Appends the JSON of the encoded message `bytes` to `out`. `message` describes its type.
+///
+/// Omits unknown fields, and fields with their default value, except in a `oneof`. The elements of a repeated field
+/// must be consecutive in `bytes`, as encoders write them; otherwise, the field's name appears more than once.
 ///
 /// # Errors
 /// Returns [`Malformed`] if the bytes are not a message of this type. `out` then contains
@@ -20,6 +23,7 @@ pub fn to_json(
     write_object(message, bytes, out, DEPTH_MAX)
 }
 
+/// Appends a message as a JSON object. `depth` is the remaining number of nesting levels, including this one.
 fn write_object(
     message: &'static Message,
     bytes: &[u8],
@@ -83,12 +87,14 @@ fn write_object(
 
 /// Returns true if the value is omitted, because it is the default of its field.
 fn is_default(field: &Field, value: WireValue<'_>) -> bool {
+    // Without presence (a term of protobuf), a field with the default value is the same as an unset field.
     let has_no_presence = !field.repeated && field.oneof.is_none();
     match value {
         WireValue::Number(value) => has_no_presence && value == 0,
         WireValue::Bytes(bytes) => {
-            // For numbers, the bytes of a repeated field are the whole list. For strings, they are
-            // one element, which can be empty.
+            // In a repeated field of numbers, the bytes are the whole packed list, so an empty list is omitted. In a
+            // repeated field of strings or bytes, they are one element, which is written even if it is empty. An empty
+            // message is always written, as `{}`.
             let is_list = field.repeated && !matches!(field.kind, Kind::String | Kind::Bytes);
             bytes.is_empty()
                 && (has_no_presence || is_list)
@@ -103,7 +109,7 @@ pub(crate) fn low_32_bits(value: u64) -> i32 {
     i32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-/// Compat: 64-bit numbers are quoted, because JavaScript would round them.
+/// Appends a number, boolean or enum value. Compat: 64-bit integers are quoted, because JavaScript would round them.
 fn write_number(kind: Kind, value: u64, out: &mut Vec<u8>) -> Result<(), Malformed> {
     let written = match kind {
         Kind::Bool => write!(out, "{}", value != 0),
@@ -135,6 +141,7 @@ fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
+/// Appends `text` as a JSON string.
 pub(crate) fn quote(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     for byte in text.bytes() {
@@ -204,6 +211,7 @@ mod tests {
     #[test]
     fn invalid_messages_are_rejected() {
         let message = Message::by_name("etcdserverpb.RangeResponse").unwrap();
+        // A truncated length, a nested message with an unsupported wire type, and a varint that is too long.
         for bytes in
             [&b"\x0a\xff"[..], b"\x12\x01\x0b", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff"]
         {

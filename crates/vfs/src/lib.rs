@@ -26,12 +26,13 @@ pub use overlay::OverlayFs;
 
 use std::path::Path;
 
-/// Number of bytes that a long copy writes between two syncs.
+/// Number of bytes that a long copy writes between two syncs. This is `UNSYNCED_COPY_BYTES` as in release builds, for
+/// callers that need a constant.
 pub const COPY_SYNC_BYTES: usize = UNSYNCED_COPY_BYTES.in_release();
 
 limits::limit! {
-    /// Bytes of a long copy that are written before it is synced. The syncs of a log on the same disk wait for them:
-    /// on average, they took 0.5 ms without a copy, 1.5 ms with this value, and 4.7 ms with 4 MiB.
+    /// Bytes that a long copy writes between two syncs. A sync of the log on the same disk waits for these bytes: on
+    /// average, it took 0.5 ms without a copy, 1.5 ms with this value, and 4.7 ms with 4 MiB.
     const UNSYNCED_COPY_BYTES: usize = 512 << 10, least 1;
 }
 
@@ -58,7 +59,7 @@ pub trait Fs: Send + Sync + std::fmt::Debug {
     /// The error of the system, such as [`Error::is_not_found`].
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>>;
 
-    /// Creates a directory and its missing parents with mode 0700, and syncs their names.
+    /// Creates a directory and its missing parents with mode 0700, and syncs their directory entries.
     ///
     /// # Errors
     /// The error of the system.
@@ -168,8 +169,8 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// The error of the system.
     fn set_len(&self, len: u64) -> Result<()>;
 
-    /// Reserves space for the first `len` bytes. A shorter file is extended to `len` with zeros. Later writes to this
-    /// range cannot fail because the disk is full.
+    /// Reserves space for the first `len` bytes, so that a full disk does not make later writes to this range fail. A
+    /// shorter file is extended to `len` with zeros.
     ///
     /// # Errors
     /// The error of the system, for example if there is not enough space.
@@ -194,7 +195,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
     fn try_lock(&self) -> Result<()>;
 
     /// Declares that the file will not be read again through any handle. Call this before dropping the last handle. If
-    /// the file was removed and is large, its space is then freed step by step in the background. Otherwise, the system
-    /// would free all of it at once, and syncs of other files would wait for this.
+    /// the file was removed and is large, its space is then freed step by step in the background. Without this call,
+    /// the system would free all the space at once, and syncs of other files would wait for that.
     fn free(&self) {}
 }

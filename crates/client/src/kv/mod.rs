@@ -1,7 +1,7 @@
 //! The trait [`Kv`] for stores of keys, and its requests.
 //!
-//! Each request is a value whose methods set its options. It is sent when it is awaited, or becomes a part of a
-//! transaction.
+//! Each request is a builder whose methods set its options. Awaiting the builder sends the request. Except for a watch,
+//! a request can instead be added to a transaction.
 
 mod compare;
 mod delete;
@@ -29,7 +29,7 @@ use std::future::Future;
 /// A store of keys: a [`Client`], or a view of one, such as a [`Namespace`](crate::Namespace).
 ///
 /// Programs usually call [`get`](Kv::get), [`put`](Kv::put), [`delete`](Kv::delete), [`txn`](Kv::txn) and
-/// [`watch`](Kv::watch). The other methods send complete messages.
+/// [`watch`](Kv::watch), which return builders. The other methods send a request message of etcd's API.
 pub trait Kv: Clone + Send + Sync + 'static {
     /// Reads a key, or a range of keys.
     fn get(&self, key: impl Into<Vec<u8>>) -> Get<Self> {
@@ -87,6 +87,7 @@ pub trait Kv: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Watcher>> + Send;
 }
 
+// The client retries a repeatable method even if a member may already have processed the request.
 const RANGE: Method = Method::repeatable("/etcdserverpb.KV/Range");
 const PUT: Method = Method::not_repeatable("/etcdserverpb.KV/Put");
 const DELETE_RANGE: Method = Method::not_repeatable("/etcdserverpb.KV/DeleteRange");
@@ -121,7 +122,7 @@ impl Kv for Client {
     }
 }
 
-/// The methods of [`Kv`] for requests, so that a program with a client needs no trait in scope.
+/// The builder methods of [`Kv`] as inherent methods, so that a program need not import the trait.
 impl Client {
     /// Reads a key, or a range of keys.
     pub fn get(&self, key: impl Into<Vec<u8>>) -> Get<Client> {

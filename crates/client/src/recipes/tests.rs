@@ -1,4 +1,4 @@
-//! Tests queues with concurrent readers, and barriers after the compaction of events that a client waits for.
+//! Tests of queues and barriers, including competing clients and the compaction of events that a client waits for.
 
 use super::*;
 use crate::EtcdError;
@@ -66,7 +66,8 @@ async fn competing_clients_receive_each_item_once_in_order() {
                     sleep(millis(random.below(8))).await;
                 }
                 if random.one_in(8) {
-                    // All clients wait for the next item, and can no longer receive the events since the last one.
+                    // After this sleep, all consumers watch for the next item. Compact while they are disconnected, so
+                    // that their watches cannot resume.
                     sleep(millis(1000)).await;
                     server.stop();
                     server.put("other", "");
@@ -75,6 +76,7 @@ async fn competing_clients_receive_each_item_once_in_order() {
                     sleep(millis(1)).await;
                 }
             }
+            // An empty item stops one of the three consumers.
             for _ in 0..3 {
                 queue.push("").await.expect("the server responds");
             }
@@ -86,7 +88,8 @@ async fn competing_clients_receive_each_item_once_in_order() {
     }
 }
 
-/// Returns the result of `waiting` after the events since the start of its watch were compacted.
+/// Runs `waiting`, and returns its result. While its client is disconnected, deletes the barrier's key `b` and
+/// compacts, so that the client never receives the event of the deletion.
 async fn after_compaction<T>(server: &FakeServer, waiting: impl Future<Output = T>) -> T {
     let (done, ()) = tokio::join!(timeout(millis(60_000), waiting), async {
         sleep(millis(10)).await;
@@ -111,7 +114,8 @@ async fn waiting_clients_notice_a_change_whose_event_was_compacted() {
     barrier.wait().await.expect_err("the client may not read the key");
 }
 
-/// A client reads a few items at once, and other clients can remove all of them before it removes the first one.
+/// A client reads up to `QUEUE_CANDIDATES` items at once. If other clients remove all of them first, it must read again
+/// instead of reporting an empty queue.
 #[tokio::test(start_paused = true)]
 async fn a_client_reads_further_items_if_others_have_removed_the_first_ones() {
     let _limit = QUEUE_CANDIDATES.set(2);
@@ -170,11 +174,13 @@ async fn a_release_ends_the_wait_even_if_the_barrier_is_closed_again_at_once() {
     waited.expect("the barrier was released").expect("the server responds");
 }
 
-/// Two clients can choose the same name for an item, because it contains only the time.
+/// Two clients can choose the same name for an item, because the name contains only the time. The client whose
+/// transaction fails must retry with another name.
 #[tokio::test]
 async fn an_item_gets_another_name_if_its_first_one_exists() {
     let server = FakeServer::default();
     let queue = Queue::new(connect(&server), "q");
+    // The default response has `succeeded: false`, as if the key existed.
     server.set_next_outcome("Txn", Outcome::message(&TxnResponse::default()));
     queue.push("1").await.expect("the second name is free");
     let names: Vec<Bytes> = server

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const KEYS: [&str; 3] = ["k/a", "k/b", "k/c"];
 
-/// The number of changes before the last ones. The first of them has the revision 2.
+/// The number of random changes before each key is set to `LAST`. The first change has the revision 2.
 const CHANGES: i64 = 50;
 
 /// The value of the last change of each key.
@@ -46,7 +46,7 @@ impl Range {
     }
 }
 
-/// Reads the events of a watcher up to the last one, and compares them with the history.
+/// Starts a watcher, reads its events until all its keys have the value `LAST`, and compares them with the history.
 async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, mut random: Rng) {
     let watch = match range.key {
         Some(key) => client.watch(key),
@@ -65,7 +65,8 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
             next.expect("there are further events").expect("the watch continues");
         received.extend(events.iter().map(change_of));
         if events.is_empty() {
-            // This response confirms that the watcher has received all events up to its revision.
+            // A response without events is a progress notification. It promises that the watcher has received all
+            // events up to the revision in its header.
             let revision = header.expect("it has a revision").revision;
             let history = history.borrow();
             let all = history.iter().filter(|change| range.includes(change));
@@ -84,7 +85,8 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
     assert_eq!(received.iter().collect::<Vec<_>>(), expected, "{range:?}");
 }
 
-/// Changes keys, and interrupts the connection.
+/// Makes random changes and records them in `history`, and interrupts the connection at random. Finally sets each key
+/// to `LAST`.
 async fn change(server: &FakeServer, history: &RefCell<Vec<Change>>, mut random: Rng) {
     for step in 0..CHANGES {
         let (key, value) = (random.pick(&KEYS), format!("{step}"));
@@ -155,6 +157,7 @@ async fn watches_are_requested_again_after_increasing_pauses() {
     };
     let start = fail();
     let mut watcher = connect(&server).watch("a").await.expect("the fifth attempt succeeds");
+    // The times of the attempts in milliseconds. The pause doubles from 10 ms up to the maximum of 35 ms.
     assert_eq!(times(&server, "Watch", start), [0, 10, 30, 65, 100]);
     // After a successful attempt, the pauses start with the shortest one again.
     let start = fail();
@@ -185,7 +188,9 @@ async fn a_stream_of_responses_ends_after_the_first_error() {
     assert!(matches!(&rest[..], [Err(error)] if is_compacted(error)), "{rest:?}");
 }
 
-/// While the client has unread events, it has no watch at the server that could fail.
+/// The unread event exceeds the limit of 1 byte, so the client cancels the watch of `a` at the server. Only the watch
+/// of `b` is requested again after the disconnection, and its error ends all watchers of the stream. The watcher of `a`
+/// must still return its event first, and then the error on every call.
 #[tokio::test(start_paused = true)]
 async fn a_slow_watcher_receives_its_events_before_the_error_that_ends_it() {
     let _limit = UNREAD_EVENTS_BYTES.set(1);

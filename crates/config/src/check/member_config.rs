@@ -17,8 +17,8 @@ use std::time::Duration;
 /// The default quota (etcd `storage/quota.go`).
 const QUOTA_BYTES: u64 = 2 << 30;
 
-/// The longest election timeout, in milliseconds (etcd `maxElectionMs`). Elections would take too long with a higher
-/// one.
+/// The longest election timeout, in milliseconds (etcd `maxElectionMs`). A longer timeout would delay elections too
+/// much.
 const ELECTION_MILLIS_MAX: u64 = 50_000;
 
 /// The shortest time between two progress notifications (etcd `minWatchProgressInterval`).
@@ -31,7 +31,8 @@ const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 const BCRYPT_COST: u32 = 10;
 const AUTH_TOKEN_TTL: u64 = 300;
 
-/// Maximum plausible retention in hours: half a year, above which the user probably meant a number of revisions.
+/// Maximum plausible `--auto-compaction-retention` in hours: half a year. A higher value is accepted with a warning,
+/// because the user probably meant a number of revisions.
 const RETENTION_HOURS_MAX: i64 = 183 * 24;
 
 /// etcd's default for `--initial-cluster`. It stands for a cluster of this member alone, whatever its name.
@@ -87,14 +88,14 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
             Flag::CompactionBatchLimit,
             number_or(raw, Flag::CompactionBatchLimit, 1000)?,
         )?,
-        compaction_pause: or_default(duration(raw, Flag::CompactionSleepInterval)?, 10),
+        compaction_pause: or_default_millis(duration(raw, Flag::CompactionSleepInterval)?, 10),
         auto_compaction,
         check_at_start: gates.is_on("InitialCorruptCheck"),
         corrupt_check_period: Some(duration(raw, Flag::CorruptCheckTime)?)
             .filter(|period| !period.is_zero()),
         check_compactions: gates.is_on("CompactHashCheck"),
         compaction_check_period,
-        store_sync_period: or_default(duration(raw, Flag::BackendBatchInterval)?, 100),
+        store_sync_period: or_default_millis(duration(raw, Flag::BackendBatchInterval)?, 100),
         store_sync_records: number_or(raw, Flag::BackendBatchLimit, 10_000)?,
         defragment_at_start: defragment_at_start(raw)?,
         audit_leases: !raw.get(Flag::AuditLog).is_empty(),
@@ -121,7 +122,8 @@ fn advertised_urls(raw: &RawSettings) -> Result<(Vec<String>, Vec<String>), Conf
     Ok((peer_urls, client_urls))
 }
 
-/// Returns whether the member may create a cluster, and whether it joins the cluster if that exists.
+/// Returns `(new_cluster, auto_join)`: whether the member may create a cluster, and whether it first checks if the
+/// cluster exists, and then adds itself to it instead.
 fn initial_cluster_state(raw: &RawSettings) -> Result<(bool, bool), ConfigError> {
     match &*raw.get(Flag::InitialClusterState).to_ascii_lowercase() {
         "new" | "" => Ok((true, false)),
@@ -245,7 +247,8 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
     };
     let text = raw.get(retention);
     let text = if text.is_empty() { "0" } else { text };
-    // A number without a unit is a number of hours or of revisions, depending on the mode.
+    // A number without a unit is a number of hours or of revisions, depending on the mode. `kept` is in nanoseconds or
+    // in revisions; 0 turns automatic compaction off.
     let kept = match text.parse::<i64>() {
         Ok(number) if number >= 0 && by_revision => number,
         Ok(number) if number >= 0 => {
@@ -283,7 +286,8 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
     }
 }
 
-/// Returns the interval of the compaction checks. Compat: an invalid value is rejected even if the checks are off.
+/// Returns the interval at which the members' hashes of compactions are compared. Compat: an invalid value is rejected
+/// even if the feature gate `CompactHashCheck` is off.
 fn compaction_check(raw: &RawSettings) -> Result<Duration, ConfigError> {
     let flag = Flag::CompactHashCheckTime;
     match u64::try_from(nanos(raw, flag)) {
@@ -322,13 +326,13 @@ fn entry_count(raw: &RawSettings, flag: Flag, default: u64) -> Result<u64, Confi
     }
 }
 
-/// Returns the number of files to keep. 0 means all.
+/// Returns the number of files to keep. A flag with the value 0 keeps all files, and results in `usize::MAX`.
 fn files_to_keep(raw: &RawSettings, flag: Flag) -> Result<usize, ConfigError> {
     let files: usize = convert(flag, number(raw, flag)?)?;
     Ok(if files == 0 { usize::MAX } else { files })
 }
 
-/// Returns the quota. 0 selects the default, and a negative number means no quota.
+/// Returns the quota in bytes. A flag with the value 0 selects the default; a negative value means no quota (`None`).
 fn quota(raw: &RawSettings) -> Option<u64> {
     let bytes: i64 =
         raw.get(Flag::QuotaBackendBytes).parse().expect("the flag accepts only integers");
@@ -342,7 +346,7 @@ fn quota(raw: &RawSettings) -> Option<u64> {
 fn progress_interval(raw: &RawSettings) -> Result<Duration, ConfigError> {
     let interval = duration(raw, Flag::WatchProgressNotifyInterval)?;
     if interval.is_zero() || interval >= PROGRESS_MIN {
-        return Ok(or_default(interval, 600_000));
+        return Ok(or_default_millis(interval, 600_000));
     }
     // Compat: a value that is too small is increased with a warning, and not rejected.
     tracing::warn!(
@@ -352,12 +356,13 @@ fn progress_interval(raw: &RawSettings) -> Result<Duration, ConfigError> {
     Ok(PROGRESS_MIN)
 }
 
-/// Returns the duration, or `millis` milliseconds instead of zero.
-fn or_default(duration: Duration, millis: u64) -> Duration {
+/// Returns `duration`, or `millis` milliseconds if `duration` is zero.
+fn or_default_millis(duration: Duration, millis: u64) -> Duration {
     if duration.is_zero() { Duration::from_millis(millis) } else { duration }
 }
 
-/// Returns a timeout. Compat: a value below the default is increased to it, with a line in the log.
+/// Returns the read or write timeout for connections between members. Compat: a value below the default
+/// (`peer::TIMEOUT_MIN`) is increased to the default, with a line in the log.
 fn at_least_default(raw: &RawSettings, flag: Flag) -> Duration {
     let timeout = Duration::from_nanos(u64::try_from(nanos(raw, flag)).unwrap_or(0));
     if timeout < peer::TIMEOUT_MIN {
@@ -366,8 +371,8 @@ fn at_least_default(raw: &RawSettings, flag: Flag) -> Duration {
     timeout.max(peer::TIMEOUT_MIN)
 }
 
-/// Returns the number of bytes that a defragmentation at the start must free, or `None` for no defragmentation (etcd
-/// `maybeDefragBackend`).
+/// Returns the number of bytes that a defragmentation must free for etcd to run it at the start, or `None` for never
+/// (etcd `maybeDefragBackend`). Quorate only logs that it skips the defragmentation.
 fn defragment_at_start(raw: &RawSettings) -> Result<Option<u64>, ConfigError> {
     let megabytes = number(raw, Flag::BootstrapDefragThresholdMegabytes)?;
     Ok(Some(megabytes.saturating_mul(1 << 20)).filter(|bytes| *bytes > 0))

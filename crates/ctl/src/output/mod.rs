@@ -1,4 +1,4 @@
-//! The output formats, equal to those of etcdctl byte for byte.
+//! The output formats (`--write-out`). Responses that etcdctl also prints are equal to its output byte for byte.
 //!
 //! Each type of response implements [`Printable`], with a method for each format. `Call::show` prints a response. If
 //! etcdctl does not support a format for a response, the format is rejected with etcdctl's error.
@@ -61,7 +61,8 @@ impl Format {
         Format::ALL.iter().find(|(_, known)| *known == name).map(|(format, _)| *format)
     }
 
-    /// Returns a response in this format.
+    /// Returns a response in this format, or an error if the response does not support the format. `out` is an empty
+    /// text with the output options.
     pub(crate) fn show(
         self,
         response: &impl Printable,
@@ -101,7 +102,7 @@ pub trait Printable {
 
     /// Returns true if `--hex` changes the ids in JSON to hexadecimal text.
     ///
-    /// Compat: this is only so for responses about members.
+    /// Compat: etcdctl does this only for responses about members.
     fn has_hex_ids(&self) -> bool {
         false
     }
@@ -144,7 +145,7 @@ impl TextOutput {
         self.text.write_fmt(part).expect("writing to memory does not fail");
     }
 
-    /// Writes a key or value on a line of its own.
+    /// Writes a key or value on a line of its own. With `hex`, each byte is written as `\xNN`.
     fn bytes(&mut self, bytes: &[u8]) {
         if self.hex {
             for byte in bytes {
@@ -187,7 +188,7 @@ impl TextOutput {
         }
     }
 
-    /// Writes the header of a response as fields.
+    /// Writes the header of a response as fields. A revision of 0 is omitted.
     fn header(&mut self, header: Option<&ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);

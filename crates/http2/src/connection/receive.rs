@@ -1,5 +1,8 @@
 //! Frames from the client. HEADERS and CONTINUATION are handled in `headers.rs`, and PING in
 //! `timeouts.rs`.
+//!
+//! A returned `Violation` ends the whole connection, whereas `reset` ends only one stream. The calls of `self.flood`
+//! count frames and requests that cause work without a result, and fail if there are too many (`flood.rs`).
 
 use super::{Connection, Event, Phase, StreamData};
 use crate::error::{Reason, Violation};
@@ -83,6 +86,7 @@ impl<T: StreamData> Connection<T> {
         } else if !stream.receive_window.receive(head.len) {
             Some(Reason::FLOW_CONTROL_ERROR)
         } else if let Some(remaining_body) = &mut stream.remaining_body {
+            // The request has a `content-length`. Its body must neither exceed that length nor end before it.
             let remaining = remaining_body.checked_sub(payload.len() as u64);
             *remaining_body = remaining.unwrap_or(0);
             let is_consistent = remaining.is_some_and(|remaining| remaining == 0 || !end);
@@ -101,6 +105,7 @@ impl<T: StreamData> Connection<T> {
         if !payload.is_empty() {
             self.flood.useful_frame();
         }
+        // Padding counts against the windows, but is not passed to the caller, so it is consumed here.
         let padding = head.len - payload.len();
         if padding > 0 {
             self.consume(key, padding);
@@ -130,8 +135,8 @@ impl<T: StreamData> Connection<T> {
                 self.setting(id, value)?;
             }
         }
-        // The window is changed once for each frame, not for each setting, because this visits
-        // every stream.
+        // A frame can repeat this setting many times. Only the last value is applied, because each change visits every
+        // stream.
         if let Some(window) = window {
             self.set_initial_window(window)?;
         }
@@ -146,8 +151,8 @@ impl<T: StreamData> Connection<T> {
     fn setting(&mut self, id: u16, value: u32) -> Result<(), Violation> {
         match id {
             frame::SETTINGS_HEADER_TABLE_SIZE => {
-                // A smaller table than the default requires an announcement by the server's
-                // encoder, although this encoder uses no table (RFC 7541, section 4.2).
+                // If the client reduces the size of the HPACK table, the server's next header block must start with a
+                // size update (RFC 7541, section 4.2). The server uses no table and announces 0, so once is enough.
                 self.peer_settings.must_announce_unused_table |=
                     value < TABLE_BYTES_MAX && !self.peer_settings.unused_table_announced;
             }
@@ -168,6 +173,7 @@ impl<T: StreamData> Connection<T> {
     /// Changes the send windows of all streams by the difference between the new and the old
     /// initial window.
     fn set_initial_window(&mut self, window: u32) -> Result<(), Violation> {
+        // The largest window equals the largest stream id: 2^31 - 1.
         if window > frame::ID_MAX {
             return Err(Violation::flow_control("an initial window above the largest"));
         }
@@ -187,6 +193,7 @@ impl<T: StreamData> Connection<T> {
         if payload.len() != 4 {
             return Err(Violation::frame_size("WINDOW_UPDATE is not four bytes long"));
         }
+        // The mask clears the reserved highest bit.
         let increment = i64::from(frame::read_u32(payload) & frame::ID_MAX);
         if head.id == 0 {
             if increment == 0 {
@@ -229,7 +236,8 @@ impl<T: StreamData> Connection<T> {
         stream.request_ended = true;
         // A cancellation after the start of the response is legitimate, because the client has used
         // the server's work. For example, a client renews a lease once: it opens a stream, waits
-        // for one response, and cancels the stream.
+        // for one response, and cancels the stream. A cancellation from `rapid_until` on is legitimate too, because the
+        // client has waited for a response. All others count as rapid resets.
         let is_legitimate = stream.head_sent || stream.rapid_until <= self.now;
         self.remove(key, Some(Reason(frame::read_u32(payload))));
         if is_legitimate { Ok(()) } else { self.flood.useless_request(self.now) }
@@ -268,7 +276,7 @@ impl<T: StreamData> Connection<T> {
 
     /// Checks that a stream without an entry in `streams` may receive frames: the stream was
     /// closed, or it was not accepted because the client had not received the GOAWAY yet (RFC 9113,
-    /// section 6.8). Frames for streams that were never opened are an error.
+    /// section 6.8). Frames for streams that were never opened are an error. Clients can only open odd ids.
     fn check_was_opened(&self, id: u32) -> Result<(), Violation> {
         let is_known = id <= self.last_id || !self.shutdown.accepts(id);
         let was_opened = is_known && !id.is_multiple_of(2);

@@ -1,4 +1,5 @@
-//! The examples of RFC 7541, appendix C, and invalid header blocks.
+//! Tests of the HPACK decoder with the examples of RFC 7541, appendix C, and with invalid and random header blocks.
+//! Comments such as "C.2" name sections of that appendix.
 
 use super::decode::Decoder;
 use super::fields::Fields;
@@ -14,6 +15,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 type Pairs = Vec<(String, String)>;
 
+/// Parses lines of the form `name: value`.
 fn pairs(text: &str) -> Pairs {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let split = lines.map(|line| line.split_once(": ").unwrap());
@@ -36,7 +38,8 @@ impl Reader {
         Ok(self.fields.iter().map(|(_, name, value)| (text(name), text(value))).collect())
     }
 
-    /// Decodes a block, and compares its fields and the dynamic table after it.
+    /// Decodes the block `hex`, and checks its `fields`. Then checks the rows of the dynamic table (newest first)
+    /// against `table`, and its size in bytes against `size`.
     fn check(&mut self, hex: &str, fields: &str, table: &str, size: usize) {
         assert_eq!(self.decode(&bytes(hex)), Ok(pairs(fields)));
         assert_eq!(self.decoder.table().rows(), pairs(table));
@@ -140,6 +143,8 @@ fn old_fields_are_removed_from_the_table() {
 #[test]
 fn the_table_size_changes_only_at_the_start_of_a_block() {
     let mut reader = Reader::new();
+    // The first block adds `a: b` to the dynamic table, and `be` refers to that row. `20`, `3fe11f` and `3fe21f` set
+    // the table size to 0, 4096 and 4097. `82` is the field `:method: GET`.
     assert!(reader.decode(&bytes("400161 0162")).is_ok());
     assert_eq!(reader.decode(&bytes("be")), Ok(pairs("a: b")));
     assert!(reader.decode(&bytes("20 3fe11f 82")).is_ok(), "to nothing and back to 4096");
@@ -150,6 +155,7 @@ fn the_table_size_changes_only_at_the_start_of_a_block() {
 
 #[test]
 fn invalid_blocks_are_rejected() {
+    // `80` is the index 0, and `bf` an index beyond the tables. The other blocks end within a field or an integer.
     for hex in ["80", "bf", "40", "4001", "400161", "40016102", "00", "ff", "ffffffffffff", "0fff"]
     {
         assert_eq!(Reader::new().decode(&bytes(hex)), Err(Undecodable), "{hex}");
@@ -160,7 +166,8 @@ fn invalid_blocks_are_rejected() {
 fn fields_above_the_size_limit_are_not_stored() {
     let mut reader = Reader::new();
     reader.fields = Fields::new(100);
-    // One field of 33 + 32 bytes is added to the table, and then repeated with one byte each.
+    // The block adds one field to the table, and then repeats it 1000 times by its index (0xbe). The field counts as
+    // 33 bytes plus 32 of overhead, so only the first copy fits into the limit of 100 bytes.
     let mut block = vec![0x40, 1, b'a', 32];
     block.extend_from_slice(&[b'x'; 32]);
     block.extend_from_slice(&[0xbe; 1000]);
@@ -170,6 +177,8 @@ fn fields_above_the_size_limit_are_not_stored() {
     assert_eq!(reader.decode(&bytes("be")).unwrap().len(), 1, "the table is as the client's");
 }
 
+/// The decoder assigns identifiers (`Name::listed`) to the names that are passed to `Decoder::new`. A field must have
+/// the same identifier when a later block refers to its row in the dynamic table.
 #[test]
 fn repeated_names_keep_their_identifier() {
     let mut decoder = Decoder::new(&["token", "authorization"]);
@@ -226,7 +235,7 @@ fn malformed_requests_are_detected() {
     }
 }
 
-/// The encoding of a field.
+/// The encoding of a literal field. With `Indexed` and `IndexedHuffman`, the field is added to the dynamic table.
 #[derive(Debug, Clone, Copy)]
 enum Encoding {
     Literal,
@@ -279,6 +288,7 @@ proptest! {
             for (encoding, name, value, pick) in fields {
                 if pick % 3 == 0 && !model.is_empty() {
                     let index = usize::from(pick) % model.len();
+                    // Refers to a row of the dynamic table, whose indexes follow the 61 of the static table.
                     integer::encode(0x80, 7, 62 + index, &mut block);
                     expected.push(model[index].clone());
                     continue;

@@ -1,8 +1,9 @@
-//! A tree of keys: the keys and folders directly below a prefix. A folder contains the keys that have the same name up to
-//! a slash.
+//! Lists the keys and folders directly below a prefix, like a directory. A folder stands for all keys that are equal up
+//! to the first slash after the prefix: below `a/`, the keys `a/b/1` and `a/b/2` form the folder `a/b/`.
 //!
-//! The keys in a folder are not visited. After its first key, the list continues after the folder, and the counters of
-//! the index return the number of its keys. So a page takes the same time for folders with ten keys and with a million.
+//! Only the first key of a folder is visited. The list then skips to the end of the folder, and the number of its keys
+//! is read from counters in the index. So a page takes about the same time for folders with ten keys and with a
+//! million. At an old revision, the parts of the index that have changed since then are counted key by key.
 
 use super::{KeyEntry, KeyRanges, Page, PageLimits, Selection, next_key, prefix_end};
 use crate::Result;
@@ -10,7 +11,8 @@ use crate::view::View;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// The byte after the slash. With it in place of the last slash, the name of a folder sorts after all its keys.
+/// The byte after the slash. If it replaces the final slash of a folder's name, the result sorts after all keys of the
+/// folder.
 const AFTER_SLASH: u8 = b'/' + 1;
 
 /// A request for a page of the tree.
@@ -18,7 +20,7 @@ const AFTER_SLASH: u8 = b'/' + 1;
 pub struct ListQuery {
     /// The prefix, which need not end with a slash.
     pub prefix: Bytes,
-    /// The last name of the previous page, or empty for the first page.
+    /// The last key or folder of the previous page, including the prefix. Empty for the first page.
     pub after: Bytes,
     /// The revision to read. 0 or less means the current one.
     pub revision: i64,
@@ -55,6 +57,7 @@ impl View {
         let prefix = &query.prefix;
         let (mut page, mut from, end) = (Page::new(), query.first_key(), prefix_end(prefix));
         loop {
+            // Adds keys until the page is full, the range ends, or a key belongs to a folder.
             let mut folder = None;
             let _ = selection.visit(&from, end.as_deref(), |key, item| {
                 match slash(&key[prefix.len()..]) {
@@ -90,6 +93,7 @@ impl ListQuery {
                 Some(slash) => after_folder(&self.after[..=self.prefix.len() + slash]),
                 None => next_key(&self.after),
             },
+            // `after` sorts before or after all keys with the prefix.
             None => (&self.after).max(&self.prefix).to_vec(),
         }
     }

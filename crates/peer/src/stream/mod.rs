@@ -1,7 +1,8 @@
 //! Long-lived streams of messages. The receiver opens a stream: member A sends a request to member B, and B writes its
 //! messages for A to the response as long as the connection exists.
 //!
-//! There are two kinds: one for appends (msgappv2), which are most of the traffic, and one for all other messages.
+//! There are two kinds: one for appends (`MsgApp`, in etcd's format msgappv2), which are most of the traffic, and one
+//! for all other messages except snapshots.
 
 mod reader;
 mod writer;
@@ -19,7 +20,7 @@ use raftpb::Message;
 pub(crate) enum StreamKind {
     /// Appends.
     Append,
-    /// All other messages, and also appends while there is no stream for them.
+    /// All other messages except snapshots, and also appends while the stream for appends is not open.
     Message,
 }
 
@@ -37,13 +38,14 @@ impl StreamKind {
     }
 }
 
-/// Number of heartbeats that a stream sends during one read timeout.
+/// Number of heartbeats that a stream sends during one read timeout, so that the receiver does not close an idle
+/// stream. These are not raft's heartbeats.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 
 limits::limit! {
-    /// Maximum number of messages that wait to be written to one stream, as in etcd; further ones are dropped, and raft
-    /// repeats them, except proposals. The number is enough for a burst of appends, and low enough for the memory if
-    /// the connection is dead.
+    /// Maximum number of messages that wait to be written to one stream, as in etcd. Further messages are dropped; raft
+    /// sends them again, except proposals. The limit is high enough for a burst of appends, and bounds the memory usage
+    /// if the connection is dead.
     pub(crate) const STREAM_MESSAGES_MAX: usize = 4096, least 1;
 }
 

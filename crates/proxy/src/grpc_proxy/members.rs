@@ -19,20 +19,20 @@ limits::limit! {
     /// them.
     pub(super) const PROXY_STREAM_WINDOW_BYTES: u32 = 1 << 20, least 1_000;
 
-    /// The same for all calls of a connection together. The least value is the initial one of HTTP/2, which can only be
-    /// raised.
+    /// HTTP/2 window of a connection of the gRPC proxy, for all its calls together. HTTP/2 starts with 65,535 bytes,
+    /// and this window can only be raised.
     pub(super) const PROXY_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, least 65_535;
 
-    /// Connect timeout of the gRPC proxy for a member. With a longer one, clients would give up before the proxy
-    /// reports an error.
+    /// Time limit of the gRPC proxy for connecting to a member, and again for the HTTP/2 handshake. If the limit were
+    /// higher, clients would give up before the proxy reports an error.
     const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(100);
 
-    /// Pause after a failed attempt to connect to a member. Without it, each call in turn would wait for another
-    /// attempt.
+    /// Time after a failed attempt to connect to a member during which the gRPC proxy skips this member. Without this
+    /// delay, each call would start another attempt and wait for it while no member is connected.
     pub(super) const PROXY_CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 }
 
-/// The members of the cluster, used in turn.
+/// The members of the cluster, which calls use in turn (round robin).
 #[derive(Debug)]
 pub(super) struct Members {
     all: RwLock<Arc<[Arc<Member>]>>,
@@ -43,7 +43,7 @@ pub(super) struct Members {
     /// Connects to members for HTTP/1 requests.
     http1_dialer: Dialer,
     keep_alive: KeepAlive,
-    /// Notifies calls without a member that the state of a member has changed.
+    /// Wakes the calls that wait in `ready` when the list of members or the state of a member changes.
     changed: watch::Sender<()>,
 }
 
@@ -54,8 +54,8 @@ pub(super) struct KeepAlive {
     pub(super) interval: Duration,
     /// Time limit for the reply to a ping.
     pub(super) timeout: Duration,
-    /// Whether to send pings on a connection without calls too. By default, members close a connection that
-    /// does this.
+    /// Whether to send pings on a connection without calls too. By default, members close a connection on which they
+    /// receive such pings.
     pub(super) without_calls: bool,
 }
 
@@ -69,9 +69,10 @@ struct Member {
 #[derive(Debug, Clone)]
 enum State {
     Disconnected,
-    /// A task connects.
+    /// A task (`Member::run`) is connecting.
     Connecting,
-    /// The last connection, and the time when it was opened. The pointer to the time identifies the connection.
+    /// The latest connection, and the time when it was opened. The address of the `Arc` identifies the connection (see
+    /// `Member::discard`).
     Connected(SendRequest<Bytes>, Arc<Instant>),
     /// The latest attempt to connect failed at this time.
     Failed(Instant),
@@ -120,10 +121,11 @@ impl Members {
         };
         let all = addresses.into_iter().map(member).collect();
         *self.all.write().unwrap_or_else(PoisonError::into_inner) = all;
-        // A waiting call may know only members that were removed.
+        // A call may be waiting for a member that was just removed, while an added member could serve it.
         self.changed.send_replace(());
     }
 
+    /// Returns all members. Each call starts one member later in the list.
     fn in_turn(&self) -> impl Iterator<Item = Arc<Member>> {
         let (turn, all) = (self.next.fetch_add(1, Ordering::Relaxed), self.all());
         (0..all.len()).map(move |nth| Arc::clone(&all[turn.wrapping_add(nth) % all.len()]))
@@ -150,9 +152,10 @@ impl Members {
                 }
             }
             if let Some((member, opened)) = closing {
-                // The connection is lost, or the member has announced that it will close it. In the second case, it can
-                // remain open for hours, until its last call ends, so another connection replaces it. The pause
-                // prevents a busy loop if a member announces the end (GOAWAY) of each new connection.
+                // The connection accepts no calls: it is lost, or the member has sent GOAWAY. After a GOAWAY, the
+                // connection can remain open for hours, until its last call ends, so discard it and connect again. But
+                // first wait until it is as old as the retry delay. This prevents a busy loop if a member sends GOAWAY
+                // on each new connection.
                 tokio::select! {
                     _ = changed.changed() => {}
                     () = sleep_until(*opened + PROXY_CONNECT_RETRY_DELAY.get()) => member.discard(&opened),
@@ -163,8 +166,8 @@ impl Members {
         }
     }
 
-    /// Returns the state of a member. Starts to connect to one without a connection, unless the latest attempt failed a
-    /// moment ago.
+    /// Returns the state of a member. Starts to connect if the member has no connection, unless the latest attempt
+    /// failed less than `PROXY_CONNECT_RETRY_DELAY` ago.
     fn state(&self, member: &Arc<Member>) -> State {
         let mut state = member.state();
         let must_connect = match &*state {
@@ -226,7 +229,8 @@ impl Member {
                 let opened = Arc::new(Instant::now());
                 *self.state() = State::Connected(connection, Arc::clone(&opened));
                 changed.send_replace(());
-                // The connection of a member that is removed from the list ends after its last call.
+                // The member's state owns a handle of the connection. Keep only a weak reference, so that a member
+                // that is removed from the list is dropped, and its connection ends after its last call.
                 let member = Arc::downgrade(&self);
                 drop(self);
                 work.await;
@@ -261,7 +265,8 @@ impl Member {
             let interval = || *activity.interval();
             let unresponsive = http2::unresponsive(pings, keep_alive.timeout, interval, is_needed);
             tokio::select! {
-                // The calls on this connection report the error.
+                // An error is not logged here, because the calls on this connection report it. A member sends
+                // `ENHANCE_YOUR_CALM` if it receives too many pings.
                 ended = work => if ended.is_err_and(|error| error.reason() == Some(Reason::ENHANCE_YOUR_CALM)) {
                     activity.ping_less_often();
                 },
@@ -339,7 +344,8 @@ mod tests {
         assert_eq!(*all[0].activity.interval(), Duration::from_secs(20));
     }
 
-    /// Returns members of which the first one to which the proxy connects never responds.
+    /// Returns members with these URLs. The first connection that the proxy opens never gets a response; all later
+    /// connections work.
     fn members_with_a_silent_one(urls: &[&str]) -> Members {
         let silent = Mutex::new(Vec::new());
         let dialer = Dialer::in_process(move || {
@@ -388,7 +394,8 @@ mod tests {
         assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
-    /// Load balancers and members announce that they will close a connection, and let its calls finish.
+    /// Load balancers and members announce that they will close a connection (GOAWAY), and let its calls finish. New
+    /// calls must use another connection, and must not wait until the old one has ended.
     #[tokio::test(start_paused = true)]
     async fn calls_do_not_wait_for_the_last_calls_of_a_closing_connection() {
         let dials = Arc::new(AtomicUsize::new(0));
@@ -416,7 +423,7 @@ mod tests {
         let request = Request::post("http://member.test/a").body(()).expect("a request");
         let active = ready.connection.send_request(request, true).expect("an open stream");
         sleep(Duration::from_millis(1)).await;
-        // A call that waits for the next connection uses an added member.
+        // While a call waits for the closing connection to be replaced, a member is added. The call uses it at once.
         let start = Instant::now();
         let other = Address::parse("http://other.test:1").expect("a URL");
         let (added, ()) = tokio::join!(members.ready(), async {
@@ -434,6 +441,7 @@ mod tests {
         drop((active, ready));
         sleep(Duration::from_millis(1)).await;
         members.ready().await.expect("a member");
+        // Two connections to the first member, and one to the added member.
         assert_eq!(dials.load(Ordering::Relaxed), 3);
     }
 
@@ -464,7 +472,7 @@ mod tests {
             assert_eq!(next().await, "b.test:1");
         }
         sleep(PROXY_CONNECT_RETRY_DELAY.get()).await;
-        // The call whose turn it is starts to connect to the first member, and does not wait for it.
+        // The call that tries `a` first starts to connect to it, and uses `b` instead of waiting.
         assert_eq!([next().await, next().await], ["b.test:1", "b.test:1"]);
         sleep(Duration::from_millis(1)).await;
         let mut names = [next().await, next().await, next().await, next().await];
@@ -473,7 +481,8 @@ mod tests {
         assert_eq!(names, ["a.test:1", "a.test:1", "b.test:1", "b.test:1"]);
     }
 
-    /// Members can require more time between two pings than this proxy knows.
+    /// The proxy cannot know which time between two pings a member requires. So it doubles its interval (10 s here)
+    /// each time the member closes a connection with `ENHANCE_YOUR_CALM`.
     #[tokio::test(start_paused = true)]
     async fn a_member_that_complains_about_pings_gets_fewer() {
         let dialer = Dialer::in_process(|| {
@@ -524,6 +533,7 @@ mod tests {
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(vec![address], dialer, Dialer::plain(), keep_alive);
+        // Milliseconds to wait before a call, and the total number of attempts to connect after it.
         for (pause, expected) in [(0, 1), (69, 1), (1, 2)] {
             sleep(Duration::from_millis(pause)).await;
             assert!(members.ready().await.is_none());

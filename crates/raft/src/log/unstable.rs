@@ -5,6 +5,8 @@
 //!          ^ offset                            ^ offset_in_progress
 //! ```
 //!
+//! "Returned for writing" means that raft has passed the entries to its caller, which writes them to the disk.
+//!
 //! Invariants: entries are contiguous from `offset`; `offset <= offset_in_progress <= offset + entries.len()`; the
 //! index of `snapshot` is `offset - 1`, or lower once entries after the snapshot are durable.
 
@@ -86,8 +88,8 @@ impl Unstable {
         self.snapshot_in_progress = self.snapshot.is_some();
     }
 
-    /// Removes the entries up to `id`, which are now durable. Ignores an id that is not present: a snapshot or entries
-    /// of a later term have replaced the written entries.
+    /// Removes the entries up to and including `id`, which are now durable. Does nothing if no unstable entry has this
+    /// index and term. That happens if a snapshot or entries of a later term replaced the entries during the write.
     pub(crate) fn stable_to(&mut self, id: EntryId) {
         if id.index < self.offset || self.term(id.index) != Some(id.term) {
             debug!(index = id.index, term = id.term, "ignored a write of entries since replaced");
@@ -126,7 +128,7 @@ impl Unstable {
         entries: impl IntoIterator<Item = Entry>,
     ) {
         if from <= self.offset {
-            // Stable entries are replaced too, so all entries must be written again.
+            // All unstable entries are replaced, and stable ones too if `from < offset`. Writing restarts at `from`.
             self.entries.clear();
             (self.offset, self.offset_in_progress) = (from, from);
         } else {
@@ -153,6 +155,7 @@ impl Unstable {
         self.entries.range(position(low)..position(high))
     }
 
+    /// Returns the index after the last unstable entry.
     fn end(&self) -> u64 {
         self.offset + self.entries.len() as u64
     }

@@ -1,4 +1,4 @@
-//! The service Cluster: changes and lists of members.
+//! The gRPC service `Cluster`, which lists, adds, updates, promotes and removes members.
 
 use crate::grpc::call::Call;
 use crate::grpc::status::status;
@@ -24,6 +24,7 @@ pub(crate) async fn member_add(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // The id is computed from the URLs and the time, so a member that is removed and added again
     // with the same URLs gets another id.
+    // The name is empty until the member publishes it, and only initial members use the cluster token.
     let mut added = member::Member::new("", urls, "", Some(now.as_secs()));
     added.is_learner = request.is_learner;
     let cluster = call.server().add_member(&added).await.map_err(status)?;
@@ -69,7 +70,7 @@ pub(crate) async fn member_promote(
     Ok(MemberPromoteResponse { header: header(call), members })
 }
 
-/// Compat: responses about members have no revision.
+/// Returns the header of a response. Compat: as in etcd, responses about members have the revision 0.
 fn header(call: Call<'_>) -> Option<ResponseHeader> {
     Some(call.server().headers().at(0))
 }
@@ -99,13 +100,14 @@ mod tests {
     #[tokio::test]
     async fn the_id_of_a_new_member_depends_on_the_time() {
         let (member, caller) = (testing::Member::start().await, Caller::default());
-        // The new member does not respond.
+        // The listener only reserves a port for the new member, which never responds.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let urls = vec![format!("http://{}", listener.local_addr().expect("an address"))];
         let request = MemberAddRequest { peer_urls: urls.clone(), is_learner: true };
         let call = member.call(&caller, Method::MemberAdd).await;
         let added = member_add(call, request).await.expect("a learner needs no connection");
         let id = added.member.expect("the new member").id;
+        // `None` computes the id from the URLs alone.
         assert_ne!(id, member::Member::new("", urls, "", None).id);
         let removed = member_remove(call, MemberRemoveRequest { id }).await;
         assert_eq!(removed.expect("the member exists").members.len(), 1);

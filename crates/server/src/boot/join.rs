@@ -3,7 +3,8 @@
 //! that it is really new ([`check_new`]).
 //!
 //! Invariant: a member without a log never uses the id of a member that has been active. That member may have voted and
-//! acknowledged entries, and an emptied disk has no record of them ([`was_active`]).
+//! acknowledged entries, and an emptied disk has no record of them ([`was_active`]). This can only be enforced if a
+//! member that knows of the earlier activity replies.
 //!
 //! Source: etcd `server/etcdserver/cluster_util.go`, `api/membership/cluster.go:
 //! ValidateClusterAndAssignIDs`.
@@ -27,10 +28,11 @@ use tokio::time::{sleep, timeout};
 limits::limit! {
     /// Time that a member which joins a cluster waits for the reply of each other member.
     const JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_millis(100);
-    /// Time that a member of a new cluster waits for the others. Most of them have not started either.
+    /// Time that a member of a new cluster waits for the reply of each other initial member. It is short, because most
+    /// of them have not started either. A joining member waits equally long for further replies after one has matched.
     const FOUNDERS_REPLY_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(100);
-    /// Time in which a member that joins a cluster repeats its requests, while the members that reply do not know it
-    /// and others do not reply.
+    /// Time for which a member that joins a cluster repeats its requests if the replies are inconclusive: no reply
+    /// matches its flags and some members do not reply, or the replies contain different ids for it.
     const JOIN_RETRY_TIME: Duration = Duration::from_secs(3), least Duration::from_millis(1);
 }
 
@@ -38,17 +40,17 @@ limits::limit! {
 const PAUSE: Duration = Duration::from_millis(200);
 
 limits::limit! {
-    /// Maximum size in bytes of a reply with the members of a cluster that this member joins. Each takes some hundred
-    /// bytes.
+    /// Maximum size in bytes of a reply with the members of a cluster that this member joins. Each member takes a few
+    /// hundred bytes.
     pub(super) const MEMBERS_REPLY_BYTES_MAX: usize = 16 << 20, least 64 << 10;
 }
 
-/// Checks that the other initial members do not know this member yet. An operator may repeat the first command line of
-/// a cluster after the disk was emptied. The request goes to all members at the same time, because one can lag behind.
-/// Members that do not reply are assumed to start for the first time too.
+/// Checks that no other initial member reports this member as having been active. An operator may start a member with
+/// its original command line after its disk was emptied. The request goes to all members at the same time, because a
+/// single member can lag behind. Members that do not reply are assumed to start for the first time too.
 ///
 /// # Errors
-/// [`Fatal::Forgotten`], and the errors of [`InitialMembers::of_config`].
+/// [`Fatal::Forgotten`] if this member has been active, and the errors of [`InitialMembers::of_config`].
 pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fatal> {
     let config_clone = config.clone();
     let initial = spawn_blocking(move || InitialMembers::of_config(&config_clone)).await;
@@ -68,9 +70,10 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
 /// Returns true if a member may have voted or acknowledged entries. Another member has reported `member` and
 /// `cluster_version`.
 ///
-/// A member publishes its name and its client URLs at its first start, so a member with client URLs has started. If it
-/// has none, it only publishes its name. But an initial member has a name from the beginning, so a name only proves a
-/// start if the cluster has a version: a new cluster gets its version after all initial members have started.
+/// A member publishes its name and its client URLs at its first start, so a member with client URLs has started. A
+/// member that is configured without client URLs publishes only its name. But an initial member has a name from the
+/// beginning, so a name only proves a start if the cluster's version is decided: a new cluster gets a version above
+/// `member::MIN_VERSION` only after all initial members have started.
 pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> bool {
     let all_have_started = cluster_version.as_ref().is_some_and(older_members::is_decided);
     !member.client_urls.is_empty() || (member.is_started() && all_have_started)
@@ -78,9 +81,9 @@ pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> b
 
 /// Rejects the id of a member that has been active.
 ///
-/// If this member has client URLs, it would have published them, so the cluster's version is not considered. The
-/// version would be misleading in a cluster that was restored from a backup on the other members only: it has a
-/// version, although this member has never started.
+/// If this member is configured with client URLs, an earlier start would have published them, so only they count, and
+/// the cluster's version is ignored. The version would be misleading in a cluster that was restored from a backup on
+/// the other members only: that cluster has a version, although this member has never started.
 fn check_never_active(
     config: &Config,
     id: u64,
@@ -116,8 +119,9 @@ impl JoinedCluster {
     /// enough if one reply matches, and no reply shows that this member's id has been active.
     ///
     /// # Errors
-    /// [`Fatal::Config`] if no member replies, or the flags list other members than the cluster has;
-    /// [`Fatal::Forgotten`].
+    /// [`Fatal::Config`] if no member replies, the flags list other members than the cluster has, the replies keep
+    /// reporting different ids for this member, or the cluster's version is too new. [`Fatal::Forgotten`] if this
+    /// member's id has been active.
     pub(crate) async fn request(config: &Config, dialer: &Dialer) -> Result<JoinedCluster, Fatal> {
         let others = config.initial_cluster.urls.iter().filter(|(name, _)| **name != config.name);
         let others: Vec<&String> = others.flat_map(|(_, urls)| urls).collect();
@@ -146,7 +150,8 @@ impl JoinedCluster {
                 config.name
             ))
         })?;
-        // Compat: etcd starts such a member, which panics as soon as the leader relies on entries that it had.
+        // Compat: etcd lets a member with an emptied disk start under its old id. That member then panics as soon as
+        // the leader relies on entries that it has lost.
         check_never_active(config, id, &members, version)?;
         Self::new(id, cluster_id, version, members)
     }
@@ -182,7 +187,7 @@ struct Replies {
     matches: Vec<JoinedCluster>,
     /// The members and the version of the cluster, from each reply.
     clusters: Vec<(Vec<Member>, Option<Version>)>,
-    /// The reason why a reply does not match the flags.
+    /// The error from the last reply that was not accepted, usually because it does not match the flags.
     mismatch: Option<Fatal>,
     /// The URLs without a reply, each with the reason.
     failures: Vec<String>,
@@ -265,8 +270,10 @@ impl Replies {
 }
 
 /// Returns the names and ids of the members that the flags list. They are matched by their peer URLs, because a member
-/// has no name before its first start. Host names are only looked up for members whose URLs are written differently:
-/// all names may have the same address, for example that of a proxy.
+/// has no name before its first start.
+///
+/// URLs are first compared as text. Host names are only looked up for the remaining members, and such a match must be
+/// unique, because all host names may resolve to the same address, for example that of a proxy.
 fn match_by_urls<'a>(
     initial: &'a InitialCluster,
     members: &[Member],

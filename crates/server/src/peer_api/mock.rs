@@ -8,7 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Returns the status and body of a reply to the path and body of a request.
+/// A function that receives the path and body of a request, and returns the HTTP status and body of the reply.
 pub(crate) type Replies = dyn FnMut(&str, &[u8]) -> (u16, Vec<u8>) + Send;
 
 /// A member that only has a peer port.
@@ -35,14 +35,14 @@ impl MockMember {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let replies = Arc::clone(&replies);
-                // The client closes connections at any time.
+                // Errors are ignored, because the client may close a connection at any time.
                 std::thread::spawn(move || drop(serve(stream, cluster_id, &replies)));
             }
         });
         Self { url }
     }
 
-    /// Returns a member that never replies. The caller must keep the listener as long as the member.
+    /// Returns a member that never replies. The caller must keep the listener, or connections are refused instead.
     pub(crate) fn silent() -> (Self, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("it is bound"));
@@ -66,6 +66,7 @@ impl MockMember {
         while server.cluster().members().len() < 2 {
             tokio::task::yield_now().await;
         }
+        // The mock runs no raft, so publish its id as the leader's directly. It is the only peer.
         server.shared.lead.send_replace(server.peers()[0].0);
         (dir, server)
     }
@@ -84,6 +85,7 @@ impl MockMember {
     }
 }
 
+/// Replies to one request, and closes the connection. `replies` receives the path in lower case.
 fn serve(stream: TcpStream, cluster_id: &str, replies: &Mutex<Replies>) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
     let (mut head, mut length) = (Vec::new(), 0);
@@ -120,6 +122,7 @@ pub(crate) fn json_of(bytes: usize, text: &str) -> Vec<u8> {
 
 /// Encodes a message, and adds an unknown field so that the result has the length `bytes`.
 pub(crate) fn message_of(bytes: usize, message: &impl Message) -> Vec<u8> {
+    // The tag of field 15 with wire type 2 (length-delimited). The tag and the length take one byte each.
     const FIELD_15: u8 = 15 << 3 | 2;
     let mut encoded = message.encode_to_vec();
     let padding = bytes - encoded.len() - 2;

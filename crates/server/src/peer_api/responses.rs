@@ -30,7 +30,8 @@ impl FallbackHandler for PeerPaths {
     }
 }
 
-/// [`PeerPaths`] and the paths that the program adds to the peer port.
+/// A handler that serves [`PeerPaths`], and passes all other paths to `O`, the handler that the embedding program adds
+/// to the peer port.
 #[derive(Debug, Clone)]
 pub(crate) struct WithFallback<O>(pub PeerPaths, pub O);
 
@@ -62,7 +63,7 @@ async fn respond(
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
         Path::Join => leader::admit(server, request).await,
-        // Only a member without data has this path.
+        // Only a member that has no data yet serves this path, before it runs as a `Server`.
         Path::NewCluster => http_error(StatusCode::NOT_FOUND, "404 page not found"),
     }
 }
@@ -86,8 +87,8 @@ fn get_only(
 fn members(server: &Server) -> Response<ResponseBody> {
     let cluster = server.cluster();
     if cluster.members().len() == 0 {
-        // This member is still joining the cluster, like the requesting member. After this error, the requesting member
-        // tries the next member. After an empty list, its start would fail.
+        // This member is still joining the cluster, like the requesting member. An error makes the requesting member
+        // try the next member, whereas an empty list would make its start fail.
         return http_error(
             StatusCode::SERVICE_UNAVAILABLE,
             "this member joins and has no data yet",
@@ -109,7 +110,7 @@ async fn downgrade_enabled(server: &Server, request: &Request<Incoming>) -> Resp
     http_response(StatusCode::OK, "text/plain", enabled.to_string())
 }
 
-/// Compat: a GET request with JSON in its body.
+/// Returns the hash of all keys at the requested revision. Compat: as in etcd, the request is a GET with a JSON body.
 async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
@@ -134,8 +135,9 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     }
 }
 
-/// Returns the hash of the changes between two revisions, as in `2-9`. Only members that run Quorate send this request,
-/// because etcd does not support it.
+/// Returns the hash of the changes between two revisions, both included. `part` is the end of the path, such as `2-9`.
+/// If there are many changes, the hash covers only the first ones, up to the revision `to` in the response. Only
+/// members that run Quorate send this request, because etcd does not support it.
 async fn hash_history(
     server: &Server,
     request: &Request<Incoming>,
@@ -158,6 +160,7 @@ async fn hash_history(
     }
 }
 
+/// Returns true if the request names another cluster. A request with a missing or empty cluster id is accepted.
 fn has_other_cluster_id(server: &Server, request: &Request<Incoming>) -> bool {
     let cluster_id = member::format_id(server.cluster_id());
     let requested = request.headers().get("x-etcd-cluster-id");
@@ -229,6 +232,7 @@ mod tests {
         let address = serve(&server).await;
         let promote_itself = format!("POST /members/promote/{}", server.id());
         let (method, message) = ("Method Not Allowed", "error unmarshalling request");
+        // Request, cluster id (`c1` is another cluster) and body; then the expected status and text.
         let cases: &[(&str, &str, &[u8], u16, &str)] = &[
             ("GET /other", "", b"", 404, "404 page not found"),
             ("POST /version", "", b"", 405, method),
@@ -273,6 +277,7 @@ mod tests {
             let response = send(&address, request, cluster_id, body).await;
             assert_eq!(response, (*status, (*text).to_owned()), "{request}");
         }
+        // From now on, requests fail as on a member that stops.
         server.shared.waiters.close(server.shared.now());
         let stopped = send(&address, &promote_itself, "", b"").await;
         assert_eq!(stopped, (500, r#"{"message":"Internal Server Error"}"#.to_owned()));
@@ -286,17 +291,18 @@ mod tests {
         let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
         let request = InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() };
         server.propose(request).await.expect("the lease is new");
-        // From now on, the leader measures the time of leases.
+        // A successful renewal shows that the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let renewal = LeaseKeepAliveRequest { id: 7 }.encode_to_vec();
         let times = Some(LeaseTimeToLiveRequest { id: 7, keys: false });
         let times = LeaseInternalRequest { lease_time_to_live_request: times }.encode_to_vec();
+        // The member remains the leader, but stops measuring the time of leases.
         server.shared.expiry().demote();
         let not_primary = |status| (status, "not a primary lessor".to_owned());
         assert_eq!(send(&address, "POST /leases", "", &renewal).await, not_primary(400));
         assert_eq!(send(&address, "POST /leases/internal", "", &times).await, not_primary(500));
         server.stop().await;
-        // A follower.
+        // A follower rejects renewals too.
         let leader = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = leader.start_follower().await;
         let address = serve(&server).await;
@@ -322,7 +328,7 @@ mod tests {
             request.put.get_or_insert_default().lease = 7;
             server.propose(request).await.expect("the lease exists");
         }
-        // From now on, the leader measures the time of leases.
+        // A successful renewal shows that the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(7).await, Ok(600));
         let url = PeerUrl::parse(&format!("http://{address}")).expect("an address is valid");
         let (dialer, cluster_id) = (Dialer::plain(), server.cluster_id());
@@ -378,7 +384,7 @@ mod tests {
             let body = message_of(bytes, &LeaseKeepAliveRequest { id: 7 }).into();
             PeerRequest::post_protobuf("/leases", body, 1000)
         };
-        // There is no such lease.
+        // 404 shows that the request within the limit was read: there is no such lease.
         assert_eq!([status(renewal(40)).await, status(renewal(41)).await], [404, 413]);
         server.stop().await;
     }

@@ -23,8 +23,8 @@ impl Server {
         self.validate_downgrade(target)
     }
 
-    /// Like [`Server::check_downgrade`], but without the linearizable read: the result is that of the entries which
-    /// this member has applied.
+    /// Like [`Server::check_downgrade`], but without the linearizable read. The check uses only the entries that this
+    /// member has applied, so its result can be out of date.
     ///
     /// # Errors
     /// [`api::Error::WrongDowngradeVersionFormat`], `ClusterVersionUnavailable`,
@@ -33,8 +33,8 @@ impl Server {
         let target = parse(target)?;
         let cluster = self.cluster();
         let version = cluster.version().ok_or(api::Error::ClusterVersionUnavailable)?;
-        // Unlike etcd, reject 3.4 as a target: members of etcd 3.4 panic when they apply the entry
-        // that starts a downgrade.
+        // The target must be the previous minor version. Unlike etcd, reject 3.4 as a target: members of etcd 3.4 panic
+        // when they apply the entry that starts a downgrade.
         if version.downgrade_target() != Some(target) || target < V3_5 {
             return Err(api::Error::InvalidDowngradeTargetVersion.into());
         }
@@ -56,7 +56,7 @@ impl Server {
     /// Cancels the current downgrade.
     ///
     /// # Errors
-    /// [`api::Error::NoInflightDowngrade`], and the errors of [`Server::propose`].
+    /// [`api::Error::NoInflightDowngrade`], and the errors of [`Server::linearizable`] and [`Server::propose`].
     pub async fn cancel_downgrade(&self) -> Result<(), Error> {
         self.linearizable().await?;
         if self.cluster().downgrade().target.is_none() {

@@ -1,4 +1,5 @@
-//! The threads of the stages, and the report of their failures.
+//! Starts the stages of a member, and reports their failures. The driver, which runs raft, is a task. The stages that
+//! write the log, apply entries and write the store each have a thread.
 
 use crate::Fatal;
 use crate::background::thread;
@@ -19,11 +20,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// Starts a thread each for the log, the apply stage and the store. The log and the apply stage exit after the driver.
-/// The store exits when no sender of requests to it remains. `store_requests` is such a sender.
+/// Starts a thread each for the log, the apply stage and the store. The threads of the log and of the apply stage exit
+/// after the driver. The store's thread exits when all senders of requests to it are dropped.
 ///
-/// The store writes only entries that are durable in the log. So it exits after the log, and then contains all applied
-/// entries.
+/// The store writes only entries that are durable in the log, so it must exit after the log to contain all applied
+/// entries. For this reason, the log's thread keeps the sender `store_requests` until it has closed the log.
 pub(crate) fn start(
     reporter: &FailureReporter,
     stages: Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
@@ -60,8 +61,8 @@ async fn run_driver(
     tick_period: Duration,
 ) -> Result<(), Fatal> {
     let result = driver_loop::run(driver_loop, &mut ports, &stages, tick_period).await;
-    // The threads of the stages exit when the ports close. Drop the stages first, so that the log's thread is the only
-    // owner of the log and can close it.
+    // The threads of the stages exit when the driver's channels (`ports`) close. Drop the stages first, so that the
+    // log's thread is the only owner of the log and can close it.
     drop(stages);
     drop(ports);
     result
@@ -79,7 +80,7 @@ impl FailureReporter {
         Self { shared, failure: Arc::new(failure) }
     }
 
-    /// Starts the driver on its runtime, and reports its error. It exits when its `stop` port closes.
+    /// Starts the driver on `runtime`, and reports its error. The driver exits when the channel `ports.stop` closes.
     pub(crate) fn spawn_driver(
         &self,
         runtime: &Handle,
@@ -114,7 +115,7 @@ impl FailureReporter {
         })
     }
 
-    /// Reports the error with which a stage has exited, if there is one.
+    /// If a stage has exited with an error, fails all waiting requests, logs the error and publishes it.
     pub(crate) fn report(&self, stage: &'static str, result: Result<(), Fatal>) {
         if let Err(error) = result {
             self.shared.waiters.close(self.shared.now());
@@ -124,8 +125,8 @@ impl FailureReporter {
     }
 }
 
-/// Closes the log, and returns the index of its last entry. If the driver's thread panicked while it used the log, this
-/// does nothing.
+/// Closes the log, and returns the index of its last entry. Does nothing and returns `None` if the log still has
+/// another owner or its mutex is poisoned, as after a panic of the driver while it used the log.
 fn close_log(log: Arc<Mutex<LogStage>>) -> Result<Option<u64>, Fatal> {
     let Some(Ok(log)) = Arc::into_inner(log).map(Mutex::into_inner) else { return Ok(None) };
     let wal = log.stage.into_wal();

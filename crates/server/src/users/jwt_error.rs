@@ -1,4 +1,4 @@
-//! The errors of the options for signed tokens.
+//! The errors of the options for signed tokens (`--auth-token=jwt,...`).
 
 use std::path::PathBuf;
 
@@ -21,10 +21,11 @@ pub enum JwtError {
         /// The error of the system.
         cause: std::io::Error,
     },
-    /// There is no key. Compat: etcd's text.
+    /// A required key is missing. Contains the names of the options that can provide it. Compat: the message starts
+    /// with etcd's text.
     #[error("auth: missing key data: {0} must name a file that is not empty")]
     MissingKey(&'static str),
-    /// The file has no key for this method.
+    /// The file contains no key that suits the signing method.
     #[error("auth: invalid key: {option}: {reason}")]
     Key {
         /// The option with the name of the file.

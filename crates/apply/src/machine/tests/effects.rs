@@ -1,4 +1,5 @@
-//! The results and events that entries have for clients, for raft, and for the other stages of a member.
+//! Tests of the results and events that applied entries produce for clients, for raft, and for the other stages of a
+//! member.
 
 use super::*;
 use api::authpb::UserAddOptions;
@@ -18,6 +19,7 @@ fn revoke(id: i64) -> InternalRaftRequest {
     request(|its| its.lease_revoke = Some(LeaseRevokeRequest { id }))
 }
 
+/// Returns a put of `key`. The lease 0 means none.
 fn put_with_lease(key: &'static str, lease: i64) -> InternalRaftRequest {
     request(|its| its.put = Some(PutRequest { lease, ..put(key) }))
 }
@@ -29,7 +31,7 @@ fn apply_all(machine: &mut StateMachine, requests: impl IntoIterator<Item = Inte
     }
 }
 
-/// Returns the keys that the last entry changed.
+/// Returns the keys that have changed since the changes were last taken.
 fn changed_keys(machine: &mut StateMachine) -> Vec<Bytes> {
     machine
         .take_changes()
@@ -63,6 +65,8 @@ fn a_revocation_deletes_only_the_keys_whose_last_put_had_the_lease() {
     assert_eq!(changed_keys(&mut machine), ["moved"]);
 }
 
+/// The timers that expire leases are outside the state machine, and depend on its `LeaseEvent`s. A grant reports the
+/// TTL after it was raised to the minimum, and a failed revocation reports nothing.
 #[test]
 fn the_clock_of_leases_receives_all_their_changes() {
     let mut machine = machine();
@@ -95,6 +99,8 @@ fn the_clock_of_leases_receives_all_their_changes() {
     assert_eq!(machine.take_lease_events(), []);
 }
 
+/// A checkpoint records the remaining seconds of a lease. It always takes effect in memory, but is stored only with
+/// `persist_checkpoints`, and not below cluster version 3.6. A checkpoint of 0 always removes the stored one.
 #[test]
 fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
     let stored = |machine: &StateMachine| {
@@ -140,7 +146,7 @@ fn a_rejected_member_is_not_passed_to_raft() {
     assert_ne!(machine.store.buckets().get(Bucket::Meta, b"confState").cloned(), before);
 }
 
-/// An exported database contains this configuration.
+/// The stored `confState` must be current, because an exported database contains it.
 #[test]
 fn the_stored_raft_configuration_includes_the_last_change() {
     let mut machine = machine();
@@ -190,7 +196,7 @@ fn tokens_are_assigned_and_revoked_by_entries() {
     let change = AuthUserChangePasswordRequest { name: name(), ..<_>::default() };
     let delete = AuthUserDeleteRequest { name: name() };
     let revoked = || vec![TokenEvent::Revoked { username: name() }];
-    // Four entries were applied before.
+    // A token ends with the index of the entry before the login: `enable_auth` has four entries.
     let assigned = TokenEvent::Assigned { username: name(), token: "random.4".to_owned() };
     for (request, is_applied, expected) in [
         (login("ann", "random"), true, vec![assigned]),
@@ -225,6 +231,7 @@ fn users_and_alarms_come_from_the_store_of_a_received_snapshot() {
 
     let mut follower = machine();
     let alarm = |kind: AlarmType| {
+        // The action 1 activates the alarm.
         let (action, alarm) = (1, kind.into());
         request(|its| its.alarm = Some(AlarmRequest { action, member_id: 1, alarm }))
     };
@@ -234,6 +241,7 @@ fn users_and_alarms_come_from_the_store_of_a_received_snapshot() {
     follower.replace_and_publish_auth(open(&disk), publish).expect("a valid store");
     assert_eq!((published, follower.auth().revision()), (Some(4), 4));
     assert!(follower.auth().is_enabled() && !follower.alarms().is_active(AlarmType::Nospace));
+    // The put succeeds only if the user exists and the alarm is gone.
     let header = RequestHeader { id: 7, username: "root".to_owned(), auth_revision: 4 };
     apply_all(
         &mut follower,
@@ -248,6 +256,7 @@ fn an_alarm_of_one_member_remains_when_that_of_another_is_deactivated() {
         let alarm = AlarmType::Nospace.into();
         request(|its| its.alarm = Some(AlarmRequest { action, member_id, alarm }))
     };
+    // The action 1 activates an alarm, and 2 deactivates it.
     apply_all(&mut machine, [alarm(1, 5), alarm(1, u64::MAX), alarm(2, 5)]);
     let put = put_with_lease("a", 0);
     assert_eq!(machine.apply_request(&put).reply, Err(api::Error::NoSpace));
@@ -258,6 +267,7 @@ fn an_alarm_of_one_member_remains_when_that_of_another_is_deactivated() {
 #[test]
 fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
     let mut machine = machine();
+    // `request` sets the id 7 in the request itself. The id in a header takes precedence.
     let headers = [None, Some(RequestHeader { id: 9, ..RequestHeader::default() })];
     for (header, id) in headers.into_iter().zip([7, 9]) {
         let txn = request(|its| (its.header, its.txn) = (header, Some(TxnRequest::default())));
@@ -272,7 +282,8 @@ fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
     }
 }
 
-/// The first version of Quorate did not check permissions, and did not write the mark.
+/// The first version of Quorate did not check permissions, so its keys can differ from those of other members. Later
+/// versions write a mark to the bucket `meta`. A store with authentication and without the mark must be recognized.
 #[test]
 fn keys_of_a_store_without_checked_permissions_can_differ() {
     let mut machine = machine();

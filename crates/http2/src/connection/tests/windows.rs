@@ -1,5 +1,6 @@
-//! Compares the receive windows with the view of a client that sends as much as they allow. However requests and
-//! responses end, the client can always send again after the server has consumed the data.
+//! Compares the server's receive windows with those that a simulated client tracks, over random sequences of actions.
+//! No matter how requests and responses end, the client must be able to send again after the server has consumed the
+//! data.
 
 use super::test_peer::{REQUEST, TestPeer};
 use crate::connection::Event;
@@ -23,6 +24,7 @@ struct ServerStream {
     withheld: usize,
 }
 
+/// The connection under test (in `peer`), the client's view of the windows, and the server's view of the streams.
 struct Windows {
     peer: TestPeer,
     /// The window of each stream on which the client can still send.
@@ -48,6 +50,7 @@ impl Windows {
         }
     }
 
+    /// Performs one random action of the client or of the server.
     fn step(&mut self, rng: &mut Rng) {
         let clients: Vec<u32> = self.client_windows.keys().copied().collect();
         match rng.below(16_u32) {
@@ -56,6 +59,7 @@ impl Windows {
             7 if !clients.is_empty() => {
                 let id = rng.pick(&clients);
                 self.client_windows.remove(&id);
+                // The error code 8 is CANCEL.
                 self.receive(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]);
             }
             8 => self.receive_server_frames(),
@@ -68,6 +72,7 @@ impl Windows {
             }
             14 if !self.server.is_empty() => {
                 let key = self.server[rng.below(self.server.len())].key;
+                // A complete response, with only the field `:status: 200`.
                 self.peer.connection.send_head(key, b"\x88", true);
             }
             15 if !self.server.is_empty() => {
@@ -88,7 +93,7 @@ impl Windows {
         self.client_windows.insert(id, STREAM_WINDOW);
     }
 
-    /// Sends DATA within the windows, sometimes with padding.
+    /// Sends DATA within the windows and the default frame size of 16,384 bytes, sometimes with padding.
     fn send_data(&mut self, id: u32, rng: &mut Rng) {
         let window = self.client_windows[&id].min(self.client_connection_window).min(16_384);
         let (len, is_padded, ends) = (rng.below(window + 1), rng.one_in(3), rng.one_in(20));
@@ -106,6 +111,7 @@ impl Windows {
         self.receive(frame::DATA, flags, id, &payload);
     }
 
+    /// Passes a frame of the client to the server.
     fn receive(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
         let events = self.peer.receive_frame(kind, flags, id, payload);
         for event in events.expect("the client respects all windows") {
@@ -135,8 +141,8 @@ impl Windows {
         }
     }
 
-    /// Passes the frames of the server to the client. Until then, the client can send on streams that the server has
-    /// closed.
+    /// Passes the frames of the server to the client, and checks the windows. Before this call, the client can still
+    /// send on streams that the server has closed.
     fn receive_server_frames(&mut self) {
         for (head, payload) in self.peer.frames() {
             let number = || frame::read_u32(&payload);
@@ -157,6 +163,8 @@ impl Windows {
                 other => panic!("a frame of type {other}"),
             }
         }
+        // The server sends WINDOW_UPDATE once half of a window is consumed. So the bytes that the client may send and
+        // those that the server still holds must add up to more than half of the window, and at most all of it.
         let unconsumed: usize = self.server.iter().map(|stream| stream.unconsumed).sum();
         let available = self.client_connection_window + unconsumed;
         assert!(available > CONNECTION_WINDOW / 2, "only {available} bytes on the connection");
@@ -174,7 +182,7 @@ impl Windows {
 #[test]
 fn no_part_of_a_receive_window_is_lost() {
     for seed in 0..40 {
-        // In some runs, the server must reset half-closed streams.
+        // With the limit 2, the server must reset half-closed streams, whose response has ended before their request.
         let _limit = CLOSING_STREAMS_MAX.set(if seed % 2 == 0 { 2 } else { 1000 });
         let (mut rng, mut windows) = (Rng::new(seed), Windows::new());
         for _ in 0..500 {

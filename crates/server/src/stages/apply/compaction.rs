@@ -1,5 +1,7 @@
 //! Compactions, which run in steps between the batches of entries. After a compaction, the unused space of the store is
 //! reclaimed.
+//!
+//! The failpoints have etcd's names, so that etcd's tests can enable them.
 
 use super::{ApplyStage, EventHandler};
 use crate::Fatal;
@@ -8,20 +10,20 @@ use mvcc::{KeyHash, Progress};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 limits::limit! {
-    /// Maximum number of steps of a compaction between two pauses. They take about a millisecond, in which requests
-    /// wait, and are enough to compact a small store.
+    /// Maximum number of compaction steps that run in a row before entries are applied again. Together they take about
+    /// a millisecond, during which requests wait. They are enough to compact a small store.
     pub(super) const COMPACTION_STEPS_MAX: usize = 4, least 1;
-    /// Minimum number of unused bytes in the store's present file (segment) with which a compaction starts a new file,
-    /// so that the space can be reclaimed. Most files end when they are full.
+    /// Minimum number of unused bytes in the store's current file (segment) for which a compaction ends this file
+    /// early. Space is only reclaimed in files that have ended. Most files end when they are full.
     pub(super) const UNUSED_BYTES_MIN: u64 = 1 << 20, least 1;
 }
 
-/// Minimum unused part of the present file, in percent, with which a compaction starts a new file.
+/// Minimum unused part of the current segment, in percent, for which a compaction ends the segment early.
 const UNUSED_PERCENT_MIN: u64 = 50;
 
 impl<O: EventHandler> ApplyStage<O> {
-    /// Starts a new file if enough of the present one is unused, so that its space can be reclaimed. Both minimums must
-    /// be reached.
+    /// Ends the segment to which the store appends, and starts a new one, if the unused part reaches both minimums. The
+    /// store reclaims space only in segments that have ended.
     pub(super) fn end_segment(&mut self, unused_bytes_min: u64, unused_percent_min: u64) {
         let (_, store) = self.machine.mvcc_and_store();
         if store.end_segment(unused_bytes_min, unused_percent_min) {
@@ -29,14 +31,14 @@ impl<O: EventHandler> ApplyStage<O> {
         }
     }
 
-    /// Runs a part of the present compaction.
+    /// Runs a part of the current compaction, if there is one, and wakes the store's thread.
     pub(crate) fn continue_compaction(&mut self) -> Result<(), Fatal> {
         self.compacting = self.compact()?;
         self.notify_store();
         Ok(())
     }
 
-    /// Runs some steps of the present compaction. Returns true if more steps remain.
+    /// Runs up to `COMPACTION_STEPS_MAX` steps of the current compaction. Returns true if more steps remain.
     fn compact(&mut self) -> Result<bool, Fatal> {
         if !self.machine.mvcc().is_compacting() {
             return Ok(false);
@@ -55,6 +57,7 @@ impl<O: EventHandler> ApplyStage<O> {
                 break;
             }
         }
+        // In the metrics, a pause is the time for which these steps have blocked the applying of entries.
         let (metrics, pause) = (&self.shared.metrics.compactions, started.elapsed());
         metrics.pauses.record(pause);
         metrics.revisions.set_total(self.machine.mvcc().pruned_count());
@@ -71,7 +74,7 @@ impl<O: EventHandler> ApplyStage<O> {
         Ok(!finished || self.machine.mvcc().is_compacting())
     }
 
-    /// Runs a step of the present compaction. Returns true if it was the last one.
+    /// Runs a step of the current compaction. Returns true if it was the last one.
     fn compaction_step(&mut self) -> Result<bool, Fatal> {
         let revisions = self.shared.config.compaction_batch;
         let budget = mvcc::Budget { revisions, ..mvcc::Budget::default() };
@@ -104,7 +107,8 @@ impl<O: EventHandler> ApplyStage<O> {
         }
     }
 
-    /// Processes the requests to reclaim space that waited for a compaction.
+    /// Processes the defragmentation requests that waited for the end of a compaction. They wait again if another
+    /// compaction is pending.
     pub(super) fn defragment_after_compaction(&mut self) {
         for reply in std::mem::take(&mut self.waiting_defragmentations) {
             self.handle_request(ApplyRequest::Defragment { reply });

@@ -1,14 +1,14 @@
 //! Fast election of a new leader after the process of the leader has exited.
 //!
-//! Normally, a follower starts an election after one to two seconds without a message, because a leader may be slow or
+//! By default, a follower starts an election after one to two seconds without a message, as a leader may be slow or
 //! distant. But if the peer port of the leader refuses connections, or a proxy in front of it closes them, its process
 //! has exited. The followers then forget the leader, so that they can vote for another member (`ForgetLeader` in etcd's
 //! raft), and campaign in turn, one tick apart, so that they do not split the votes.
 //!
-//! This is safe even if the report is wrong: followers receive the next heartbeat of a live leader, and a candidate
-//! that does not win a majority of the pre-votes disturbs no member (raft thesis 9.6). After a wrong report, further
-//! reports about the same leader are ignored until the end of its term, because its connections are refused for another
-//! reason.
+//! The transport reports the closed port. Acting on the report is safe even if the leader is alive: followers receive
+//! its next heartbeat, and a candidate that does not win a majority of the pre-votes disturbs no member (raft thesis
+//! 9.6). After such a wrong report, further reports about the same leader are ignored until the end of its term,
+//! because its connections are evidently refused for another reason.
 
 use raft::{BasicStatus, NONE, StateType, Status};
 
@@ -17,7 +17,7 @@ use raft::{BasicStatus, NONE, StateType, Status};
 pub(super) struct FastElection {
     /// The id of the previous leader, and the tick at which its exit was reported.
     failed_leader: Option<(u64, u64)>,
-    /// A leader that was reported by mistake, and its term.
+    /// The id and the term of the last leader that was alive although its exit was reported; `(0, 0)` if there is none.
     false_report: (u64, u64),
 }
 
@@ -27,8 +27,9 @@ impl FastElection {
         self.failed_leader.is_some()
     }
 
-    /// Records that the peer port of member `id` is closed. Returns true if this member follows `id`, and no earlier
-    /// report about `id` in this term was wrong.
+    /// Handles the report that the peer port of member `id` is closed, at the tick `now`. Starts a fast election and
+    /// returns true if this member follows `id`, and no earlier report about `id` in this term was wrong. The caller
+    /// must then make raft forget the leader.
     pub(super) fn peer_exited(&mut self, id: u64, basic: &BasicStatus, now: u64) -> bool {
         let (state, term) = (basic.soft_state, basic.hard_state.term());
         let follows = state.lead == id && state.state == StateType::Follower;
@@ -39,12 +40,15 @@ impl FastElection {
         true
     }
 
-    /// Returns true if it is the turn of member `id` to campaign. Each voter has two turns. If none of them wins, the
-    /// usual election follows.
+    /// Returns true if this member, whose id is `id`, should campaign at the tick `now`. The remaining voters take
+    /// turns in the order of their ids, and each has two turns. If no voter wins, the usual election follows.
+    ///
+    /// Ends the fast election if a leader is known, this member has become a candidate, or all turns have passed.
     pub(super) fn is_turn(&mut self, id: u64, now: u64, status: impl FnOnce() -> Status) -> bool {
         let Some((failed_leader, since)) = self.failed_leader else { return false };
         let status = status();
         let (state, term) = (status.basic.soft_state, status.basic.hard_state.term());
+        // Raft had forgotten this leader, so it has sent a message since the report, and is alive.
         if state.lead == failed_leader {
             self.false_report = (failed_leader, term);
         }
