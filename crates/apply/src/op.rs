@@ -1,8 +1,10 @@
-//! The kinds of requests, with the names of etcd's metrics and logs, and counters of operations on keys, as in etcd's
-//! metrics.
+//! Types for metrics and logs. [`Op`] is the kind of a request, with the names that etcd uses for it. [`Operations`]
+//! counts the operations on keys, as etcd's metrics do.
 
 use api::etcdserverpb::InternalRaftRequest;
 
+/// Defines [`Op`]. Each row has the name of a variant, and the field of `InternalRaftRequest` that contains the
+/// request.
 macro_rules! ops {
     ($($name:ident $field:ident,)*) => {
         /// The kind of a request.
@@ -105,6 +107,8 @@ impl Operations {
         self.txns += u64::from(txn.ranges + txn.puts + txn.deletes > 1);
     }
 
+    /// Counts a put. `value_bytes` is the size of the stored value, which with `ignore_value` is the previous value and
+    /// not the one in the request.
     pub(crate) fn put(&mut self, put: &api::etcdserverpb::PutRequest, value_bytes: usize) {
         self.puts += 1;
         self.put_bytes += (put.key.len() + value_bytes) as u64;

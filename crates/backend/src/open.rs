@@ -1,17 +1,21 @@
 //! Opens a store: selects the valid files, finds the end of the last one, and restores the small buckets. A member
 //! calls [`open`] at its start, and when it replaces the store by a snapshot.
 //!
-//! Of sealed segments, only the footers are read. The last segment is read completely, because it contains the latest
-//! state of the small buckets, and can end with an incomplete frame.
+//! The store consists of segment files. A segment contains frames, which are the checksummed writes of the store, and
+//! is sealed with a footer when it is full. The small buckets are all of etcd's buckets except the one with the
+//! revisions. `docs/glossary.md` has further terms.
+//!
+//! Of all segments but the last, only the heads and footers are read, unless a footer is damaged. The last segment is
+//! read completely, because it contains the latest state of the small buckets, and can end with an incomplete frame.
 //!
 //! A very large commit has frames in several segments. If its last frame is missing, its earlier frames (the parts) are
-//! removed, with all segments that start within the commit. Parts that can be read are removed without a copy, because
-//! the log has the commit. Otherwise, copies could fill the disk if the process exits each time it repeats a very large
-//! commit.
+//! removed, with all segments that start within the commit. No copy of the parts is kept, except in a segment that also
+//! has a damaged frame. The raft log still has the commit, and copies could fill the disk if the process exits each
+//! time it repeats a very large commit.
 //!
 //! An incomplete frame is usually a write that a power failure interrupted. It is removed, and a copy is kept as
 //! `<segment>.broken`, because a disk that has lost synced frames can look the same. If a later frame declares that the
-//! damaged part was synced, [`open`] returns an error and removes nothing.
+//! damaged frame was synced, [`open`] returns an error and removes nothing.
 
 use crate::compact::Compactor;
 use crate::flush::{Flusher, add_frame};
@@ -28,16 +32,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use vfs::{File, Fs, OpenMode, copy_remains, unused_name};
 
-/// The parts of an open store.
+/// The components of an open store.
 #[derive(Debug)]
 pub struct Opened {
-    /// The writing part, for the apply stage.
+    /// The writer, for the stage that applies raft entries.
     pub store: Store,
-    /// The reading part, for all threads.
+    /// The reader, for all threads.
     pub reader: Reader,
     /// Writes the files in the background.
     pub flusher: Flusher,
-    /// Rewrites segments with unused records, on the same thread or another one.
+    /// Rewrites segments with unused records, on the flusher's thread or another one.
     pub compactor: Compactor,
     /// All revisions, for building the index.
     pub restored: Restored,
@@ -120,8 +124,8 @@ fn offset_of(frames_end: u64) -> u32 {
     u32::try_from(frames_end).expect("segments are smaller than 4 GiB")
 }
 
-/// Returns two lists: the valid files in ascending order, after checking for gaps, and the older files that they
-/// replace. Removes the files of unfinished rewrites.
+/// Returns two lists: the valid files in ascending order, and the older files that a rewrite (`compact`) has replaced
+/// by valid ones. Removes the files of unfinished rewrites. Returns an error if a segment number is missing.
 fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
     let mut names = Vec::new();
     for name in fs.read_dir(dir)? {
@@ -161,8 +165,8 @@ fn read_sealed(segment: &Segment) -> Result<Footer> {
     Ok(footer)
 }
 
-/// Creates a damaged footer again from the frames, if all of them are intact and the remains of the footer confirm
-/// where they end.
+/// Computes the content of a damaged footer from the frames, without changing the file. Returns an error unless all
+/// frames are intact and the remains of the footer confirm where the frames end.
 fn rebuild_footer(segment: &Segment, len: u64) -> Result<Footer> {
     let first = segment.name.first;
     let mut builder = FooterBuilder::default();
@@ -191,9 +195,9 @@ fn rebuild_footer(segment: &Segment, len: u64) -> Result<Footer> {
 struct Tail {
     segment: Segment,
     buckets: Buckets,
-    /// The footer in its current state, for building the index.
+    /// The footer for the frames that were read, for building the index. The file has a footer only if `sealed` is set.
     footer: Footer,
-    /// The same data, to which the flusher adds the revisions of further frames.
+    /// The same data as in `footer`. The flusher adds the revisions of further frames.
     builder: FooterBuilder,
     /// The file already has a valid footer.
     sealed: bool,
@@ -201,8 +205,9 @@ struct Tail {
     is_older: bool,
 }
 
-/// Removes the last segment from `names` and reads it. If it has no complete commit, removes its file and continues with
-/// the segment before it. Returns `None` if no segment is left.
+/// Removes the last segment from `names` and reads it. If the segment has no readable frame, or lies entirely within an
+/// incomplete commit, deletes or renames its file and continues with the previous segment. Returns `None` if no segment
+/// is left.
 fn open_tail(fs: &dyn Fs, dir: &Path, names: &mut Vec<Name>) -> Result<Option<Tail>> {
     while let Some(name) = names.pop() {
         let segment = Segment::open(fs, dir, name, OpenMode::Write)?;
@@ -271,22 +276,23 @@ fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
 }
 
 /// Reads a whole segment, and removes an incomplete commit at its end. Returns `None` if the segment has no complete
-/// frame, or contains only a part of a commit.
+/// frame, or lies entirely within an incomplete commit.
 fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Tail>> {
     let (first, len) = (segment.name.first, segment.file.len()?);
     let mut builder = FooterBuilder::default();
     let (mut buckets, mut position, mut frames) = (Buckets::default(), RaftPosition::default(), 0);
     let mut scan = FrameScan::new(&*segment.file, first, HEAD_BYTES as u64, len);
     let (mut has_footer, mut is_damaged) = (false, false);
+    // The offset in this segment of a commit whose last frame was not read yet.
     let mut commit_start = (head == HeadState::WithinCommit).then_some(HEAD_BYTES as u64);
     let offset = loop {
         let offset = scan.offset();
         match scan.next()? {
             ScanResult::Frame(frame) => {
                 if frames == 0 && frame.kind != FrameKind::Checkpoint {
-                    // The file was written by a rewrite, which removes the checkpoint because a
-                    // later segment has one. That segment is missing, and with it the state of the
-                    // small buckets.
+                    // A new segment starts with a checkpoint: a copy of all small buckets. So this
+                    // file was written by a rewrite, which removes the checkpoint because a later
+                    // segment has one. That later segment is missing, and with it the small buckets.
                     let found = "a segment that had a later one";
                     return Err(segment.corrupt(offset, "the state of the small buckets", found));
                 }
@@ -314,6 +320,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Ta
         return Ok(None);
     }
     if frames == 0 {
+        // A footer without frames is also the result of a rewrite, so a later segment is missing.
         // Return this error before truncating the file. Otherwise, the next start would remove the
         // file as an empty segment, and open an older state.
         let found = "a segment that had a later one";
@@ -327,6 +334,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Ta
         } else {
             segment.file.set_len(start)?;
         }
+        // `builder` and `buckets` include the removed parts, so the remaining frames are read again.
         return if start == HEAD_BYTES as u64 { Ok(None) } else { read_tail(fs, segment, head) };
     }
     let footer = Footer::read(&*segment.file, first, len)?;
@@ -339,6 +347,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Ta
     segment.file.sync_data()?;
     let footer = builder.finish(position, offset);
     segment.set_frames_end(offset);
+    // The size stays 0 until the flusher seals the segment.
     segment.set_revision_bytes(if sealed { footer.revision_bytes } else { 0 });
     let is_older = head == HeadState::Older;
     Ok(Some(Tail { segment, buckets, footer, builder, sealed, is_older }))

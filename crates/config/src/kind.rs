@@ -9,7 +9,7 @@ use super::normalize;
 /// The type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Any text. Surrounding quotes are removed.
+    /// Any text. Surrounding spaces and one pair of quotes are removed.
     Text,
     /// Any text, unchanged: secrets, and names that must be identical on all members.
     Exact,
@@ -31,9 +31,9 @@ pub(super) enum Kind {
     Duration,
     /// Comma-separated URLs. An empty list selects the default.
     Urls,
-    /// One of these texts.
+    /// One of these texts, in any letter case.
     Choice(&'static [&'static str]),
-    /// Comma-separated texts, each one of these.
+    /// Comma-separated texts. Each must be exactly one of the listed texts.
     Choices(&'static [&'static str]),
     /// Comma-separated texts. In a configuration file, this is a list.
     List,
@@ -42,24 +42,25 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Parses a value, and returns it in normalized form.
+    /// Parses a value, and returns it in normalized form. `default` is the flag's default, which replaces an empty list
+    /// of URLs. Integers are parsed with base 0, as in Go: a prefix such as `0x` selects the base.
     ///
     /// # Errors
-    /// The reason in Go's words.
+    /// The reason why the value is invalid, worded as in Go.
     pub(super) fn parse(self, default: &str, value: &str) -> Result<String, String> {
-        let typed = value;
+        let original = value;
         let value = normalize::unquoted(value);
         Ok(match self {
             Self::Text => value.to_owned(),
-            Self::Exact => typed.to_owned(),
-            Self::Path => normalize::path(typed).into_owned(),
+            Self::Exact => original.to_owned(),
+            Self::Path => normalize::path(original).into_owned(),
             // Spaces around a comma are not part of an item.
             Self::List => value.split(',').map(normalize::unquoted).collect::<Vec<_>>().join(","),
             Self::Switch => go::parse_bool(value).map_err(parse_error)?.to_string(),
             Self::Uint | Self::Uint64 => {
                 go::parse_uint::<u64>(value, 0).map_err(parse_error)?.to_string()
             }
-            // Compat: etcd's own type for this flag has another error message.
+            // Compat: etcd has its own flag type for 32 bits, which reports the message of `strconv` unchanged.
             Self::Uint32 => go::parse_uint::<u32>(value, 0)?.to_string(),
             Self::Int | Self::Int64 => {
                 go::parse_int::<i64>(value, 0).map_err(parse_error)?.to_string()
@@ -69,12 +70,12 @@ impl Kind {
             Self::Urls if value.is_empty() => default.to_owned(),
             Self::Urls => {
                 let mut items: Vec<String> = normalize::items(value).map(normalize::url).collect();
-                // A value of commas only is an error, and not an empty list.
+                // A value that consists only of commas is an error, not an empty list. Let `parse_urls` reject it.
                 if items.is_empty() {
                     items.push(value.to_owned());
                 }
                 let urls = member::parse_urls(items.iter().map(String::as_str));
-                let mut urls = urls.map_err(|wrong| wrong.to_string())?;
+                let mut urls = urls.map_err(|invalid| invalid.to_string())?;
                 urls.dedup();
                 urls.join(",")
             }
@@ -83,8 +84,8 @@ impl Kind {
                 (*found.ok_or("invalid value")?).to_owned()
             }
             Self::Choices(valid) => {
-                if let Some(wrong) = value.split(',').find(|one| !valid.contains(one)) {
-                    return Err(format!("invalid value {}", go::quote(wrong)));
+                if let Some(invalid) = value.split(',').find(|one| !valid.contains(one)) {
+                    return Err(format!("invalid value {}", go::quote(invalid)));
                 }
                 value.to_owned()
             }

@@ -1,4 +1,4 @@
-//! Removes secrets from text for people: log lines, error messages and debug output.
+//! Removes secrets from human-readable text: log lines, error messages and debug output.
 //!
 //! Logs are often sent to other machines. This module hides passwords, cluster tokens, options of
 //! `--auth-token` with unknown names, and user information in URLs.
@@ -23,6 +23,7 @@ pub(crate) fn redact<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
             None => value.into(),
         },
         "auth-token" => {
+            // The first item is the type of the token, such as `jwt`. The other items are options.
             let option = |(index, item): (usize, &str)| match item.split_once('=') {
                 _ if index == 0 => item.to_owned(),
                 Some((name, _)) if !TOKEN_OPTIONS.contains(&name.trim()) => {
@@ -72,7 +73,8 @@ const SECRET_FLAGS: [&str; 5] = [
     "auth-token",
 ];
 
-/// Removes names and passwords from the URLs in a text: `http://name:password@host`.
+/// Replaces the names and passwords in the URLs of a text: `http://name:password@host` becomes `http://(hidden)@host`.
+/// A URL ends at white space, a comma, a double quote, `]` or `}`, so a password with such a character is not hidden.
 #[must_use]
 pub fn without_user_info(text: &str) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
@@ -93,7 +95,7 @@ pub fn without_user_info(text: &str) -> Cow<'_, str> {
     redacted.into()
 }
 
-/// Returns the length of the user information at the start of a text that follows `://`.
+/// Returns the length of the user information at the start of a text that follows `://`, without the `@`.
 fn user_info(text: &str) -> Option<usize> {
     let ends_url = |c: char| c.is_whitespace() || matches!(c, ',' | '"' | ']' | '}');
     let url = text.split(ends_url).next()?;
@@ -101,8 +103,9 @@ fn user_info(text: &str) -> Option<usize> {
     if let Some(at) = authority.rfind('@') {
         return Some(at);
     }
-    // A password may contain an unescaped slash. But if the text before the slash ends with a port, the
-    // slash starts the path.
+    // A password may contain an unescaped slash, as in `u:p/q@h`, so the `@` can follow the first slash.
+    // But if only digits are between the colon and the slash, as in `h:1/a@b`, they are taken as a port,
+    // and the `@` as a part of the path.
     let (_, port) = authority.rsplit_once(':')?;
     let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
     if is_port { None } else { url.rfind('@') }

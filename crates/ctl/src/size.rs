@@ -4,7 +4,8 @@
 
 /// Formats a size in decimal units, as in `2.1 GB`.
 ///
-/// Compat: etcdctl converts a quota of -1, which means no limit, to `18 EB`.
+/// Compat: like etcdctl, reinterprets a negative number as unsigned. So a quota of -1, which means no limit, is shown
+/// as `18 EB`.
 #[must_use]
 pub fn size(bytes: i64) -> String {
     let bytes = bytes.cast_unsigned();
@@ -22,7 +23,8 @@ pub fn size(bytes: i64) -> String {
     if tenths < 100 {
         return format!("{}.{} {name}", tenths / 10, tenths % 10);
     }
-    // Go rounds halves to the even number here.
+    // From 10 on, no decimal place is shown. Go rounds the tenths a second time for this, with halves to the even
+    // number.
     let (whole, part) = (tenths / 10, tenths % 10);
     let up = part > 5 || (part == 5 && whole % 2 == 1);
     format!("{} {name}", whole + u128::from(up))

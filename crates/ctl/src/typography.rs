@@ -1,6 +1,6 @@
-//! Detects characters that web pages and word processors substitute for typed ones: long dashes, curved quotes, and
-//! spaces that do not separate words. The parser of the command line and `txn` use this to explain why a copied command
-//! does not work.
+//! Detects characters that web pages and word processors substitute for ASCII ones: long dashes, curved quotes, and
+//! spaces that do not separate words. The parser of the command line and the command `txn` use this module to explain
+//! why a copied command does not work.
 
 /// Dashes that replace one or two hyphens.
 const DASHES: [char; 10] = [
@@ -18,7 +18,7 @@ pub(crate) const QUOTES: [char; 10] = [
 const SPACES: [char; 8] =
     ['\u{a0}', '\u{ad}', '\u{2007}', '\u{200b}', '\u{202f}', '\u{2060}', '\u{3000}', '\u{feff}'];
 
-/// Returns the flag that a word would contain if its dashes and spaces were replaced with typed ones: `--prefix` for an
+/// Returns the flag that a word would contain if its dashes and spaces were replaced with ASCII ones: `--prefix` for an
 /// em dash followed by `prefix`. For `--flag=value`, the result is only `--flag`, because the value can be secret.
 /// `is_flag` returns true for the names of flags.
 pub(crate) fn mistyped_flag(word: &[u8], is_flag: impl Fn(&str) -> bool) -> Option<String> {
@@ -35,7 +35,8 @@ pub(crate) fn mistyped_flag(word: &[u8], is_flag: impl Fn(&str) -> bool) -> Opti
     })
 }
 
-/// Describes a character that is probably not intended as part of a key or a name.
+/// Describes a character that is probably not intended as part of a key or a name: one of [`QUOTES`] at the start or
+/// the end of the word, or one of [`SPACES`] anywhere. Returns `None` if there is no such character.
 pub(crate) fn unusual_character(word: &[u8]) -> Option<&'static str> {
     let text = std::str::from_utf8(word).ok()?;
     if text.starts_with(QUOTES) || text.ends_with(QUOTES) {
@@ -44,8 +45,8 @@ pub(crate) fn unusual_character(word: &[u8]) -> Option<&'static str> {
     text.contains(SPACES).then_some("a non-breaking space or an invisible character")
 }
 
-/// Explains an error in a line that contains one of [`DASHES`], [`QUOTES`] or [`SPACES`]. Such a line looks correct,
-/// but is not.
+/// Returns a hint for a rejected line that contains one of [`DASHES`], [`QUOTES`] or [`SPACES`], because such a line
+/// can look correct. Returns `None` for other lines.
 pub(crate) fn replaced_character(line: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(line).ok()?;
     let is_replaced = |letter: &char| [&DASHES[..], &QUOTES, &SPACES].concat().contains(letter);

@@ -1,5 +1,5 @@
-//! The macro [`planted_bugs!`](crate::planted_bugs) for planted bugs: deliberate mistakes in the code. Tests enable them to
-//! prove that the tests find such mistakes.
+//! The macro [`planted_bugs!`](crate::planted_bugs) for planted bugs: deliberate mistakes in the code. A test enables
+//! one at a time, to prove that the checks of the test detect it.
 
 /// Declares the planted bugs of a crate, in its module `planted`. The code that contains a bug calls `planted::is` to
 /// find out whether the bug is enabled.
@@ -49,7 +49,7 @@ macro_rules! planted_bugs {
             static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
         }
 
-        /// Enables one bug for this thread, or disables all.
+        /// Enables one bug for this thread, in place of the previous one. `None` disables all bugs.
         #[cfg($condition)]
         $visible fn plant(bug: Option<Bug>) {
             PLANTED.set(bug);

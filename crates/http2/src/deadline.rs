@@ -13,7 +13,7 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     heap: BinaryHeap<Reverse<(Instant, Key)>>,
-    /// Deadlines in the heap that belong to open calls.
+    /// Number of open calls that have a deadline.
     live: usize,
 }
 
@@ -24,8 +24,9 @@ impl Deadlines {
     }
 
     /// Records that the call of a deadline has ended. Must be called once for each deadline. The
-    /// deadline stays in the heap until there are too many of ended calls. `is_open` returns true for
-    /// open calls, whose deadlines are always kept.
+    /// deadlines of ended calls are removed together, when their number exceeds the limit that
+    /// [`STALE_DEADLINES_MAX`] describes. `is_open` returns true for open calls, whose deadlines are
+    /// always kept.
     pub(crate) fn call_ended(&mut self, is_open: impl Fn(Key) -> bool) {
         self.live -= 1;
         if self.heap.len() > 2 * self.live + STALE_DEADLINES_MAX.get() {
@@ -49,8 +50,8 @@ impl Deadlines {
 }
 
 limits::limit! {
-    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of its open calls. With
-    /// fewer, the end of each call would search all deadlines.
+    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of its open calls with
+    /// a deadline. A lower limit would make a connection with few open calls search the whole heap more often.
     pub(crate) const STALE_DEADLINES_MAX: usize = 64, least 1;
 }
 

@@ -1,4 +1,4 @@
-//! Leases: the replicated leases with their keys, and the leader's view of their time.
+//! Leases: the replicated leases with their keys, and the leader's view of their remaining time.
 //!
 //! The crate has two independent parts. [`Lessor`] contains the leases and the keys attached to them. It is part of the
 //! state machine (`crates/apply`), is changed only by applied entries, and is the same on every member. [`Expiry`]
@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - Neither part reads a clock, uses locks, or returns results in an order that differs between members.
-//! - A lease is only removed by an applied revocation, and never directly after its time has passed.
+//! - A lease is only removed by an applied revocation, never by its expiry alone.
 //! - A key is attached to at most one lease.
 //!
 //! This crate does not delete keys. The caller deletes them with `mvcc`, in the same commit as the lease.

@@ -5,21 +5,21 @@
 //! client renews.
 //!
 //! A term checkpoint is stored in etcd's lease checkpoint, as a negative `remaining_ttl` that contains the term and the
-//! remaining milliseconds. Members of etcd store such a number, but ignore it and give the lease its full time.
-//! They must not receive a positive number: without the feature gate `LeaseCheckpoint` they never remove it, and each
-//! renewal would then extend the lease only by that short time.
+//! remaining milliseconds: `-(term << MILLIS_BITS | millis)`. Members that run etcd store a negative number, but ignore
+//! it and give the lease its full time. They must not receive a positive number: without the feature gate
+//! `LeaseCheckpoint` they never remove it, and each renewal would then extend the lease only by the recorded time.
 //!
 //! Invariant: a term checkpoint is only valid for the next leader after the one that wrote it. So a leader only has to
-//! remove its own term checkpoint of a lease before it renews the lease, and it does this through the log. A leader that
-//! is a member of etcd does not remove term checkpoints when it renews a lease. They are not valid for its successor,
-//! because an earlier leader wrote them.
+//! remove its own term checkpoint of a lease before it renews the lease, and it does this through the log. A leader
+//! that runs etcd renews leases without removing term checkpoints. This is safe: an earlier leader wrote these
+//! checkpoints, so the successor of the etcd leader ignores them.
 
 use std::time::Duration;
 
 /// The remaining time of a lease, recorded by the leader of a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TermCheckpoint {
-    /// The lower bits of the term.
+    /// The lowest `TERM_BITS` bits of the term.
     term: u64,
     remaining: Duration,
 }
@@ -39,15 +39,16 @@ impl TermCheckpoint {
         fits.then_some(Self { term: term & TERM_MASK, remaining })
     }
 
-    /// Decodes the `remaining_ttl` of a lease checkpoint; `None` if etcd wrote the checkpoint.
+    /// Decodes the `remaining_ttl` of a lease checkpoint; `None` if it is not a term checkpoint, as for the values of 0
+    /// or more that etcd writes.
     pub(crate) fn decode(remaining_ttl: i64) -> Option<Self> {
         let bits = remaining_ttl.checked_neg().filter(|bits| *bits > 0)?.unsigned_abs();
         let remaining = Duration::from_millis(bits & ((1 << MILLIS_BITS) - 1));
         Some(Self { term: bits >> MILLIS_BITS, remaining })
     }
 
-    /// Returns the `remaining_ttl` for a lease checkpoint of etcd. The time is rounded up to milliseconds, at least
-    /// one.
+    /// Returns the `remaining_ttl` for a lease checkpoint of etcd. The time is rounded up to milliseconds. It is at
+    /// least 1 ms, so that the result is always negative.
     pub(crate) fn encode(self) -> i64 {
         let millis = self.remaining.as_nanos().div_ceil(1_000_000).clamp(1, (1 << MILLIS_BITS) - 1);
         let millis = u64::try_from(millis).expect("it was clamped");
@@ -59,8 +60,8 @@ impl TermCheckpoint {
         (term > 0 && self.term == term & TERM_MASK).then_some(self.remaining)
     }
 
-    /// Returns true if the leader of a later term than `term` wrote the checkpoint. Only the lower bits of its term are
-    /// known, so this assumes that the two terms are less than half of the range of these bits apart.
+    /// Returns true if the leader of a later term than `term` wrote the checkpoint. The checkpoint has only the lower
+    /// bits of its term, so the result is only correct if the two terms differ by at most `TERM_MASK / 2`.
     pub(crate) fn is_after(self, term: u64) -> bool {
         let distance = self.term.wrapping_sub(term) & TERM_MASK;
         (1..=TERM_MASK / 2).contains(&distance)
@@ -106,8 +107,8 @@ mod tests {
 
     #[test]
     fn time_is_rounded_up() {
-        for (remaining, millis) in [(0, 1), (1, 1), (1_000_000, 1), (1_000_001, 2)] {
-            let checkpoint = TermCheckpoint::new(5, Duration::from_nanos(remaining)).unwrap();
+        for (nanos, millis) in [(0, 1), (1, 1), (1_000_000, 1), (1_000_001, 2)] {
+            let checkpoint = TermCheckpoint::new(5, Duration::from_nanos(nanos)).unwrap();
             let read = TermCheckpoint::decode(checkpoint.encode()).unwrap();
             assert_eq!(read.remaining_if_written_in(5), Some(Duration::from_millis(millis)));
         }

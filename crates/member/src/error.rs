@@ -3,9 +3,10 @@
 use crate::version::{InvalidVersion, Version};
 use bytes::Bytes;
 
-/// The reason why a membership change in the log has no effect. Every member rejects the same changes. In place of a
-/// rejected change, the caller passes one with node id 0 to raft, which then treats the change as completed. The texts
-/// are etcd's (`server/etcdserver/api/membership/errors.go`).
+/// The reason why a membership change in the log has no effect. Every member rejects the same changes, provided
+/// that all have the same `--max-learners`. In place of a rejected change, the caller passes one with node id 0 to
+/// raft, which then treats the change as completed. The texts are etcd's
+/// (`server/etcdserver/api/membership/errors.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {
     /// The id belongs to a removed member.
@@ -31,12 +32,12 @@ pub enum Rejected {
 /// An error of a membership change, or of the stored members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The change is valid, but the current members do not permit it.
+    /// The change conflicts with the current membership, and has no effect.
     #[error(transparent)]
     Rejected(#[from] Rejected),
 
-    /// The context of a membership change does not contain a member as JSON. A member of etcd crashes when it applies
-    /// such an entry, so it must not be in the log.
+    /// The field `context` of a membership change does not contain a member as JSON. A member that runs etcd crashes
+    /// when it applies such an entry, so the entry must never enter the log.
     #[error("context of a membership change is no member: {reason}")]
     BadContext {
         /// The reason.
@@ -50,8 +51,8 @@ pub enum Error {
         reason: String,
     },
 
-    /// The context of a membership change contains another member than the change. As with [`Error::BadContext`],
-    /// members of etcd crash when they apply it.
+    /// The context of a membership change has a different member id than the change itself. As with
+    /// [`Error::BadContext`], members that run etcd crash when they apply the change.
     #[error("membership change of {node_id:x} with a context of {context_id:x}")]
     IdMismatch {
         /// The id in the change.
@@ -60,8 +61,8 @@ pub enum Error {
         context_id: u64,
     },
 
-    /// The type of a membership change is unknown. As with [`Error::BadContext`], members of etcd crash when they apply
-    /// it.
+    /// The type of a membership change is unknown. As with [`Error::BadContext`], members that run etcd crash when they
+    /// apply the change.
     #[error("unknown type {0} of membership change")]
     UnknownType(i32),
 

@@ -20,9 +20,9 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Time for a reply from a name server during a TLS handshake, when the client's address is compared with the names
-    /// in its certificate. With three servers and two attempts, the total is less than the handshake timeout, so that a
-    /// rejected client can receive the reason.
+    /// Timeout of one query during a TLS handshake, which looks up the names of the client's address to compare them
+    /// with the names in the client's certificate. Two attempts at each of three name servers take less than the
+    /// handshake timeout, so that a rejected client can receive the reason.
     const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), least Duration::from_millis(1);
 }
 
@@ -57,8 +57,8 @@ pub struct Service {
 
 impl Service {
     /// Returns the client endpoints of the members from the SRV records of `domain`, each with its URL
-    /// scheme. `suffix` is appended to the service name to select one of several clusters. Endpoints
-    /// without TLS are omitted unless `allow_insecure` is set.
+    /// scheme. Unless `suffix` is empty, it is appended to the service name to select one of several clusters, as in
+    /// `etcd-client-ssl-<suffix>`. Endpoints without TLS are omitted unless `allow_insecure` is set.
     ///
     /// # Errors
     /// If no endpoint is found.
@@ -142,8 +142,8 @@ fn no_such_host() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "no such host")
 }
 
-/// Returns the records of a fully qualified name, within the time limit for a handshake. `random` provides the ids of
-/// the queries.
+/// Returns the records of a fully qualified name, or an empty list if the name does not exist. The caller is in a TLS
+/// handshake, so the timeout and the attempts of `conf` are limited. `random` provides the ids of the queries.
 pub(crate) async fn records(
     conf: ResolvConf,
     query: Query<'_>,
@@ -162,7 +162,8 @@ fn for_handshake(mut conf: ResolvConf) -> ResolvConf {
     conf
 }
 
-/// Queries the name servers in order, until one replies.
+/// Queries the name servers in order, in up to `conf.attempts` rounds, until one replies without an error. A reply that
+/// the name does not exist is not an error, and results in an empty list.
 async fn query_servers(
     conf: &ResolvConf,
     query: Query<'_>,
@@ -205,7 +206,7 @@ pub(crate) async fn query_server(
         match parse_reply(&datagram[..length], query, id)? {
             Some(Reply::Records(records)) => return Ok(records),
             Some(Reply::Truncated) => break,
-            // The reply belongs to another query.
+            // The datagram is malformed, or belongs to another query.
             None => {}
         }
     }
@@ -234,7 +235,7 @@ enum Reply {
     Truncated,
 }
 
-/// Parses a reply. Returns `None` if it belongs to another query.
+/// Parses a reply. Returns `None` if the bytes are malformed, or are not a reply to this query.
 fn parse_reply(bytes: &[u8], query: Query<'_>, id: u16) -> io::Result<Option<Reply>> {
     let Ok(packet) = Packet::parse(bytes) else { return Ok(None) };
     let is_question =
@@ -297,8 +298,8 @@ mod tests {
         packet.build_bytes_vec_compressed().unwrap()
     }
 
-    /// Starts a name server with two names and a service. `is_truncated` selects the replies over UDP and over TCP that
-    /// omit them.
+    /// Starts a name server for one query, which responds with [`reply`]. If `is_truncated[0]` is set, the reply over
+    /// UDP has the truncation flag and no records. `is_truncated[1]` does the same for the reply over TCP.
     async fn serve(is_truncated: [bool; 2]) -> SocketAddr {
         let tcp = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = tcp.local_addr().unwrap();
@@ -307,7 +308,7 @@ mod tests {
             let mut question = [0; 512];
             let (length, from) = udp.recv_from(&mut question).await.unwrap();
             let question = &question[..length];
-            // The first two datagrams are no reply, and the reply to another query.
+            // The client must ignore the first two datagrams: a malformed one, and a reply to another query.
             udp.send_to(b"x", from).await.unwrap();
             udp.send_to(&Packet::new_reply(1).build_bytes_vec().unwrap(), from).await.unwrap();
             udp.send_to(&reply(question, is_truncated[0]), from).await.unwrap();
@@ -374,6 +375,8 @@ mod tests {
 
     #[tokio::test]
     async fn all_records_are_returned() {
+        // If `long` is set, the reply over UDP is truncated, and the records arrive over TCP. The query id 4711 is
+        // arbitrary.
         for long in [false, true] {
             let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
             let names =
@@ -437,7 +440,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_servers_of_a_service_are_sorted_by_priority_and_weight() {
-        // The first name fails, and the second has no records.
+        // The lookup tries `_etcd._tcp.a`, for which the server fails, and then appends each search domain. The name in
+        // `ns.test` has no records. The reply for `svc.test` also has records of other types, which must be ignored.
         let conf = serve_records(|name| match name {
             "_etcd._tcp.a.ns.test" => Some(Vec::new()),
             "_etcd._tcp.a.svc.test" => Some(vec![

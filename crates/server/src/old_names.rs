@@ -39,7 +39,7 @@ impl Server {
     /// See [`Server::check_auth_unchanged`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as [`Server::check_auth_unchanged`].
     #[deprecated(note = "use `check_auth_unchanged`")]
     pub fn check_unchanged(&self, who: &Identity) -> Result<(), api::Error> {
         self.check_auth_unchanged(who)

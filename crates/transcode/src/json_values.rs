@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-/// Returns `text` if it has the syntax of a JSON number. The text can come from a string, such as `"12"`, whose syntax was
-/// not checked before.
+/// Returns `text` if it has the syntax of a JSON number. The text can be the content of a JSON string, such as `"12"`,
+/// which the scanner has not checked as a number.
 fn json_number(text: &[u8]) -> Option<&str> {
     let is_number = value_end(text).is_ok_and(|end| end == text.len())
         && matches!(text.first(), Some(b'-' | b'0'..=b'9'));
@@ -18,13 +18,14 @@ pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     json_number(text)?.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// Parses an integer, which can also be written as `1.0` or `1e3`.
+/// Parses an integer, which can also be written as `1.0` or `1e3`. Returns `None` if the number is not whole.
 pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
     let text = json_number(text)?;
     let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let exponent: i32 = exponent.parse().ok()?;
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let fraction = fraction.trim_end_matches('0');
+    // The number is the digits without the decimal point, multiplied by 10 to the power of `shift`.
     let shift = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?;
     let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
     match u32::try_from(shift) {
@@ -37,8 +38,8 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
     }
 }
 
-/// Compat: accepts both alphabets, with or without padding, and line breaks. As in Go, the length determines whether padding
-/// is required, and it includes the line breaks.
+/// Decodes base64. Compat: like Go, accepts the standard and the URL-safe alphabet, and skips line breaks. If the
+/// length of the text, including line breaks, is a multiple of 4, the text must be padded. Otherwise, it must not be.
 pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
     let is_url = text.iter().any(|byte| b"-_".contains(byte));
     let padding = match text.len() % 4 {
@@ -59,14 +60,16 @@ pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
 /// The reason why a string token is invalid.
 pub(crate) enum StringError {
     Utf8,
-    /// An escape sequence is one half of a surrogate pair, and the other half does not follow it.
+    /// A `\u` escape sequence is a low surrogate without a high one before it, or a high one without a low one after
+    /// it.
     Surrogate {
-        /// The end of the escape sequence in the token.
+        /// The offset of the first byte after the escape sequence, counted from the token's opening quote.
         end: usize,
     },
 }
 
-/// Returns the content of a string token: removes the quotes, and replaces escape sequences by their characters.
+/// Returns the content of a string token: removes the quotes, and replaces escape sequences by their characters. The
+/// scanner must have checked the syntax of the token.
 pub(crate) fn unquote(raw: &[u8]) -> Result<Vec<u8>, StringError> {
     let inner = &raw[1..raw.len() - 1];
     if std::str::from_utf8(inner).is_err() {
@@ -96,21 +99,21 @@ pub(crate) fn unquote(raw: &[u8]) -> Result<Vec<u8>, StringError> {
             b'r' => text.push(b'\r'),
             b't' => text.push(b'\t'),
             b'u' => {
-                let mut letter = code(position).unwrap_or_default();
+                let mut code_point = code(position).unwrap_or_default();
                 position += 4;
-                if (0xd800..0xe000).contains(&letter) {
-                    // The first half of a surrogate pair must come first, and the second half must follow it.
+                if (0xd800..0xe000).contains(&code_point) {
+                    // A surrogate pair is a high surrogate (0xd800..0xdc00) followed by a low one (0xdc00..0xe000).
                     let is_pair =
-                        letter < 0xdc00 && inner.get(position..position + 2) == Some(b"\\u");
+                        code_point < 0xdc00 && inner.get(position..position + 2) == Some(b"\\u");
                     let low = code(position + 2).filter(|low| (0xdc00..0xe000).contains(low));
                     let Some(low) = low.filter(|_| is_pair) else {
                         return Err(StringError::Surrogate { end: 1 + position });
                     };
-                    letter = 0x10000 + ((letter - 0xd800) << 10) + (low - 0xdc00);
+                    code_point = 0x10000 + ((code_point - 0xd800) << 10) + (low - 0xdc00);
                     position += 6;
                 }
-                let letter = char::from_u32(letter).unwrap_or(char::REPLACEMENT_CHARACTER);
-                text.extend(letter.encode_utf8(&mut [0; 4]).as_bytes());
+                let character = char::from_u32(code_point).unwrap_or(char::REPLACEMENT_CHARACTER);
+                text.extend(character.encode_utf8(&mut [0; 4]).as_bytes());
             }
             other => text.push(other),
         }

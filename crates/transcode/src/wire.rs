@@ -10,7 +10,7 @@ pub struct Malformed;
 /// The encoded value of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WireValue<'a> {
-    /// For [`Kind::Double`], these are its bits.
+    /// A varint, or the bits of the `f64` in a field of [`Kind::Double`].
     Number(u64),
     Bytes(&'a [u8]),
 }
@@ -29,14 +29,16 @@ impl<'a> Fields<'a> {
         Self { message, remaining: bytes, hint: 0 }
     }
 
+    /// Returns the next field that the schema knows, with its value, or `None` at the end of the message.
     pub(crate) fn next(&mut self) -> Result<Option<(&'static Field, WireValue<'a>)>, Malformed> {
         while !self.remaining.is_empty() {
             let tag = varint(&mut self.remaining)?;
             let number = u32::try_from(tag >> 3).map_err(|_| Malformed)?;
+            // The lowest three bits are the wire type: 0 is a varint, and 2 is a length followed by that many bytes.
             let value = match tag & 7 {
                 0 => WireValue::Number(varint(&mut self.remaining)?),
-                // Types 1 and 5 are numbers of 8 and 4 bytes. The schema has no such fields except for those of type
-                // `Double`, so all others are unknown and are skipped.
+                // Types 1 and 5 are numbers of 8 and 4 bytes. In the schema, only `Double` has such a type, and is
+                // converted below. In a valid message, any other field of these types is unknown, and is skipped.
                 1 => WireValue::Bytes(self.take(8)?),
                 2 => {
                     let len =

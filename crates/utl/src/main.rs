@@ -1,4 +1,4 @@
-//! The program `quorateutl`. The library contains all of it, so that other programs can include it.
+//! The program `quorateutl`. Its code is in the library `quorate_utl`, so that other programs can include the commands.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,7 @@
 //! `watch` and `watch-fanout`: measure the time from a put to its events at many watchers.
 //!
-//! A value starts with the time when its put was due, so that an event contains the start of its latency.
+//! The latency counts from the time when the put was due, that is, scheduled to be sent (see `engine.rs`). Each value
+//! starts with that time, so the receiver of an event can compute the latency from the event alone.
 
 use crate::args::{Watch, WatchFanout};
 use crate::bench::Bench;
@@ -95,19 +96,21 @@ struct Fanout {
     value: Vec<u8>,
     /// The times in the values are relative to this time.
     base: Instant,
-    /// The key that each slot puts, as an index of `targets`.
+    /// The key of the put in flight of each slot, as an index into `targets`. A slot is a client with one request at a
+    /// time.
     keys_by_slot: Vec<usize>,
+    /// The sum of the watchers of the key, over all puts that have received a response.
     expected_events: u64,
     received_events: u64,
 }
 
-/// The index of the recorder for events.
+/// The index of the recorder for events. The recorder for puts has index 0.
 const EVENTS: usize = 1;
 
-/// The size of the time in a value.
+/// The size of the time at the start of a value: a big-endian number of nanoseconds since `Fanout::base`.
 const TIME_BYTES: usize = 8;
 
-/// The number of keys with the watched prefix.
+/// The number of keys that `watch-fanout --prefix` puts.
 const FANOUT_KEYS: u64 = 1000;
 
 /// The seed for the choice of watched keys.
@@ -161,6 +164,7 @@ impl Load for Fanout {
             let time = value.get(..TIME_BYTES).and_then(|time| time.try_into().ok());
             let time = Duration::from_nanos(time.map_or(0, u64::from_be_bytes));
             let due = self.base + time;
+            // Only puts that were due during the measurement are recorded.
             if received.window.contains(due) {
                 recorders[EVENTS].succeeded(due, received.at);
             }

@@ -1,5 +1,6 @@
-//! Elections: the oldest key with the prefix `<name>/` belongs to the leader, and its value is what the leader
-//! proclaims.
+//! Elections: each candidate creates a key with the prefix `<name>/` and attaches it to its lease. These keys form a
+//! queue in the order of their creation. The oldest key belongs to the leader, which publishes (proclaims) a value in
+//! it.
 
 use super::queue::{
     self, CancelReason, QueueEntry, enter, if_exists, is_delete, leave, oldest, revision, wait,
@@ -22,7 +23,8 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
 /// # Errors
-/// [`Error::NotLeader`], [`Error::Gone`], [`Error::LostWatch`], and the errors of the store.
+/// [`Error::NotLeader`] if an existing key is deleted before its value is replaced, [`Error::Gone`] if `canceled`
+/// completes, [`Error::LostWatch`], and the errors of the store.
 pub async fn campaign<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -41,7 +43,8 @@ pub async fn campaign<S: Store>(
     if !entered.is_first
         && let Err(error) = wait(store, prefix, &entry, &mut pin!(canceled)).await
     {
-        // Compat: after other errors, the candidate's key remains until its lease expires.
+        // Compat: only a cancellation deletes the candidate's key. After other errors, the key remains until its lease
+        // expires.
         if matches!(error, Error::Gone(_)) {
             leave_after_error(store, &entry).await;
         }
@@ -50,10 +53,10 @@ pub async fn campaign<S: Store>(
     Ok((entry, entered.header))
 }
 
-/// Replaces the leader's value.
+/// Replaces the value in the key of `entry`. Checks only that the key still exists, not that it is the oldest one.
 ///
 /// # Errors
-/// [`Error::NotLeader`], and the errors of the store.
+/// [`Error::NotLeader`] if the key was deleted, and the errors of the store.
 pub async fn proclaim<S: Store>(
     store: &S,
     entry: &QueueEntry,
@@ -112,7 +115,7 @@ impl<S: Store> Observer<S> {
     /// Waits for the next value, and returns the leader's key with it.
     ///
     /// # Errors
-    /// The errors of the store. The next call continues with the leader of that time.
+    /// The errors of the store. The observer remains usable: the next call looks up the leader again.
     pub async fn next(&mut self) -> Result<(Option<ResponseHeader>, KeyValue)> {
         loop {
             if let Some(pending) = self.pending.pop_front() {
@@ -140,7 +143,8 @@ impl<S: Store> Observer<S> {
         }
     }
 
-    /// Returns the key of the present leader, and a header with the revision of its value. Waits if there is no leader.
+    /// Returns the key of the present leader, and a header with a revision at which the key had this value. Waits if
+    /// there is no leader.
     async fn find_leader(&mut self) -> Result<(Option<ResponseHeader>, KeyValue)> {
         let response = self.store.range(oldest(&self.prefix)).await?;
         if let Some(kv) = response.kvs.into_iter().next() {
@@ -207,7 +211,8 @@ impl Client {
 pub struct Leadership(EntryGuard);
 
 impl Leadership {
-    /// Returns a number that is greater than those of all earlier leaders.
+    /// Returns the revision at which the leader's key was created. It is greater than the revisions of all earlier
+    /// leaders of this election.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.0.entry().revision

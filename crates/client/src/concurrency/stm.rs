@@ -1,5 +1,5 @@
-//! Software transactional memory: code that reads and changes keys as if it were alone, and is repeated after a
-//! conflict.
+//! Software transactional memory: runs a closure that reads and changes keys as if no other client existed, and
+//! repeats the closure after a conflict.
 
 use super::queue::range_result;
 use crate::{Client, Compare, Get, Kv, Put, Result, Txn};
@@ -13,14 +13,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub struct Stm<K = Client> {
     store: K,
     state: Mutex<State>,
-    /// Held during the first read, so that concurrent reads use its revision.
+    /// Held during the first read, which determines the revision of the view. Concurrent reads wait for that revision.
     first_read: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The revision of the view; 0 before the first read.
+    /// The revision of the view. In the first attempt, it is 0 until the first read. A later attempt starts with the
+    /// revision at which the commit of the previous attempt failed.
     revision: i64,
+    /// The keys that this attempt has read; `None` if the key does not exist.
     reads: BTreeMap<Bytes, Option<KeyValue>>,
     /// The keys that the previous attempt has read, with their state at `revision`. They need no further request.
     prefetched: BTreeMap<Bytes, Option<KeyValue>>,
@@ -30,7 +32,8 @@ struct State {
 
 impl Client {
     /// Runs `work`, which reads and changes keys, and applies all its changes atomically. If another client has changed
-    /// one of these keys, `work` runs again. It should therefore have no other effects.
+    /// one of these keys, `work` runs again. It should therefore have no other effects. There is no conflict if `work`
+    /// only reads or only writes, or if another client deletes a key that `work` writes without reading it.
     ///
     /// ```no_run
     /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
@@ -67,7 +70,7 @@ impl Client {
     }
 }
 
-/// A revision, and the keys at this revision.
+/// The revision at which a commit failed, and the keys that the attempt has read, with their state at that revision.
 type Conflict = (i64, BTreeMap<Bytes, Option<KeyValue>>);
 
 impl<K: Kv> Stm<K> {
@@ -129,7 +132,8 @@ impl<K: Kv> Stm<K> {
         self.state().writes.insert(key.into().into(), None);
     }
 
-    /// Applies the changes. After a conflict, returns the present state of the keys that were read.
+    /// Applies the changes. Returns `None` on success. After a conflict, returns the present state of the keys that
+    /// were read.
     async fn commit(self) -> Result<Option<Conflict>> {
         let State { revision, reads, writes, .. } =
             self.state.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -144,7 +148,7 @@ impl<K: Kv> Stm<K> {
         }
         for (key, change) in writes {
             // A key that is written but was not read must not have changed since the revision of
-            // the view.
+            // the view. If nothing was read, there is no such revision.
             if revision != 0 && !reads.contains_key(&key) {
                 txn = txn.when(Compare::mod_revision(&*key).less(revision + 1));
             }

@@ -1,4 +1,6 @@
-//! The queues between the hub and the reader of a watch: responses to the reader, and commands to the hub.
+//! The queues between the hub and the reader of a watch: responses to the reader, and commands to the hub. The hub
+//! (`hub.rs`) is the background task that owns the gRPC stream of all watches of a client. The reader is the
+//! application's side of one watch.
 //!
 //! The queue of responses is bounded. If the reader is too slow, the hub cancels the watch at the server, and starts it
 //! again after the reader has taken all responses ([`Push::Full`]). A slow reader therefore needs limited memory, does
@@ -12,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 limits::limit! {
-    /// Bytes of events that may wait for the reader of a watch. With more, the client cancels the watch at the server
-    /// until the reader has taken all of them.
+    /// Maximum bytes of events that are added to the queue of a watch without the queue becoming empty. If this is
+    /// exceeded, the hub cancels the watch at the server until the reader has emptied the queue.
     pub(super) const UNREAD_EVENTS_BYTES: usize = 64 << 20, least 1;
 }
 
@@ -24,6 +26,7 @@ pub(super) enum Command {
     Close(u64),
     /// The reader has taken all responses of a paused watch.
     Resume(u64),
+    /// Requests a progress notification for the whole stream.
     Progress,
 }
 
@@ -36,12 +39,14 @@ pub(super) struct ResponseQueue(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// The server has started the watch.
     started: bool,
     responses: VecDeque<WatchResponse>,
     /// The size of all responses that were added since the queue was last empty.
     unread_bytes: usize,
     /// The hub has canceled the watch until the queue is empty.
     paused: bool,
+    /// The error that has ended the watch. The reader receives it after the remaining responses.
     end: Option<Error>,
     waker: Option<Waker>,
 }
@@ -76,7 +81,7 @@ impl ResponseQueue {
         self.update(|state| state.started = true);
     }
 
-    /// Adds a response that counts as this number of bytes.
+    /// Adds a response. `bytes` is its size, which counts towards [`UNREAD_EVENTS_BYTES`].
     pub(super) fn push(&self, response: WatchResponse, bytes: usize) -> Push {
         self.update(|state| {
             state.unread_bytes += bytes;
@@ -99,7 +104,9 @@ impl ResponseQueue {
 pub(super) struct Reader {
     queue: ResponseQueue,
     commands: Commands,
+    /// Identifies the watch in commands.
     number: u64,
+    /// `poll` has returned the error that ended the watch.
     has_ended: bool,
 }
 
@@ -159,6 +166,7 @@ impl Drop for Reader {
 mod tests {
     use super::*;
 
+    /// Returns a response that the test recognizes by its `compact_revision`.
     fn response(revision: i64) -> WatchResponse {
         WatchResponse { compact_revision: revision, ..WatchResponse::default() }
     }

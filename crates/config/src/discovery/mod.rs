@@ -25,8 +25,9 @@ pub enum Discovery {
 }
 
 impl Discovery {
-    /// Returns all members, and the cluster's token if the source provides one. Registers this member at a discovery
-    /// service first. `name` and `advertised` are the name and the peer URLs of this member.
+    /// Returns all members and the cluster's token, which is `None` with SRV records. If the source is a discovery
+    /// service, registers this member there first. `name` and `advertised` are the name and the peer URLs of this
+    /// member.
     ///
     /// # Errors
     /// If the members cannot be determined, or this member is not one of them.
@@ -38,8 +39,8 @@ impl Discovery {
         boxed(self.find(name, advertised))
     }
 
-    /// Like [`Discovery::cluster`], but repeats a lookup of SRV records after any error, until they contain this
-    /// member. DNS can lack the records of this member for some time after the start of a machine or a pod.
+    /// Like [`Discovery::cluster`], but repeats a lookup of SRV records after any error, until the records contain
+    /// this member. DNS can lack the records of this member for some time after the start of a machine or a pod.
     ///
     /// # Errors
     /// Only with a discovery service: if its settings are invalid, or the cluster is full. Failed requests to the
@@ -88,7 +89,8 @@ impl Discovery {
 mod tests {
     use super::*;
 
-    /// No name server is queried, as the name is too long.
+    /// The error names both services that were looked up. The domain is too long for DNS, so the lookups fail without
+    /// querying a name server.
     #[tokio::test]
     async fn a_domain_without_members_is_an_error() {
         let domain = "a.".repeat(130) + "test";

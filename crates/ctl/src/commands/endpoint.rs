@@ -17,8 +17,9 @@ pub(super) async fn endpoints(call: &Call, client: &Client) -> Result<Vec<String
         return call.endpoints();
     }
     let members = client.members().await.map_err(|error| {
-        let map =
-            |why: &str| format!("failed to fetch endpoints from etcd cluster member list: {why}");
+        let map = |cause: &str| {
+            format!("failed to fetch endpoints from etcd cluster member list: {cause}")
+        };
         Exit::from(error).map_text(map)
     })?;
     Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
@@ -35,9 +36,9 @@ pub(crate) async fn health(call: &mut Call) -> Result<(), Exit> {
     for endpoint in endpoints(call, &client).await? {
         let client = client.at(&endpoint)?;
         checks.spawn(boxed(async move {
-            let begun = Instant::now();
+            let start = Instant::now();
             let error = check_health(&client).await.err().unwrap_or_default();
-            Health { endpoint, took: format_duration(begun.elapsed()), error }
+            Health { endpoint, took: format_duration(start.elapsed()), error }
         }));
     }
     // The results are in the order of their arrival.
@@ -57,7 +58,8 @@ pub(crate) async fn health(call: &mut Call) -> Result<(), Exit> {
 /// Returns an error if the member cannot serve a linearizable read, or the cluster has an alarm.
 async fn check_health(client: &Client) -> Result<(), String> {
     match client.get("health").await {
-        // The error `PermissionDenied` also proves that a quorum has responded.
+        // The user need not have access to the key `health`: the error `PermissionDenied` also proves that a quorum
+        // has responded.
         Ok(_) | Err(client::Error::Refused(EtcdError::PermissionDenied)) => {}
         Err(error) => return Err(error_text(&error)),
     }
@@ -87,8 +89,8 @@ pub(crate) async fn status(call: &mut Call) -> Result<(), Exit> {
             Ok(status) => responses.0.push((endpoint, status)),
             Err(error) => {
                 has_failed = true;
-                let why = error_text(&error);
-                let line = format!("Failed to get the status of endpoint {endpoint} ({why})");
+                let cause = error_text(&error);
+                let line = format!("Failed to get the status of endpoint {endpoint} ({cause})");
                 call.io.print_error(&line);
             }
         }
@@ -109,8 +111,8 @@ pub(crate) async fn hash_kv(call: &mut Call) -> Result<(), Exit> {
         match client.at(&endpoint)?.hash_kv(call.number("rev")).await {
             Ok(hash) => responses.0.push((endpoint, hash)),
             Err(error) => {
-                let why = error_text(&error);
-                let line = format!("Failed to get the hash of endpoint {endpoint} ({why})");
+                let cause = error_text(&error);
+                let line = format!("Failed to get the hash of endpoint {endpoint} ({cause})");
                 call.io.print_error(&line);
                 failed = Some(error);
             }
@@ -125,9 +127,9 @@ pub(crate) async fn defrag(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
     let mut has_failed = false;
     for endpoint in endpoints(call, &client).await? {
-        let begun = Instant::now();
+        let start = Instant::now();
         let done = client.at(&endpoint)?.defragment().await;
-        let took = format_duration(begun.elapsed());
+        let took = format_duration(start.elapsed());
         match done {
             Ok(_) => {
                 let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
@@ -135,9 +137,9 @@ pub(crate) async fn defrag(call: &mut Call) -> Result<(), Exit> {
             }
             Err(error) => {
                 has_failed = true;
-                let why = error_text(&error);
+                let cause = error_text(&error);
                 let line =
-                    format!("Failed to defragment etcd member[{endpoint}]. took {took}. ({why})");
+                    format!("Failed to defragment etcd member[{endpoint}]. took {took}. ({cause})");
                 call.io.print_error(&line);
             }
         }
@@ -159,6 +161,7 @@ mod tests {
     fn a_member_with_an_alarm_is_unhealthy() {
         let test_server = TestServer::start();
         let server = &test_server.server;
+        // The surplus argument `true` is ignored, as in etcdctl.
         let health = || test_server.run(&["endpoint", "health", "--cluster=false", "true"], "");
         let unhealthy = |cause: &str| {
             let endpoint = test_server.address;
@@ -171,17 +174,17 @@ mod tests {
             Outcome::message(&AlarmResponse { alarms: alarms.to_vec(), ..Default::default() })
         };
         server.set_next_outcome("Alarm", response(&alarms));
-        let ended = health();
+        let result = health();
         let want = unhealthy("Active Alarm(s): NOSPACE CORRUPT UNKNOWN ");
-        assert_eq!((ended.code, ended.errors), want);
+        assert_eq!((result.code, result.errors), want);
         server.set_next_outcome("Alarm", Outcome::Fail(EtcdError::PermissionDenied));
-        let ended = health();
-        assert_eq!((ended.code, ended.errors), unhealthy("Unable to fetch the alarm list"));
+        let result = health();
+        assert_eq!((result.code, result.errors), unhealthy("Unable to fetch the alarm list"));
         // A user without access to the key `health` also proves that the member responds.
         server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         server.set_next_outcome("Alarm", response(&[]));
-        let ended = health();
-        assert!(ended.output.contains(" is healthy: "), "{ended:?}");
+        let result = health();
+        assert!(result.output.contains(" is healthy: "), "{result:?}");
     }
 
     #[test]
@@ -190,16 +193,17 @@ mod tests {
         test_server
             .server
             .set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
-        let ended = test_server.run(&["endpoint", "health", "--cluster"], "");
+        let result = test_server.run(&["endpoint", "health", "--cluster"], "");
         let error = "Error: failed to fetch endpoints from etcd cluster member list: \
                      etcdserver: permission denied\n";
-        assert_eq!((ended.code, &*ended.errors), (1, error));
+        assert_eq!((result.code, &*result.errors), (1, error));
     }
 
     #[test]
     fn the_remaining_endpoints_are_contacted_after_a_failure() {
         let test_server = TestServer::start();
         let endpoint = test_server.address;
+        // The same server is listed twice. It rejects the first request, and responds to the second one.
         let endpoints = format!("{endpoint},{endpoint}");
         let hash = HashKvResponse { hash: 7, ..HashKvResponse::default() };
         for (words, method, response, output) in [
@@ -225,10 +229,10 @@ mod tests {
             let failure = Outcome::Fail(EtcdError::PermissionDenied);
             test_server.server.set_next_outcome(method, failure);
             test_server.server.set_next_outcome(method, response);
-            let ended = test_server.run(&[words, &["--endpoints", &endpoints]].concat(), "");
-            assert_eq!(ended.code, 1, "{words:?}");
-            assert!(ended.output.starts_with(&output), "{ended:?}");
-            assert!(ended.errors.contains("etcdserver: permission denied"), "{ended:?}");
+            let result = test_server.run(&[words, &["--endpoints", &endpoints]].concat(), "");
+            assert_eq!(result.code, 1, "{words:?}");
+            assert!(result.output.starts_with(&output), "{result:?}");
+            assert!(result.errors.contains("etcdserver: permission denied"), "{result:?}");
         }
     }
 

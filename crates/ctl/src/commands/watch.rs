@@ -22,14 +22,15 @@ const RANGE_END_VARIABLE: &str = "ETCDCTL_WATCH_RANGE_END";
 const BAD_ARGUMENTS: &str = "bad number of arguments";
 
 limits::limit! {
-    /// Maximum number of lines of `watch -i` that are read in advance. A watch takes a round trip to start, and the
-    /// rest stays in the pipe.
+    /// Maximum number of lines of `watch -i` that are read in advance. Each watch takes a round trip to start, so
+    /// lines can arrive faster than they are executed. Further lines stay in the pipe.
     const WATCH_LINES_MAX: usize = 16, least 1;
 }
 
 /// A watch, and the program that runs for each of its events.
 struct WatchWithCommand {
     watcher: Watcher,
+    /// The program and its arguments; empty if no program runs.
     program: Vec<Word>,
 }
 
@@ -62,7 +63,8 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Returns the words that specify the range to watch (a key, and optionally the end of the range), and the program to
-/// run for each event.
+/// run for each event. The range consists of the arguments before `--`, or comes from the environment variables. The
+/// program consists of the arguments after `--`. `args_before_dash` is `None` if there is no `--`.
 fn range_and_command(
     call: &Call,
     args: &[Word],
@@ -145,7 +147,8 @@ async fn show(call: &mut Call, response: &WatchResponse, program: &[Word]) -> Re
 fn print_cancellation(call: &mut Call, error: &Error) -> Result<(), Exit> {
     let (why, compact_revision) = match error {
         Error::Compacted(revision) => (error_text(error), *revision),
-        // The server sends these reasons as plain text, and others, such as a missing permission, as a gRPC status.
+        // The server sends these cancel reasons as plain text. It formats other reasons, such as a missing permission,
+        // like a gRPC status (`rpc error: code = ...`). The output has the same form.
         Error::Refused(EtcdError::Compacted) | Error::Other { code: Code::Cancelled, .. } => {
             (error.to_string(), 0)
         }
@@ -193,7 +196,8 @@ async fn interactive(call: &mut Call) -> Result<(), Exit> {
     }
 }
 
-/// Reads lines from the input of `io` on a separate thread. `call` receives the outputs of `io`.
+/// Moves the input of `io` to a separate thread, and returns the lines that the thread reads. Moves standard output and
+/// standard error of `io` to `call`, so that the command can still print.
 fn read_lines(io: Io, call: &mut Call) -> mpsc::Receiver<Vec<u8>> {
     let Io { input, output, errors } = io;
     call.io.output = output;
@@ -255,10 +259,11 @@ async fn run_line(
         }
         Some((_, args)) => {
             let watch_command = call.path[call.path.len() - 1..].to_vec();
-            let found = parse_arguments(watch_command, args).map_err(Exit::bad_args)?;
-            let Some(found) = found else { return Ok(()) };
-            let (range, program) = range_and_command(call, &found.args, found.args_before_dash)?;
-            let flags = Call::new(call.program, found, Vec::new(), Io::none());
+            let parsed = parse_arguments(watch_command, args).map_err(Exit::bad_args)?;
+            // A line with `--help` is ignored.
+            let Some(parsed) = parsed else { return Ok(()) };
+            let (range, program) = range_and_command(call, &parsed.args, parsed.args_before_dash)?;
+            let flags = Call::new(call.program, parsed, Vec::new(), Io::none());
             match start_watch(client, &flags, &range).await {
                 Ok(Ok(watcher)) => {
                     watches.push(WatchWithCommand { watcher, program });
@@ -351,7 +356,8 @@ mod tests {
         }
     }
 
-    /// An input that ends once the command has written this text.
+    /// An input that blocks until the output contains the text, and then reports its end. `watch -i` exits with code 3
+    /// at the end of its input, so this keeps the command running until it has printed the expected events.
     struct EndAfter(Output, &'static str);
 
     impl Read for EndAfter {
@@ -371,16 +377,17 @@ mod tests {
             test_server.server.put("a", value);
             test_server.server.put("b", value);
         }
+        // The puts have the revisions 2 to 5, so only the first watch starts at a compacted revision.
         test_server.server.compact(4);
         let output = Output::default();
         let lines = Cursor::new("watch a --rev 2\nwatch b --rev 5\n");
         let input = lines.chain(EndAfter(output.clone(), "PUT\nb\n2\n"));
         let input = Box::new(BufReader::new(input));
-        let ended = test_server.run_with_io(&["watch", "-i"], input, output);
+        let result = test_server.run_with_io(&["watch", "-i"], input, output);
         let compacted =
             "watch was canceled (etcdserver: mvcc: required revision has been compacted)";
         let end = "Error: error reading watch request line: EOF";
-        assert_eq!((ended.code, ended.errors), (3, format!("{compacted}\n{end}\n")));
+        assert_eq!((result.code, result.errors), (3, format!("{compacted}\n{end}\n")));
     }
 
     #[test]
@@ -401,10 +408,10 @@ mod tests {
         let output = Output::default();
         let lines = Cursor::new("watch a --rev 2\nwatch b --rev 3\n");
         let input = Box::new(BufReader::new(lines.chain(EndAfter(output.clone(), "PUT\nb\n2\n"))));
-        let ended = test_server.run_with_io(&["watch", "-i"], input, output);
+        let result = test_server.run_with_io(&["watch", "-i"], input, output);
         compaction.join().expect("the thread does not panic");
-        assert!(ended.errors.contains("required revision has been compacted"), "{ended:?}");
-        assert_eq!(ended.output, "PUT\nb\n1\nPUT\nb\n2\n");
+        assert!(result.errors.contains("required revision has been compacted"), "{result:?}");
+        assert_eq!(result.output, "PUT\nb\n1\nPUT\nb\n2\n");
     }
 
     /// Starts a watch for each of these keys.
@@ -417,6 +424,7 @@ mod tests {
         watches
     }
 
+    /// After a watch is removed, the position at which `next_response` starts can be beyond the end of the list.
     #[tokio::test(start_paused = true)]
     async fn a_watch_can_end_after_an_event_of_the_last_one() {
         let server = FakeServer::default();

@@ -2,13 +2,17 @@
 //! connects the transport, the protocol's state machine ([`Connection`]), the handler, the service
 //! and the outbox.
 //!
+//! The [`Handler`] processes fast calls, which are gRPC calls that run inside this task. The
+//! [`Service`] receives all other requests, each in a task of its own. The [`Outbox`] is the queue
+//! through which both pass their responses to this task, from any thread.
+//!
 //! In each round, the task reads once, passes all received requests to the handler or the service,
 //! takes all responses from the outbox, and writes the whole output.
 //!
 //! - While the output is full because the client does not read, the task reads nothing from the
 //!   client. So a client cannot make the output grow with frames that need a reply, such as PING.
-//! - One timer serves all deadlines and timeouts. It is never set to a later time before it
-//!   expires, so it can expire when nothing is due.
+//! - One timer serves all deadlines and timeouts. A running timer is only moved to an earlier time,
+//!   never to a later one, so it can expire when nothing is due any more.
 
 mod calls;
 mod idle_states;
@@ -68,7 +72,8 @@ pub(crate) struct Driver<S, H: Handler, F> {
     /// Tasks of requests that the service handles.
     tasks: JoinSet<()>,
     timer: Timer,
-    /// The connection's turn to produce a part of a large response.
+    /// Whether the connection has, or waits for, permission to produce a part of a large response.
+    /// Only a few connections may do so at a time ([`crate::Turns`]).
     turn: TurnState,
     /// The time since which the transport has accepted no output. None if no write is blocked.
     blocked_since: Option<Instant>,
@@ -147,16 +152,16 @@ where
         self.connection.start_shutdown();
     }
 
-    /// Runs the connection until it ends. After a violation by the client, the output contains a
-    /// GOAWAY, which [`Driver::close`] sends.
+    /// Runs the connection until it ends. If the client has violated the protocol or a limit, the
+    /// output contains a GOAWAY, which [`Driver::close`] sends.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         self.outbox.task_started(cx.waker());
         let now = tokio::time::Instant::now().into_std();
         self.connection.set_now(now);
         if self.timer.is_due(now) {
             // If the process was suspended, the awaited reply of the client may already be in the
-            // socket, and the socket may accept output again. So this is checked before a timeout
-            // ends the connection.
+            // socket, and the socket may accept output again. So read and write once, before a
+            // timeout ends the connection.
             if self.can_read() && self.poll_read(cx)?.is_ready() {
                 self.process_input()?;
             }
@@ -185,7 +190,8 @@ where
             let produced = self.produce_part(cx);
             let has_progress =
                 has_read || produced || (output_was_full && !self.connection.is_output_full());
-            // The write can also send queued data. This can end the last call, or reopen a window.
+            // `poll_write` can also move data from the queues of the streams to the output. That can
+            // end the last call or reopen a window, so another round is needed.
             let has_sent_queued = self.connection.queued() < queued;
             if !has_progress && !has_sent_queued && self.outbox.try_sleep() {
                 self.free_idle_memory();
@@ -297,7 +303,7 @@ struct Timer {
 }
 
 impl Timer {
-    /// Returns true if the timer has expired. Afterwards, the timer is not set.
+    /// Returns true if the timer has expired, and unsets it in that case.
     fn is_due(&mut self, now: Instant) -> bool {
         self.set.take_if(|set| *set <= now).is_some()
     }
@@ -319,8 +325,8 @@ impl Timer {
 }
 
 limits::limit! {
-    /// Maximum number of times that a connection's task reads and writes before it lets other tasks run. More would
-    /// delay other clients.
+    /// Maximum number of times that a connection's task reads and writes before it lets other tasks run. A higher
+    /// limit would delay other clients.
     const CONNECTION_ROUNDS_MAX: usize = 16, least 1;
 }
 

@@ -2,7 +2,7 @@
 //! block.
 //!
 //! - A malformed request (RFC 9113, section 8) is detected while fields are added.
-//! - Fields above the size limit are counted, but not stored.
+//! - Once the total size exceeds the limit, further fields are added to the size, but not stored.
 
 use super::FIELD_OVERHEAD;
 use super::name::{NAMES, Name};
@@ -10,11 +10,14 @@ use super::name::{NAMES, Name};
 /// The fields of a header block.
 #[derive(Debug)]
 pub(crate) struct Fields {
+    /// The name and the value of each field, without separators.
     texts: Vec<u8>,
     list: Vec<Field>,
-    /// For each name, the position in `list` of the first field, or `NONE`.
+    /// For each [`Name`], the position in `list` of the first field with that name, or `NONE`. All unknown names share
+    /// `Name::OTHER`.
     first_positions: [u16; NAMES],
-    /// The size as defined for SETTINGS_MAX_HEADER_LIST_SIZE.
+    /// The size in bytes as defined for `SETTINGS_MAX_HEADER_LIST_SIZE`: all names and values, plus `FIELD_OVERHEAD`
+    /// for each field.
     size: usize,
     size_max: usize,
     malformed: Option<&'static str>,
@@ -52,7 +55,7 @@ impl Fields {
         self.has_regular_field = false;
     }
 
-    /// Frees the memory that a large request needed.
+    /// Discards the fields and frees their buffers, if a large request has grown one beyond [`IDLE_HEADER_BYTES_MAX`].
     pub(crate) fn shrink(&mut self) {
         let list_bytes = self.list.capacity() * size_of::<Field>();
         if self.texts.capacity().max(list_bytes) > IDLE_HEADER_BYTES_MAX.get() {
@@ -109,7 +112,7 @@ impl Fields {
         self.size > self.size_max
     }
 
-    /// Returns the reason why the fields are invalid for requests and trailers.
+    /// Returns the first violation of the rules that requests and trailers have in common, or `None` if there is none.
     pub(crate) fn malformed(&self) -> Option<&'static str> {
         self.malformed
     }
@@ -145,13 +148,13 @@ impl Fields {
 
 const NONE: u16 = u16::MAX;
 
-/// The greatest possible limit. Positions in the list have 16 bits, and each field counts as at
+/// The highest possible `size_max`. Positions in the list have 16 bits, and each field counts as at
 /// least `FIELD_OVERHEAD` bytes.
 const SIZE_MAX: usize = (NONE as usize - 1) * FIELD_OVERHEAD;
 
 limits::limit! {
-    /// Maximum capacity in bytes for the header fields of a request that an idle connection keeps. Usual requests have
-    /// fewer.
+    /// Maximum capacity in bytes that an idle connection keeps in each of the two buffers for header fields. The fields
+    /// of a usual request need less.
     const IDLE_HEADER_BYTES_MAX: usize = 16 << 10, least 1;
 }
 
@@ -163,7 +166,7 @@ mod tests {
     fn the_memory_of_a_large_request_is_freed() {
         let _limit = IDLE_HEADER_BYTES_MAX.set(200);
         let mut fields = Fields::new(1 << 16);
-        // The texts have 200 bytes, then 201.
+        // With the name of one byte, `texts` has 200 bytes, which are kept, and then 201, which are freed.
         for (len, kept) in [(199, 200), (200, 0)] {
             fields = Fields::new(1 << 16);
             fields.push(Name::OTHER, true, b"a", &vec![b'v'; len]);

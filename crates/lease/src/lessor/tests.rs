@@ -1,4 +1,8 @@
 //! Tests of leases and their keys, in memory and as stored.
+//!
+//! The arguments of `grant` are the store, the lease id, the time to live, and the minimum time to live, which is
+//! usually 2 here. The number that `Lessor::load` takes is also that minimum. All times are in seconds. Lease id 0
+//! means no lease.
 
 use super::*;
 use backend::{Opened, Options, open};
@@ -12,6 +16,7 @@ fn opened() -> Opened {
     open(Arc::new(MemFs::new()), Path::new("/db"), Options::default()).unwrap()
 }
 
+/// Loads the leases of a store, with these keys and their lease ids. Also returns the keys whose lease does not exist.
 fn load(store: &Store, keys: &[(&'static str, i64)]) -> (Lessor, Vec<(Bytes, i64)>) {
     let keys = keys.iter().map(|(key, id)| (Bytes::from_static(key.as_bytes()), *id));
     Lessor::load(store.buckets(), 2, keys).unwrap()
@@ -32,6 +37,7 @@ fn grants_are_checked_and_stored_like_in_etcd() {
     // Negative ids are last, because the key contains the id's bit pattern.
     let keys: Vec<_> = stored.iter().map(|(key, _)| key.as_ref()).collect();
     assert_eq!(keys, [7i64.to_be_bytes(), 8i64.to_be_bytes(), [255; 8]]);
+    // The protobuf encoding of id 8 (field 1) and time to live 300 (field 2).
     assert_eq!(stored[1].1.as_ref(), b"\x08\x08\x10\xac\x02");
 }
 
@@ -84,6 +90,7 @@ fn checkpoints_are_stored_only_on_request() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
     lessor.grant(&mut store, 1, 1000, 2).unwrap();
+    // The arguments are the id, the remaining time, and whether to store it. Lease 2 does not exist, and is ignored.
     lessor.checkpoint(&mut store, 1, 700, false);
     lessor.checkpoint(&mut store, 2, 700, true);
     assert_eq!(lessor.get(1), Some(Lease { id: 1, ttl: 1000, remaining_ttl: 700 }));
@@ -102,6 +109,7 @@ fn stored_leases_are_loaded_and_checked() {
     assert_eq!(loaded.get(5).unwrap().ttl, 2, "raised to the least");
     assert_eq!(loaded.keys(5).unwrap().collect::<Vec<_>>(), ["y", "z"]);
     assert_eq!(orphans, [(Bytes::from_static(b"lost"), 6)]);
+    // The first value is not valid protobuf. The second one contains id 5, but is stored under the key of id 6.
     for (key, value) in [(5i64.to_be_bytes(), &b"\xff"[..]), (6i64.to_be_bytes(), b"\x08\x05")] {
         let mut store = opened().store;
         store.set(Bucket::Lease, &key, value);
@@ -113,6 +121,8 @@ fn stored_leases_are_loaded_and_checked() {
 #[test]
 fn the_least_time_to_live_is_one_and_a_half_elections() {
     let tick = Duration::from_millis(100);
+    // The first argument is the election timeout in ticks. 1.5 times that number is rounded down to whole ticks, and
+    // the result is rounded up to seconds.
     assert_eq!(min_ttl(10, tick), 2);
     assert_eq!(min_ttl(50, Duration::from_millis(100)), 8);
     assert_eq!(min_ttl(11, Duration::from_secs(1)), 16);
@@ -121,10 +131,13 @@ fn the_least_time_to_live_is_one_and_a_half_elections() {
 
 #[derive(Clone, Debug)]
 enum Op {
+    /// A lease id and a time to live.
     Grant(i64, i64),
     Revoke(i64),
+    /// A key of one byte and a lease id.
     Put(u8, i64),
     Delete(u8),
+    /// A lease id and the remaining time.
     Checkpoint(i64, i64),
 }
 
@@ -140,8 +153,8 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    /// After any operations, a lessor that is loaded from the store is equal to the one in memory, and the keys of the
-    /// leases match the leases of the keys.
+    /// After any operations, a lessor that is loaded from the store is equal to the one in memory. For each key that
+    /// a lease lists, `lease_of` returns that lease.
     #[test]
     fn a_loaded_lessor_equals_the_one_in_memory(ops in prop::collection::vec(op(), 0..60)) {
         let mut store = opened().store;

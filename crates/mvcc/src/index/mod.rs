@@ -4,6 +4,9 @@
 //! the writer continues: if a reader uses a node, the writer changes a copy of it. The index contains the location of
 //! each record, but no values.
 //!
+//! A parameter `main` is a main revision, as in etcd: the number of a transaction, without the sub revision. A key is
+//! live at a revision if it exists then: it was created, and not deleted since.
+//!
 //! Invariants:
 //! - Each subtree has two counters: the number of its live keys, and an upper bound of its newest revision. So counting
 //!   the keys of a range takes O(log n), plus the time for the leaves that changed since the requested revision.
@@ -39,8 +42,8 @@ pub enum KeyRange<'a> {
 }
 
 impl<'a> KeyRange<'a> {
-    /// Creates a range from the fields of a request. As in etcd, an empty `range_end` means a single key, and a zero
-    /// byte means all keys from `key` on.
+    /// Creates a range from the fields of a request. As in etcd, an empty `range_end` means a single key, and a single
+    /// zero byte means all keys from `key` on.
     #[must_use]
     pub fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         match range_end {
@@ -104,6 +107,7 @@ impl Index {
     }
 
     /// Removes the revisions of `key` that a compaction at `main` makes unused, and passes each to `dropped`.
+    /// Then removes root nodes that have only one child.
     pub fn prune(&mut self, key: &[u8], main: i64, dropped: &mut impl FnMut(&Item)) {
         let delta = self.root.prune(key, main, dropped);
         self.keys += delta.keys;
@@ -135,8 +139,9 @@ impl Index {
         }
     }
 
-    /// Passes the keys in `range` to `take` in order, until it breaks. Skips subtrees in which no key has changed at
-    /// revision `since` or later; 0 skips nothing.
+    /// Passes the keys in `range` to `take` in order, until `take` returns `Break`. Skips subtrees in which no key has
+    /// changed at revision `since` or later; 0 skips nothing. `take` still receives the unchanged keys of other
+    /// subtrees.
     pub fn visit(
         &self,
         range: KeyRange<'_>,
@@ -146,11 +151,11 @@ impl Index {
         self.visit_unless(range, |child, _| child.newest < since, take)
     }
 
-    /// Passes the keys in `range` that are live at revision `main` to `take` in order, until it breaks. Skips subtrees
-    /// without live keys, unless they have changed after `main`.
+    /// Passes the keys in `range` that are live at revision `main` to `take` in order, until `take` returns `Break`.
     ///
-    /// `skip` can skip several keys at once, which is much faster than reading each of them. It receives their names, one
-    /// after the other without separators, and the number of live keys among them. The names can include deleted keys.
+    /// `skip` lets the caller skip a whole leaf, which is much faster than reading each key. It is called for leaves
+    /// that lie inside the range and have not changed after `main`, and returns true to skip the leaf. It receives the
+    /// keys of the leaf, concatenated without separators and including deleted keys, and the number of live keys.
     pub fn visit_live(
         &self,
         range: KeyRange<'_>,
@@ -172,8 +177,8 @@ impl Index {
         )
     }
 
-    /// Passes the keys in `range` to `take` in order, until it breaks. Skips subtrees for which `skip` returns true. Its
-    /// second argument is true if the range certainly includes the whole subtree.
+    /// Passes the keys in `range` to `take` in order, until `take` returns `Break`. Skips subtrees for which `skip`
+    /// returns true. The second argument of `skip` is true if the range certainly includes the whole subtree.
     fn visit_unless(
         &self,
         range: KeyRange<'_>,
@@ -194,9 +199,11 @@ impl Index {
     }
 }
 
-/// The first key of a range, or its exclusive end. `None` means that it excludes no key of a subtree.
+/// The first key of a range, or its exclusive end. `None` means that the current subtree has no key beyond this bound.
 type Bound<'a> = Option<&'a [u8]>;
 
+/// Returns the number of keys of a subtree that are between the bounds and live at revision `main`. The counter `live`
+/// describes the newest state, so it is used only if the subtree has not changed after `main`.
 fn count(child: &Child, from: Bound<'_>, end: Bound<'_>, main: i64) -> i64 {
     if from.is_none() && end.is_none() && child.newest <= main {
         return child.live;

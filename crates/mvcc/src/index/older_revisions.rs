@@ -1,13 +1,14 @@
-//! The older revisions of all keys of a leaf, by the index of the key: those for which the leaf has no space.
+//! The older revisions of the keys in one leaf of the index. The leaf itself stores only the newest few revisions of
+//! each key.
 //!
-//! The leaf has a single pointer to all of them. The reason is that a leaf is copied for each write while a reader uses
-//! it. With a pointer for each key, each copy would have to change a reference count for each key, and load the memory
-//! that contains it.
+//! The leaf has a single pointer to the older revisions of all its keys, because a write copies the leaf if a reader
+//! uses it. With a pointer for each key, each copy would have to load and change a reference count for each key.
 
 use super::revision_chunks::RevisionChunks;
 use std::sync::Arc;
 
-/// The list is shorter than the leaf if its last keys have no older revisions.
+/// A list with an entry for each key of a leaf, in the order of the keys. An entry is `None` if the key has no older
+/// revisions. Such entries can be missing at the end of the list, and the whole list can be `None`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OlderRevisions(Option<Arc<Vec<Option<Arc<RevisionChunks>>>>>);
 
@@ -16,7 +17,7 @@ impl OlderRevisions {
         self.0.as_ref()?.get(index)?.as_deref()
     }
 
-    /// Returns the entry of a key for changing it, after copying the list if another copy of the leaf uses it.
+    /// Returns the mutable entry of the key at `index`. Copies the list first if another copy of the leaf shares it.
     pub(crate) fn change(&mut self, index: usize) -> &mut Option<Arc<RevisionChunks>> {
         let all = Arc::make_mut(self.0.get_or_insert_default());
         if all.len() <= index {
@@ -39,7 +40,7 @@ impl OlderRevisions {
         }
     }
 
-    /// Removes the keys from `index` on, and returns them.
+    /// Removes the entries from `index` on, and returns them as the list for the right half of a split leaf.
     pub(crate) fn split_off(&mut self, index: usize) -> Self {
         let right = self.list_from(index).map(|all| Arc::new(all.split_off(index)));
         self.release_if_empty();

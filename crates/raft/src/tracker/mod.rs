@@ -19,7 +19,8 @@ use std::fmt;
 /// and `auto_leave` is false.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Config {
-    /// The voters.
+    /// The voters. A joint configuration has two sets that must both agree: the new voters (`incoming`) and the
+    /// previous ones (`outgoing`). Otherwise, all voters are in `incoming`.
     pub voters: JointConfig,
     /// Whether the leader leaves a joint configuration automatically after it has been applied.
     pub auto_leave: bool,
@@ -85,7 +86,7 @@ impl ProgressTracker {
         Inflights::new(self.inflight_count_max, self.inflight_bytes_max)
     }
 
-    /// Returns the configuration as a message, with ids in ascending order.
+    /// Returns the configuration as a protobuf message, with ids in ascending order.
     pub fn conf_state(&self) -> ConfState {
         ConfState {
             voters: self.config.voters.incoming.iter().collect(),
@@ -121,7 +122,7 @@ impl ProgressTracker {
         self.progress.range((Excluded(id), Unbounded)).next().map(|(id, _)| *id)
     }
 
-    /// Returns true if the leader has heard from a quorum since the last check.
+    /// Returns true if the leader has heard from a quorum since the last quorum check, which resets `recent_active`.
     pub fn is_quorum_active(&self) -> bool {
         let active =
             |id| self.progress.get(&id).filter(|pr| !pr.is_learner).map(|pr| pr.recent_active);

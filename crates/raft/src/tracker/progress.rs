@@ -51,11 +51,11 @@ pub struct Progress {
     /// The next index to send.
     pub next: u64,
     /// The commit index in the last message to the member. Reduced if entries up to this index must be sent again,
-    /// because the member then may have ignored it.
+    /// because a member that lacks these entries may have ignored that commit index.
     pub sent_commit: u64,
     /// The mode in which entries are sent.
     pub state: ProgressState,
-    /// In state Snapshot, the index of the snapshot being sent.
+    /// In state Snapshot, the index of the snapshot being sent. 0 in the other states.
     pub pending_snapshot: u64,
     /// Whether the leader has heard from the member since the last quorum check.
     pub recent_active: bool,
@@ -86,7 +86,7 @@ impl Progress {
 
     /// Switches to state Probe. Probing starts after the last index that the member is known to have.
     pub fn become_probe(&mut self) {
-        // Assume that a snapshot was received. If it was not, the member rejects the probe.
+        // Assume that the member has received the pending snapshot. If it has not, it rejects the probe.
         let sent = if self.state == ProgressState::Snapshot { self.pending_snapshot } else { 0 };
         self.reset_state(ProgressState::Probe);
         self.next = self.matched.max(sent) + 1;
@@ -124,8 +124,8 @@ impl Progress {
     }
 
     /// Returns true if an append with commit index `commit` could advance the member's commit index. A member commits
-    /// only entries that it has received. So if the last commit index that was sent is `next - 1` or higher, another
-    /// one has no effect.
+    /// only entries that it has received. So if the last commit index that was sent is `next - 1` or higher, a higher
+    /// commit index has no effect until more entries are sent.
     pub fn can_bump_commit(&self, commit: u64) -> bool {
         commit > self.sent_commit && self.sent_commit < self.next - 1
     }
@@ -141,8 +141,9 @@ impl Progress {
         true
     }
 
-    /// Records that the member rejected an append after index `rejected`. `match_hint` is the highest index that could
-    /// match. Returns false if the rejection is outdated.
+    /// Lowers `next` after the member rejected an append. `rejected` is the index just before the entries of that
+    /// append, and `match_hint` is the highest index at which the logs could match. Returns false, and changes nothing,
+    /// if the rejection is outdated.
     pub fn maybe_decrement(&mut self, rejected: u64, match_hint: u64) -> bool {
         if self.state == ProgressState::Replicate {
             if rejected <= self.matched {
@@ -221,13 +222,14 @@ mod tests {
 
     #[test]
     fn outdated_rejections_are_ignored() {
+        // `want_next` is `None` if the rejection must be ignored.
         let check = |state, matched, next, rejected, hint, want_next| {
             let mut progress = progress(state, matched, next);
-            let counts = progress.maybe_decrement(rejected, hint);
-            assert_eq!(counts.then_some(progress.next), want_next);
+            let is_current = progress.maybe_decrement(rejected, hint);
+            assert_eq!(is_current.then_some(progress.next), want_next);
         };
         use ProgressState::{Probe, Replicate};
-        check(Replicate, 5, 10, 5, 5, None); // below the matching index
+        check(Replicate, 5, 10, 5, 5, None); // not above the matching index
         check(Replicate, 5, 10, 4, 4, None);
         check(Replicate, 5, 10, 9, 9, Some(6));
         check(Probe, 0, 1, 5, 5, None); // does not belong to the latest probe

@@ -1,7 +1,8 @@
 //! The thread that writes the lines of the audit log to its file.
 //!
 //! It collects lines for `AUDIT_WRITE_PERIOD`, and writes them together, without a sync. If a write fails, for example
-//! because the disk is full, it tries again until it succeeds, and continues exactly where the failed write has ended.
+//! because the disk is full, the thread tries again, and continues exactly where the failed write has ended. If a write
+//! fails after the member has started to stop, the thread exits, and the remaining lines are lost.
 
 use crate::audit::buffer::{Buffer, Importance};
 use crate::config::log::RotatingFile;
@@ -20,10 +21,11 @@ pub(super) struct Writer {
 const STOP: &[u8] = b",\"event\":\"stop\"}\n";
 
 impl Writer {
-    /// Writes a line for the start, which shows whether lines may be missing before it, and starts the thread.
+    /// Writes the `start` line, and starts the thread. The field `gap` of that line is true if the log does not end
+    /// with a `stop` line: the member has then crashed or could not write, so lines may be missing.
     ///
-    /// Without this line, the file could still end with the line of an earlier orderly stop, and the start after a crash
-    /// would not notice the crash. So this line is written before the member accepts clients.
+    /// The `start` line is written here, before the member accepts clients. If the thread wrote it later, a crash could
+    /// leave the `stop` line of the previous run at the end of the file, and the next start would not notice the crash.
     pub(super) fn start(buffer: Arc<Buffer>, mut file: RotatingFile) -> io::Result<Self> {
         let end = file.last_bytes(STOP.len())?;
         let mut lines = Vec::new();
@@ -31,7 +33,7 @@ impl Writer {
             // A crash or a full disk has interrupted the last line.
             lines.push(b'\n');
         }
-        // The first start has no earlier lines.
+        // `end` is `None` for a new log, which has no gap.
         let has_gap = end.is_some_and(|end| end != STOP);
         buffer.add(Importance::High, |fields| {
             fields.text("event", "start").boolean("gap", has_gap);
@@ -45,7 +47,7 @@ impl Writer {
         Ok(Self { buffer, thread: Some(thread) })
     }
 
-    /// Writes the remaining lines and the one of the stop, and ends the thread.
+    /// Writes the remaining lines and the `stop` line, and ends the thread.
     pub(super) fn stop(&mut self) {
         self.buffer.close();
         if let Some(thread) = self.thread.take() {
@@ -100,7 +102,7 @@ mod tests {
         (Arc::clone(&buffer), Writer::start(buffer, open(path)).expect("a thread"))
     }
 
-    /// Returns the lines without their first fields.
+    /// Returns the lines of the file, each without the fields up to and including the member's name `m`.
     fn lines(path: &Path) -> Vec<String> {
         let text = fs::read_to_string(path).expect("a log");
         let end = |line: &str| line.split_once("\"m\",").map_or(line, |(_, end)| end).to_owned();
@@ -122,6 +124,7 @@ mod tests {
             });
             assert_eq!(lines(&path), [start_line, stop_line].repeat(start_count));
         }
+        // Cut the last `stop` line, as a crash during its write would.
         let whole = fs::read(&path).expect("a log");
         fs::write(&path, &whole[..whole.len() - 5]).expect("a file");
         start(&path).1.stop();

@@ -1,4 +1,7 @@
 //! The service Maintenance: calls for operators.
+//!
+//! `call.rs` checks the caller's permission before these functions run, as the table in `methods.rs` specifies. Only
+//! [`alarm`] checks the permission itself, because the permission depends on the action.
 
 use crate::grpc::call::Call;
 use crate::grpc::fill_revision;
@@ -106,7 +109,7 @@ pub(crate) async fn hash_kv(
     Ok(response)
 }
 
-/// Sends the database as a file in etcd's format.
+/// Sends the database in parts, as a file in etcd's format. The last message contains the SHA-256 of the file.
 pub(crate) async fn snapshot(
     call: Call<'_>,
     _: SnapshotRequest,
@@ -162,7 +165,7 @@ struct SnapshotSender {
     remaining_bytes: u64,
     /// The hash of the parts that were sent; `None` after the hash was sent.
     hash: Option<Context>,
-    /// The storage version.
+    /// The storage version, which each response repeats; empty if it is not known.
     version: String,
 }
 
@@ -190,7 +193,7 @@ fn storage_version(server: &Server) -> String {
     server.cluster().storage_version().map(|version| version.to_string()).unwrap_or_default()
 }
 
-/// Formats an alarm like Go, without fields whose value is 0.
+/// Formats an alarm as Go prints a protobuf message: fields whose value is 0 are omitted.
 fn alarm_text(alarm: &AlarmMember) -> String {
     let mut fields = Vec::new();
     if alarm.member_id != 0 {
@@ -216,7 +219,7 @@ mod tests {
     use aws_lc_rs::digest::digest;
     use std::time::Duration;
 
-    /// Clients show the progress, and check the hash.
+    /// Clients use `remaining_bytes` to show the progress, and the hash to verify the file.
     #[tokio::test]
     async fn a_snapshot_has_its_remaining_length_and_ends_with_its_hash() {
         let (member, caller) = (Member::start().await, Caller::default());

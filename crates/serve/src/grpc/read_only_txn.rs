@@ -1,5 +1,6 @@
-//! Read-only transactions. `kv.rs` starts them, and `read.rs` executes their two steps. They do not
-//! go through the log.
+//! Read-only transactions. `kv.rs` starts them, and `read.rs` calls their two steps: `prepare`
+//! identifies the user and reserves memory for a large response, and `execute` reads the keys. They do
+//! not go through the raft log.
 
 use crate::budget::Connection;
 use crate::caller::Caller;
@@ -62,6 +63,7 @@ impl ReadOnlyTxn {
         });
         self.slow_log.log(elapsed.total, || stats::txn(&request, response.as_ref().ok()));
         let response = response.map_err(|error| read_status(&error))?;
+        // The permissions were checked before the read, and can have changed while it ran.
         server.check_auth_unchanged(identity)?;
         Ok(response)
     }
@@ -94,6 +96,7 @@ impl Read for ReadOnlyTxn {
             Ok(prepared) => prepared,
             Err(error) => return done(Err(error)),
         };
+        // A small response has no share of the memory budget, and is read on this thread.
         if share.is_none() {
             let response = self.run(resources, &caller.connection, &identity);
             return done(response.map(|response| BudgetedResponse { response, share }));

@@ -1,5 +1,8 @@
-//! Serves gRPC calls that arrive as HTTP requests. From `connection.rs`, these are all calls except for fast calls.
-//! Another HTTP server, which uses [`GrpcService`] as a `tower` service, passes all calls.
+//! Serves gRPC calls that arrive as HTTP requests.
+//!
+//! The client port (`connection.rs`) passes all calls to this module, except for the frequent ones that `fast_calls`
+//! handles without a task for each call. Another HTTP server can use [`GrpcService`] as a `tower` service, and then
+//! passes all calls.
 
 use super::framing;
 use crate::body::{Body, BoxError};
@@ -48,6 +51,7 @@ impl GrpcService {
         let is_compressed = framing::is_compressed(&head.headers)?;
         let limit = self.resources.server().config().max_request_bytes + OVERHEAD_BYTES;
         let requests = framing::messages(body, is_compressed, limit, method.is_unary());
+        // A large response has a share of the memory budget (`budget.rs`), which must be kept until it is sent.
         let (replies, share) = match self.call(method, &head.headers, client, requests).await? {
             CallReplies::One(mut reply) => {
                 let share = reply.share.take();

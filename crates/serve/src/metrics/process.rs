@@ -13,11 +13,16 @@ const KIB: u64 = 1024;
 /// The current state of this process. Values that cannot be read are 0.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Process {
+    /// User and system time together.
     pub cpu_seconds: f64,
+    /// The start time of the process, in seconds since the Unix epoch.
     pub start_seconds: f64,
     pub threads: u64,
+    /// The number of open file descriptors.
     pub files: u64,
+    /// The soft limit of open file descriptors.
     pub file_limit: u64,
+    /// The soft limit of the address space in bytes; `u64::MAX` if it is unlimited.
     pub virtual_limit: f64,
     pub memory: Memory,
     /// Bytes received and sent over IP by all processes in the same network namespace.
@@ -29,9 +34,9 @@ pub(crate) struct Process {
 pub(crate) struct Memory {
     pub virtual_size: u64,
     pub resident: u64,
-    /// Resident anonymous memory: allocated and used.
+    /// Resident anonymous memory (`RssAnon`): memory that the process has allocated and that is in RAM.
     pub resident_private: u64,
-    /// Private writable memory: allocated.
+    /// Private writable memory (`VmData`): memory that the process has allocated, whether or not it is in RAM.
     pub data: u64,
     pub stack: u64,
 }
@@ -49,8 +54,8 @@ impl Process {
         let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
         let (stat, status, limits) = (read("self/stat"), read("self/status"), read("self/limits"));
         let bytes = |name: &str| number(value_of(&status, name)) * KIB;
-        // The second field is the name of the program in parentheses, which can contain any
-        // character.
+        // The second field of `stat` is the name of the program in parentheses, which can contain
+        // any character. So `fields` starts after the last parenthesis, with the third field.
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
         // The indexes 11, 12 and 19 are the user time, the system time and the start time: fields
@@ -62,7 +67,7 @@ impl Process {
             cpu_seconds: seconds(11) + seconds(12),
             start_seconds: booted + seconds(19),
             threads: number(value_of(&status, "Threads:")),
-            // One of the files is the directory itself.
+            // One of the descriptors is the one with which `read_dir` lists `/proc/self/fd`.
             files: u64::try_from(files).unwrap_or_default().saturating_sub(1),
             file_limit: number(value_of(&limits, "Max open files")),
             virtual_limit: virtual_limit(&limits),
@@ -100,7 +105,8 @@ fn float(text: &str) -> f64 {
     text.parse().unwrap_or_default()
 }
 
-/// Returns `InOctets` and `OutOctets` from the two lines that start with `IpExt:`.
+/// Returns `InOctets` and `OutOctets` from the two lines that start with `IpExt:`. The first of these lines has the
+/// names of the counters, and the second has their values.
 fn octets(netstat: &str) -> (u64, u64) {
     let mut lines = netstat.lines().filter(|line| line.starts_with("IpExt:"));
     let (names, values) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());

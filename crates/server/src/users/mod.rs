@@ -35,7 +35,8 @@ use tokio::sync::oneshot;
 pub struct Credentials {
     /// The token of a login.
     pub token: Option<Arc<str>>,
-    /// The common name in the client certificate, if certificates are required. A token has priority.
+    /// The common name in the client certificate. It names the user only if `--client-cert-auth` is set and the request
+    /// has no token.
     pub common_name: Option<Arc<str>>,
 }
 
@@ -43,7 +44,8 @@ pub struct Credentials {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
     username: Option<Arc<str>>,
-    /// The auth revision at which the user was identified, or the signed token was created; 0 without a user.
+    /// The auth revision, which counts the changes of users and roles, at the time when the user was identified. For a
+    /// JWT, it is the revision at which the token was created. 0 without a user.
     revision: u64,
     /// Whether authentication was enabled when the user was identified.
     auth_was_enabled: bool,
@@ -62,7 +64,7 @@ impl Identity {
         self.username.is_none()
     }
 
-    /// Returns the header with the user for an entry of the log.
+    /// Returns the header that names the user in an entry of the log, or `None` without a user.
     #[must_use]
     pub fn header(&self) -> Option<RequestHeader> {
         let username = self.username.as_deref()?.to_owned();
@@ -77,11 +79,11 @@ impl Server {
         self.shared.auth()
     }
 
-    /// Checks the names in a request about users and roles before it enters the log.
+    /// Checks the names of users and roles in a request before the request enters the log.
     ///
     /// etcd 3.6 and older accept names in Latin-1. An entry of the log with such a name is not valid UTF-8, and members
     /// of etcd 3.7 stop when they apply it. So requests with such names are rejected, unless the store already has a
-    /// user or role with one.
+    /// user or role whose name is not valid UTF-8.
     ///
     /// # Errors
     /// [`api::Error::InvalidAuthMgmt`]; `RequestTooLarge` if the name of a new user or role is too long to be stored.
@@ -110,7 +112,7 @@ impl Server {
     ///
     /// # Errors
     /// [`api::Error::UserEmpty`] if authentication has been enabled since the request was identified;
-    /// `AuthOldRevision`.
+    /// `AuthOldRevision` if users or roles have changed since then.
     pub fn check_auth_unchanged(&self, identity: &Identity) -> Result<(), api::Error> {
         if !identity.auth_was_enabled && self.is_auth_enabled() {
             return Err(api::Error::UserEmpty);
@@ -118,8 +120,8 @@ impl Server {
         if self.is_auth_unchanged(identity) { Ok(()) } else { Err(api::Error::AuthOldRevision) }
     }
 
-    /// Returns true if users and roles have not changed since the user was identified. Compat: requests without a user
-    /// continue to read after authentication is enabled.
+    /// Returns true if users and roles have not changed since the user was identified. Compat: always returns true for
+    /// a request without a user, so that such a request continues to read after authentication is enabled.
     #[must_use]
     pub fn is_auth_unchanged(&self, identity: &Identity) -> bool {
         identity.revision == 0
@@ -155,8 +157,8 @@ impl Server {
         self.shared.identify_now(credentials)
     }
 
-    /// Returns the user with these credentials. If another member has just issued the token, this method waits until
-    /// this member has applied it.
+    /// Returns the user with these credentials. If another member has just issued a simple token, waits until this
+    /// member has applied the entry of that login, at most for the request timeout.
     ///
     /// # Errors
     /// [`api::Error::InvalidAuthToken`].
@@ -193,7 +195,7 @@ impl Shared {
         };
         let user_and_revision = match &self.config.auth_token {
             AuthToken::Simple => {
-                // Read the revision before the token. If users or roles change between the two,
+                // Read the revision before looking up the token. If users or roles change in between,
                 // later checks notice the outdated revision.
                 let revision = self.auth().revision();
                 let mut user = self.tokens.user(token, self.now());
@@ -246,7 +248,8 @@ impl Shared {
     }
 }
 
-/// Returns the index of the entry that issued a token. The token ends with a dot and the index before that entry.
+/// Returns the log index of the login that issued a simple token, or `None` if the token is malformed. The token has
+/// the form `<letters>.<number>`, where the number is that index minus 1.
 fn token_index(token: &str) -> Option<u64> {
     let (_, index) = token.split_once('.')?;
     index.parse::<u64>().ok()?.checked_add(1)
@@ -284,7 +287,7 @@ mod tests {
             ..InternalAuthenticateRequest::default()
         };
         let login = InternalRaftRequest { authenticate: Some(login), ..<_>::default() };
-        // A token ends with the index before its entry.
+        // The login will be the next entry, so its token will end with the index that is applied now.
         let token = credentials(server.status().applied);
         let (identity, issued) = tokio::join!(server.identify(&token), server.propose(login));
         issued.expect("the user exists");
@@ -307,7 +310,7 @@ mod tests {
             let auth_role_add = Some(AuthRoleAddRequest { name });
             InternalRaftRequest { auth_role_add, ..InternalRaftRequest::default() }
         };
-        // This is how a name that is not UTF-8 is shown.
+        // `name_from_bytes` escapes the byte 0xfc, which is valid in Latin-1 but not in UTF-8.
         let latin_1 = add(auth::name_from_bytes(b"M\xfcller").into_owned());
         assert_eq!(server.check_names(&add("M\u{fc}ller".to_owned())), Ok(()));
         let rejected = server.check_names(&latin_1);
@@ -348,7 +351,7 @@ mod tests {
         let may_read =
             || ["key", "other"].map(|key| server.may_still_read(&ann, &key.into(), &Bytes::new()));
         assert_eq!((may_read(), server.check_auth_unchanged(&ann)), ([true, false], Ok(())));
-        // This change concerns another user.
+        // An unrelated change makes the auth revision of `ann` outdated, but does not affect her permissions.
         let header = identity(auth::ROOT).header();
         let auth_role_add = add_role("other");
         let request = InternalRaftRequest { header, auth_role_add, ..new() };
@@ -397,10 +400,11 @@ mod tests {
             let credentials = Credentials { token: Some(token.into()), common_name: None };
             single.member.identify(&credentials)
         };
-        // A token ends with the index before its entry.
+        // The next entry could issue a token that ends with the applied index, so the result is not known yet.
         let applied = single.member.applied();
         assert_eq!(identify(format!("letters.{applied}")), None);
         let unknown = Some(Err(api::Error::InvalidAuthToken.into()));
+        // These tokens are malformed, or name an entry that is applied and has not issued them.
         for end in ["", ".", ".7.7", &format!(".{}", applied - 1), &format!(".{}", u64::MAX)] {
             assert_eq!(identify(format!("letters{end}")), unknown, "{end}");
         }

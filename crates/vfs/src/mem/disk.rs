@@ -1,5 +1,6 @@
 //! The files and directories of a [`MemFs`](super::MemFs). Each has a durable state, a live state, and the pending
-//! changes between the two.
+//! changes between the two. Reads see the live state. A sync makes the pending changes durable, and a simulated crash
+//! keeps a random part of them.
 //!
 //! Invariant: the live state is the durable state plus the pending changes, except for files that
 //! [`File::free`](crate::File::free) has emptied.
@@ -19,13 +20,14 @@ pub(super) const ROOT: NodeId = 0;
 pub(super) struct Disk {
     /// Files and directories, including those without a name.
     pub(super) nodes: BTreeMap<NodeId, Node>,
+    /// The id for the next new node.
     pub(super) next: NodeId,
     /// Number of counted operations, see [`super::MemFs::operations`].
     pub(super) operations: u64,
     pub(super) fault: Fault,
     /// False if all attempts to lock a file fail.
     pub(super) has_locks: bool,
-    /// Operations on files since the recording was started.
+    /// Operations on files since the recording was started; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
 }
 
@@ -42,10 +44,11 @@ pub struct FileAccess {
     pub bytes: usize,
 }
 
+/// A failure that a test has planned. The number of an operation is the value of `Disk::operations` after counting it.
 #[derive(Debug)]
 pub(super) enum Fault {
     None,
-    /// The operation with this number fails.
+    /// The operation with the number `at` fails with the error `kind`.
     Once {
         at: u64,
         kind: io::ErrorKind,
@@ -61,7 +64,7 @@ pub(super) enum Fault {
 }
 
 impl Disk {
-    /// Counts an operation. Returns an error if it must fail.
+    /// Counts an operation. Returns an error if `fault` makes this operation fail.
     pub(super) fn count(&mut self, operation: Operation, path: &Path) -> Result<()> {
         self.operations += 1;
         let mut kind = io::ErrorKind::Other;
@@ -116,7 +119,7 @@ impl Disk {
         }
     }
 
-    /// Returns the directory of `path`, and the last name in the path.
+    /// Returns the parent directory of `path`, and the last name in the path.
     pub(super) fn split(
         &self,
         path: &Path,
@@ -152,6 +155,7 @@ pub(super) enum Node {
 }
 
 impl Node {
+    /// Returns the node after a crash. `odds` / 256 is the probability that a pending change reaches the disk.
     pub(super) fn after_crash(&self, odds: usize, random: &mut Random) -> Self {
         match self {
             Self::File(file) => Self::File(file.after_crash(odds, random)),
@@ -179,6 +183,7 @@ pub(super) struct FileNode {
 
 #[derive(Debug)]
 pub(super) enum Change {
+    /// An offset, and the bytes that are written there.
     Write(usize, Vec<u8>),
     SetLen(usize),
 }
@@ -203,9 +208,9 @@ impl FileNode {
         }
     }
 
-    /// Returns the file after a crash. Each write reaches each of its sectors on the disk with the probability
-    /// `odds` / 256. The disk then has the content of the whole sector right after this write, including earlier changes
-    /// that had not reached it. A change of the length reaches the disk with the same probability.
+    /// Returns the file after a crash. Each sector that a pending write touches reaches the disk with the probability
+    /// `odds` / 256. The whole sector is then stored as it was right after that write, so it includes earlier pending
+    /// changes of the sector. A change of the length reaches the disk with the same probability.
     pub(super) fn after_crash(&self, odds: usize, random: &mut Random) -> Self {
         let mut content = self.durable.clone();
         let mut live = self.durable.clone();
@@ -292,7 +297,7 @@ impl EntryChange {
             Self::Link(name, id) => _ = entries.insert(name.clone(), *id),
             Self::Unlink(name) => _ = entries.remove(name),
             Self::Rename(from, to) => {
-                // This is also true after a crash, because no change is applied without the earlier ones.
+                // The entry also exists after a crash, because no change is applied without the earlier ones.
                 let id = entries.remove(from).expect("the entry was created by an earlier change");
                 entries.insert(to.clone(), id);
             }

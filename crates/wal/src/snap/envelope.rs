@@ -3,9 +3,12 @@
 //! ```text
 //! 08 <crc varint>  12 <length varint> <data>
 //! ```
-//! `data` is a serialized raft snapshot, and `crc` is the CRC-32C of `data`. The file is decoded as strictly as the
-//! log: both fields must occur once, in this order, and nothing else. Compat: a CRC of 0 and empty data are rejected,
-//! as in etcd (`snapshotter.go: Read`), although one in 2^32 snapshots has that CRC.
+//! The file is a protobuf message, and the hex bytes `08` and `12` are the tags of its fields 1 and 2. `data` is a
+//! serialized raft snapshot, and `crc` is the CRC-32C of `data`. The file is decoded as strictly as the records of the
+//! write-ahead log: each field must occur once, in this order, and other fields are rejected.
+//!
+//! Compat: a CRC of 0 and empty data are rejected, as in etcd (`snapshotter.go: Read`), although one in 2^32 valid
+//! snapshots has that CRC.
 
 use super::{Error, Result};
 use crate::wire::{self, Fields, Value};

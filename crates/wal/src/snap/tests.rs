@@ -1,4 +1,7 @@
-//! Tests of snapshot files with each truncation and each flipped bit, and of the rules of the directory.
+//! Tests of the snapshot directory: which files are loaded, renamed and removed, also after damage and crashes.
+//!
+//! A snapshot is stored as `<term>-<index>.snap`, and a database that was received with a snapshot as
+//! `<index>.snap.db`. The numbers are hexadecimal. `fs.crash(seed)` returns the files after a simulated power failure.
 
 use super::*;
 use bytes::Bytes;
@@ -16,6 +19,7 @@ fn snapshot(term: u64, index: u64) -> raftpb::Snapshot {
     }
 }
 
+/// Returns the record that the write-ahead log contains for a snapshot.
 fn record(term: u64, index: u64) -> raftpb::wal::Snapshot {
     raftpb::wal::Snapshot { term: Some(term), index: Some(index), conf_state: None }
 }
@@ -31,6 +35,7 @@ fn snapshotter() -> (Arc<MemFs>, Snapshotter) {
 fn the_newest_snapshot_with_a_record_is_loaded() {
     let (fs, snapshotter) = snapshotter();
     assert!(matches!(snapshotter.load(), Err(Error::NoSnapshot { .. })));
+    // An empty snapshot creates no file.
     snapshotter.save_snap(&snapshot(0, 0)).unwrap();
     for (term, index) in [(1, 1), (1, 0x20), (2, 0x1f), (10, 2)] {
         snapshotter.save_snap(&snapshot(term, index)).unwrap();
@@ -51,7 +56,7 @@ fn the_newest_snapshot_with_a_record_is_loaded() {
             "readme.snap",
         ]
     );
-    // Databases are kept, because one may not be imported yet.
+    // `purge(1)` keeps the newest snapshot. It keeps all databases, because the member may still have to import one.
     fs.open(Path::new("/snap/0000000000000009.snap.db"), OpenMode::CreateNew).unwrap();
     snapshotter.purge(1).unwrap();
     assert_eq!(
@@ -93,9 +98,9 @@ fn every_truncation_and_bit_flip_is_reported() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         corrupt(&bytes, format!("bit {bit} flipped"));
     }
-    let mut renamed = good.clone();
-    renamed.push(0);
-    corrupt(&renamed, "a byte added".to_owned());
+    let mut extended = good.clone();
+    extended.push(0);
+    corrupt(&extended, "a byte added".to_owned());
     testkit::figures::note(
         "snap-damage",
         format!("{} truncations, {} bit flips, all reported", good.len(), good.len() * 8),
@@ -116,6 +121,7 @@ fn a_corrupt_file_is_renamed_and_an_older_one_is_loaded() {
     );
 }
 
+/// `read` compares the name with the content only if the name has the form `<term>-<index>.snap`.
 #[test]
 fn a_snapshot_is_readable_under_any_other_name() {
     let (fs, snapshotter) = snapshotter();
@@ -148,7 +154,7 @@ fn a_file_under_a_wrong_name_is_reported() {
 
 #[test]
 fn an_interrupted_read_of_a_received_database_is_repeated() {
-    /// Is interrupted before each byte.
+    /// A reader that returns the error `Interrupted` before each byte. The flag is true if the last read failed.
     struct Interrupted(&'static [u8], bool);
     impl std::io::Read for Interrupted {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
@@ -164,7 +170,8 @@ fn an_interrupted_read_of_a_received_database_is_repeated() {
     assert_eq!(fs.read(&snapshotter.db_file_path(7).unwrap()).unwrap(), b"image");
 }
 
-/// A crash between the rename and the sync of the directory leaves an existing file whose name is not durable.
+/// A crash between the rename and the sync of the directory leaves an existing file whose name is not durable. If
+/// the same database is received again, `save_db_from` keeps that file, so it must still sync the directory.
 #[test]
 fn the_name_of_an_existing_database_is_synced() {
     let (fs, snapshotter) = snapshotter();
@@ -309,7 +316,8 @@ fn a_received_database_survives_every_crash() {
     }
 }
 
-/// A second snapshot can arrive while the member installs the first one.
+/// A second snapshot can arrive while the member installs the first one. So `release_snap_dbs` must delete only the
+/// databases before the given index.
 #[test]
 fn the_database_of_a_newer_snapshot_is_not_released() {
     let (fs, snapshotter) = snapshotter();

@@ -1,4 +1,7 @@
 //! Tests a connection's task with a transport that accepts or returns only a part of the data at a time.
+//!
+//! The arguments of `frame` are the type, the flags, the stream id and the payload. `driver.stream.space` is the number
+//! of bytes that the transport still accepts: `Some(0)` is a client that does not read, and `None` is no limit.
 
 use super::*;
 
@@ -10,12 +13,14 @@ pub(super) fn written(transport: &mut RecordingTransport) -> Vec<Frame> {
     frames
 }
 
-/// Opens a connection with large windows, and a call without a response. Returns the handle for its responses.
+/// Opens a connection with large flow-control windows, and starts a call on stream 1 to which the handler does not
+/// respond. Returns the handle with which the test sends the responses.
 async fn start_call<F: Service>(
     driver: &mut Driver<RecordingTransport, TestHandler, F>,
 ) -> crate::Responder<Bytes> {
     let window = frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 24).to_be_bytes());
     let call = frame(HEADERS, END_HEADERS, 1, &call("/t.T/Never"));
+    // Setting 4 is `SETTINGS_INITIAL_WINDOW_SIZE`.
     let settings = frame(SETTINGS, 0, 0, &setting(4, 1 << 24));
     driver.stream.input.push_back([preface(), settings, window, call].concat());
     poll_once(driver).await;
@@ -38,7 +43,8 @@ async fn input_that_was_read_before_the_start_is_processed() {
 #[tokio::test]
 async fn an_incomplete_frame_is_kept_while_the_connection_is_idle() {
     let _limits = [READ_BUFFER_BYTES_MIN.set(100), READ_BUFFER_BYTES_MAX.set(350)];
-    // The read buffer has grown, and is freed if the connection is idle and the buffer is empty.
+    // Ten frames of an unknown type, with 100 bytes each, make the read buffer grow. An idle connection frees a grown
+    // buffer, but must not do so while the buffer contains the first part of the ping.
     let ignored = frame(0x77, 0, 0, &[0; 91]).repeat(10);
     let ping = frame(PING, 0, 0, b"8 bytes.");
     let (first, second) = ping.split_at(12);
@@ -55,6 +61,7 @@ async fn an_incomplete_frame_is_kept_while_the_connection_is_idle() {
 #[tokio::test]
 async fn a_connection_that_is_closed_within_a_frame_has_an_error() {
     let ping = frame(PING, 0, 0, &[0; 8]);
+    // The whole ping has 17 bytes. The empty piece of input is the end of the connection.
     for (len, is_graceful) in [(17, true), (16, false), (1, false)] {
         let mut driver = driver([[&preface(), &ping[..len]].concat(), Vec::new()]);
         let result = poll_fn(|cx| driver.poll(cx)).await;
@@ -77,7 +84,7 @@ async fn the_end_of_a_response_does_not_remain_in_the_buffer_of_the_transport() 
 }
 
 /// While the output is full, the task reads nothing. If the client then accepts all output at once, no further event
-/// wakes the task.
+/// wakes the task. So the task must read the waiting input in the same poll.
 #[tokio::test]
 async fn requests_that_waited_for_a_full_output_are_read() {
     let mut driver = driver([]);
@@ -96,7 +103,8 @@ async fn requests_that_waited_for_a_full_output_are_read() {
     assert_eq!((last.kind, &last.payload[..]), (PING, &b"8 bytes."[..]));
 }
 
-/// The response is larger than the output, so its end is added to the output while the task writes.
+/// The response is larger than the output buffer, so its end is added to the output while the task writes. The task
+/// must notice in the same poll that the last call has ended, and finish the shutdown.
 #[tokio::test]
 async fn a_shutdown_ends_with_the_last_byte_of_a_large_response() {
     let mut driver = driver([]);
@@ -112,6 +120,8 @@ async fn a_shutdown_ends_with_the_last_byte_of_a_large_response() {
     assert!(has(&written(&mut driver.stream), "grpc-status", "0"));
 }
 
+/// The receive window of a stream stays closed while too many of its responses are unread. The update of 30 bytes is
+/// for the request: a message of 25 bytes with gRPC's prefix of 5 bytes.
 #[tokio::test]
 async fn a_window_is_reopened_after_one_write_has_sent_all_unread_responses() {
     let options = Options { stream_window: 40, ..Options::default() };
@@ -138,7 +148,7 @@ async fn only_a_client_that_reads_nothing_is_disconnected() {
     driver.stream.space = Some(0);
     responder.send(vec![7; 1000].into());
     poll_once(&mut driver).await;
-    // The client reads very slowly.
+    // The client reads one byte shortly before each timeout, which keeps the connection open. Then it stops reading.
     for _ in 0..5 {
         tokio::time::advance(Duration::from_secs(59)).await;
         driver.stream.space = Some(1);
@@ -150,7 +160,8 @@ async fn only_a_client_that_reads_nothing_is_disconnected() {
     assert_eq!(start.elapsed(), Duration::from_secs(60));
 }
 
-/// The guards are dropped before the task runs again, and nothing wakes it later.
+/// A pause guard keeps the receive window of a stream closed. Three of four guards are dropped before the task runs
+/// again, and nothing wakes the task later. So a single poll must reopen all three windows.
 #[tokio::test]
 async fn all_streams_whose_pause_has_ended_are_reopened_at_once() {
     let ids = [1, 3, 5, 7];

@@ -1,4 +1,8 @@
-//! Elections with a store in memory.
+//! Tests the service Election with a [`FakeStore`], which keeps its keys in memory.
+//!
+//! `FakeStore::new` takes the ids of the existing leases, and the store starts at revision 1. The election is named
+//! `e`, so the key of a candidate is `e/<lease id in hex>`. `wait_for_idle_watches(n)` returns once watches have found
+//! no new event `n` times in total. The tests use it to wait until a candidate or an observer is blocked.
 
 use super::super::fake_store::{FIRST_LEASE, FakeStore, revision, status_of};
 use super::*;
@@ -19,7 +23,7 @@ async fn elect(store: &FakeStore, lease: i64, value: &'static str) -> LeaderKey 
 
 type Campaign = JoinHandle<Result<CampaignResponse>>;
 
-/// Starts a campaign in a task. Returns the sender that reports that the client is gone.
+/// Starts a campaign in a task. Returns the task, and a sender that simulates a disconnect of the client.
 fn start(store: &FakeStore, lease: i64) -> (Campaign, oneshot::Sender<CancelReason>) {
     let (sender, receiver) = oneshot::channel();
     let store = store.clone();
@@ -63,21 +67,23 @@ async fn a_leader_proclaims_and_resigns() {
     let expected = LeaderKey { name: "e".into(), key: "e/a".into(), rev: 2, lease: 0xa };
     assert_eq!(key, expected);
     assert_eq!(current_leader(&store).await.unwrap(), pair("e/a", "one"));
-    // A second campaign changes the value immediately, if it differs.
+    // A second campaign of the leader returns immediately, and writes its value only if the value differs.
     assert_eq!(elect(&store, 0xa, "two").await, expected);
     assert_eq!(current_leader(&store).await.unwrap(), pair("e/a", "two"));
     assert_eq!(elect(&store, 0xa, "two").await, expected);
     assert_eq!(store.revision(), 3);
-    let said = ProclaimRequest { leader: Some(key.clone()), value: "three".into() };
-    assert_eq!(revision(proclaim(&store, said.clone()).await.unwrap().header), 4);
+    let proclamation = ProclaimRequest { leader: Some(key.clone()), value: "three".into() };
+    assert_eq!(revision(proclaim(&store, proclamation.clone()).await.unwrap().header), 4);
     assert_eq!(current_leader(&store).await.unwrap(), pair("e/a", "three"));
     let resigned = resign(&store, ResignRequest { leader: Some(key.clone()) }).await.unwrap();
     assert_eq!((revision(resigned.header), store.keys()), (5, vec![]));
-    let error = proclaim(&store, said).await.unwrap_err();
+    let error = proclaim(&store, proclamation).await.unwrap_err();
     assert_eq!(status_of(error), (Code::Unknown, "election: not leader".into()));
+    // A second resignation also succeeds.
     resign(&store, ResignRequest { leader: Some(key) }).await.unwrap();
 }
 
+/// `Proclaim` and `Resign` are rejected without the field `leader`, before a lease is granted.
 #[tokio::test]
 async fn requests_need_a_leader() {
     let store = FakeStore::new(&[]);
@@ -112,7 +118,7 @@ async fn candidates_are_elected_in_order() {
     assert_eq!(store.keys(), ["e/1", "e/2"]);
     resign(&store, ResignRequest { leader: Some(first) }).await.unwrap();
     let response = second.await.unwrap().unwrap();
-    // The header is that of the candidate's first request.
+    // The header has the revision at which the candidate's key was created, not the one at which it became the leader.
     assert_eq!(revision(response.header), 3);
     assert_eq!(response.leader.unwrap().key, "e/2");
 }
@@ -133,7 +139,7 @@ async fn a_candidate_stays_if_its_watch_ends() {
 async fn an_observer_receives_leaders_and_values() {
     let store = FakeStore::new(&[1, 2]);
     let mut leaders = Box::pin(observe(store.clone(), LeaderRequest { name: "e".into() }));
-    let (observed, mut status_of) = tokio::sync::mpsc::channel(1);
+    let (observed, mut received) = tokio::sync::mpsc::channel(1);
     let observing = tokio::spawn(async move {
         while let Some(response) = leaders.next().await {
             let revision = revision(response.header);
@@ -144,16 +150,17 @@ async fn an_observer_receives_leaders_and_values() {
     store.put("f/1", "another election", 1);
     store.wait_for_idle_watches(2).await;
     elect(&store, 1, "one").await;
-    assert_eq!(status_of.recv().await.unwrap(), (3, pair("e/1", "one")));
+    assert_eq!(received.recv().await.unwrap(), (3, pair("e/1", "one")));
     store.wait_for_idle_watches(3).await;
     store.put("e/2", "waits", 2);
     store.wait_for_idle_watches(4).await;
     store.put("e/1", "two", 1);
-    assert_eq!(status_of.recv().await.unwrap(), (5, pair("e/1", "two")));
+    assert_eq!(received.recv().await.unwrap(), (5, pair("e/1", "two")));
     store.revoke(1);
-    assert_eq!(status_of.recv().await.unwrap(), (6, pair("e/2", "waits")));
+    assert_eq!(received.recv().await.unwrap(), (6, pair("e/2", "waits")));
+    // The stream ends without an error when the store fails.
     store.fail_all(api::Error::Stopped.into());
     store.end_watches(WatchResponse::default());
-    assert_eq!(status_of.recv().await, None);
+    assert_eq!(received.recv().await, None);
     observing.await.unwrap();
 }

@@ -4,8 +4,8 @@
 //! POST /v3/kv/put {"key":"YQ=="}  ->  call etcdserverpb.KV/Put  ->  {"header":{...}}
 //! ```
 //! A request is converted to a gRPC call (`grpc/service.rs`), with the same checks, limits and
-//! metrics. If a method has a stream of messages, each is a line of the body, or a message of a
-//! WebSocket (`web_socket.rs`).
+//! metrics. If a method has a stream of messages, each message is one line of the body, or one
+//! message of a WebSocket (`web_socket.rs`).
 //!
 //! Source: `github.com/grpc-ecosystem/grpc-gateway/v2/runtime`, and `rpc.pb.gw.go` of etcd.
 
@@ -27,14 +27,16 @@ use deadline::Deadline;
 use grpc::{Code, Status};
 use http::{HeaderValue, Request, StatusCode, header};
 
-/// The prefix of all paths, and that of early versions of the API.
+/// The prefix of all paths.
 const PATH: &str = "/v3/";
+/// The prefix of early versions of the API, which is also accepted.
 const OLD_PATH: &str = "/v3beta/";
 
 /// The path of the OpenAPI description (`openapi.rs`), which etcd's gateway does not have.
 const DESCRIPTION: &str = "/v3/openapi.json";
 
 /// Returns the unescaped path of a gateway request, with the current prefix instead of the old one.
+/// Returns `None` if the path has neither prefix, or has a malformed escape sequence.
 pub(super) fn path(path: &str) -> Option<String> {
     let path = unescape(path, false)?;
     let rest = path.strip_prefix(PATH).or_else(|| path.strip_prefix(OLD_PATH))?;
@@ -53,7 +55,7 @@ pub(super) async fn handle(
     if has_name && server.config().client_cert_auth && server.is_auth_enabled() {
         // Compat: only a token identifies the user of a JSON request. With `--client-cert-auth`,
         // the client could expect that the name in its certificate is the user, as for all other
-        // calls.
+        // calls. So the request is rejected, instead of silently ignoring that name.
         let text = "CommonName of client sending a request against gateway will be ignored and not used \
                     as expected";
         return error(StatusCode::BAD_REQUEST, text);
@@ -67,7 +69,7 @@ pub(super) async fn handle(
     call_method(grpc, &caller, path, is_post, request).await
 }
 
-/// Converts a request to a gRPC call, and its messages to a response.
+/// Converts a request to a gRPC call, and the replies of the call to an HTTP response.
 async fn call_method(
     grpc: &GrpcService,
     caller: &Caller,
@@ -94,6 +96,7 @@ async fn call_method(
     let response_for_error =
         if grpc_method.is_unary() { error_response } else { response::failed_stream };
     let headers = request::call_headers(request.headers());
+    // Set if a request on the console port names the member that must execute the call.
     let remote = request.extensions().get::<Remote>().cloned();
     let replies = deadline.limit(async {
         let has_one_message = !grpc_method.has_request_stream();
@@ -168,7 +171,8 @@ mod tests {
         check("/version", None);
     }
 
-    /// A certificate names a user only with `--client-cert-auth`. Users of the gateway have tokens.
+    /// A certificate names a user only with `--client-cert-auth`. The gateway identifies users only by tokens, so it
+    /// rejects such a client once authentication is enabled. Without the flag, the certificate is ignored.
     #[tokio::test]
     async fn clients_with_a_certificate_may_send_json_unless_it_names_a_user() {
         for client_cert_auth in [false, true] {
@@ -223,6 +227,7 @@ mod tests {
             let request = Request::post(path).body(whole(body)).expect("a valid request");
             handle(&grpc, &Caller::default(), path, request).await
         };
+        // The base64 encoding of 300,000 bytes.
         let value = "QUFB".repeat(100_000);
         let put = send("/v3/kv/put", format!("{{\"key\":\"YQ==\",\"value\":\"{value}\"}}")).await;
         assert_eq!(put.status(), StatusCode::OK);
@@ -236,7 +241,7 @@ mod tests {
         server.stop().await;
     }
 
-    /// Some scripts for backups send no body.
+    /// Some backup scripts send the request without a body, instead of `{}`.
     #[tokio::test]
     async fn a_snapshot_needs_no_body() {
         let member = Member::start().await;

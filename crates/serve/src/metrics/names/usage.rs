@@ -1,10 +1,11 @@
-//! Metrics of the prefixes that clients write most. etcd does not have them.
+//! Metrics of the key prefixes under which clients write the most bytes. etcd does not have them.
 
 use crate::metrics::text::Page;
 use usage::Usage;
 
-/// Length of each of the two lists of prefixes that have a sample: those with the most written bytes since the start,
-/// and those with the most recently written bytes. More would need much space in Prometheus.
+/// Maximum length of each of the two lists of reported prefixes: those with the most bytes written since the member
+/// started, and those with the most bytes written recently. A higher limit would need much space in Prometheus, because
+/// each prefix is a time series.
 const PREFIXES_MAX: usize = 10;
 
 /// The label for keys without a slash, and for prefixes that are rarely used. All other labels except for [`ALL`] end
@@ -14,7 +15,8 @@ const OTHERS: &str = "(other)";
 /// The label for the sum of all prefixes.
 const ALL: &str = "(all)";
 
-/// Adds the written bytes by prefix, or only their sum.
+/// Adds the written bytes by prefix to the page, or only their sum if `shows_prefixes` is false. With authentication,
+/// the caller hides the prefixes, because any client can read the metrics.
 #[allow(clippy::cast_precision_loss, reason = "samples are floats")]
 pub(in crate::metrics) fn written_bytes(page: &mut Page, usage: &Usage, shows_prefixes: bool) {
     let help = "Bytes of keys and values that clients of this member have written, by the prefix of the keys. Only for the prefixes with the most bytes since the start or recently. With authentication, only the sum of all prefixes.";
@@ -28,8 +30,8 @@ pub(in crate::metrics) fn written_bytes(page: &mut Page, usage: &Usage, shows_pr
     });
 }
 
-/// Returns a prefix as text, with Go's escape sequences for control characters and invalid UTF-8. Different prefixes have
-/// different labels.
+/// Returns a prefix as text, with Go's escape sequences for control characters and invalid UTF-8. Different prefixes
+/// have different labels. The empty prefix stands for [`OTHERS`].
 fn label(prefix: &[u8]) -> String {
     if prefix.is_empty() {
         return OTHERS.to_owned();
@@ -62,6 +64,7 @@ mod tests {
         let mut page = Page::default();
         written_bytes(&mut page, &usage, true);
         let text = page.finish();
+        // The two further lines are `# HELP` and `# TYPE`.
         assert_eq!(text.lines().count(), 2 + names.len(), "{text}");
         for (_, label) in names {
             let line = format!("quorate_usage_written_bytes_total{{prefix=\"{label}\"}} 7");
