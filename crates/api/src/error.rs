@@ -35,9 +35,10 @@ macro_rules! errors {
     };
 }
 
-// Compat: for `TooManyRequests` and `MemberNotEnoughStarted`, etcd's server returns the form of the error that is meant
-// for clients. This form is not a gRPC status, so clients receive the code `Unknown`. `NoPasswordUser` is missing in
-// etcd's table, so its text is sent unchanged.
+// Compat: for `TooManyRequests` and `MemberNotEnoughStarted`, etcd's server returns the error's client-side Go value
+// instead of its gRPC status. gRPC sends any error that is not a status with the code `Unknown`, so this table does
+// too. `NoPasswordUser` is missing in etcd's table, so it also has the code `Unknown`, and keeps its internal text with
+// the prefix `auth:`.
 errors! {
     EmptyKey InvalidArgument "etcdserver: key is not provided",
     KeyNotFound InvalidArgument "etcdserver: key not found",

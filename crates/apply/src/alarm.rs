@@ -1,5 +1,5 @@
-//! The alarms that members have raised. They are stored in the bucket `alarm`, and kept in memory in the bucket's
-//! order.
+//! The alarms that members have raised. Each is stored in the bucket `alarm` as a key, which is an encoded
+//! `AlarmMember`, with an empty value. In memory, they are sorted by type and member.
 
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::{Bucket, Buckets, Store};
@@ -17,7 +17,7 @@ impl Alarms {
     pub(crate) fn load(buckets: &Buckets) -> Self {
         let mut active = BTreeSet::new();
         for key in buckets.bucket(Bucket::Alarm).keys() {
-            // Compat: etcd stops at an alarm that it cannot decode; this version skips it.
+            // Compat: etcd exits if it cannot decode an alarm; Quorate skips that alarm.
             if let Ok(alarm) = AlarmMember::decode(key.clone()) {
                 active.insert((alarm.alarm, alarm.member_id));
             }

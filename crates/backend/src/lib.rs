@@ -1,8 +1,8 @@
-//! The store of revisions below `mvcc`, in segment files.
+//! The storage layer below `mvcc`, which keeps revisions in segment files.
 //!
 //! The crate owns the directory of the segments (`docs/formats/segment.md`). Durability does not depend on this crate:
-//! the write-ahead log survives a crash, and the store's files are written later. [`open`] creates the four parts of
-//! the diagram. Start reading at [`Store`], which appends records.
+//! the write-ahead log survives a crash, and the store's files are written later. [`open`] creates the `Store`,
+//! `Flusher`, `Compactor` and `Reader` of the diagram. Start reading at [`Store`], which appends records.
 //!
 //! ```text
 //!  apply ---> Store ---- frames ----> overlay ---> Flusher ---> segment files <--- Compactor
@@ -13,6 +13,7 @@
 //! ```
 //!
 //! Terms:
+//! - A *frame* contains the records of one commit of the [`Store`].
 //! - The *overlay* contains the committed frames that are not yet written to a file.
 //! - A record is *unused* if no read can return it any more. A compaction in `mvcc` makes records unused. A *rewrite*
 //!   by the [`Compactor`] then removes them from the files.
@@ -21,8 +22,8 @@
 //! Invariants:
 //! - A frame is either complete or absent. After a crash, the store has the state of a commit, and includes at least
 //!   all synced frames.
-//! - A frame is written to a file only after the write-ahead log has durably stored its index.
-//! - A [`Location`] is valid as long as its record is live, even if a rewrite moves the record.
+//! - A frame is written to a file only after the write-ahead log is durable up to the frame's raft index.
+//! - A [`Location`] is valid until its record is unused, even if a rewrite moves the record.
 //! - The CRC-32C of a record is checked each time it is read from a file.
 //!
 //! The crate has no index of the keys; `mvcc` builds one in memory from [`Restored`]. The crate caches only a few

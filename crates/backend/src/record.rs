@@ -1,4 +1,5 @@
-//! Encodes and decodes records. A record is a revision, or a change of an entry in a small bucket.
+//! Encodes and decodes records. A record is a revision, or a change of an entry in a small bucket, which is any of
+//! etcd's buckets other than `key`.
 //!
 //! ```text
 //!  0         4          8       10     11   12
@@ -26,7 +27,8 @@ pub struct Location {
 }
 
 impl Location {
-    /// Returns the size of the record's value, which is an encoded `mvccpb.KeyValue`. The record must be a put.
+    /// Returns the size of the record's value, which is an encoded `mvccpb.KeyValue`. The record must be a put, because
+    /// the key of a deletion is longer than `PLAIN_BYTES`.
     #[must_use]
     pub fn value_len(self) -> usize {
         (self.len as usize).saturating_sub(HEAD_BYTES + PLAIN_BYTES)
@@ -56,7 +58,8 @@ impl<'a> RecordRef<'a> {
     /// Parses the record of a revision. Returns the revision, true if it is a deletion, and the value.
     ///
     /// # Errors
-    /// Describes the invalid part. This means that a bug has written the record, because its CRC is valid.
+    /// Describes the invalid part. The record's CRC is valid, so an error means a bug in the writer, not damage on
+    /// disk.
     pub(crate) fn revision(&self) -> Result<(Revision, bool, KeyValue<'a>), &'static str> {
         let key = RevisionKey::parse(self.key);
         let (revision, tombstone) = key.ok_or("a record whose key is no revision")?;
@@ -143,6 +146,7 @@ mod tests {
     fn records_round_trip_and_flipped_bits_are_detected() {
         let kinds = [Kind::Revision, Kind::Set(Bucket::Meta), Kind::Delete(Bucket::Lease)];
         for kind in kinds {
+            // Unrelated bytes before and after the record must not affect it.
             let mut bytes = vec![9; 3];
             let crc = encode(&mut bytes, kind, b"key", b"value");
             bytes.extend_from_slice(b"behind");

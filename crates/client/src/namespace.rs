@@ -45,9 +45,10 @@ impl<K: Kv> Namespace<K> {
     fn add_prefix_to_range(&self, key: &mut Bytes, end: &mut Bytes) -> Result<()> {
         self.add_prefix(key)?;
         match &**end {
+            // An empty end selects a single key.
             [] => {}
-            // This end selects all further keys of the store. The view has only those with the
-            // prefix.
+            // In etcd's API, the end `\0` selects all keys from `key` on. In the view, the range must stop at the end
+            // of the prefix.
             [0] => *end = prefix_end(&self.prefix),
             _ => *end = [&*self.prefix, end].concat().into(),
         }

@@ -39,12 +39,13 @@ impl FlagError {
     }
 }
 
-/// Dashes that editors and web pages substitute for two hyphens.
+/// Returns true for the Unicode dashes that editors and web pages substitute for two hyphens.
 fn is_long_dash(c: char) -> bool {
     matches!(c, '\u{2010}'..='\u{2015}' | '\u{2212}')
 }
 
-/// Describes a flag and the form of its value.
+/// Describes a flag and the form of its value. Returns `None` for an unknown flag, and for a flag of an earlier
+/// version.
 fn flag_description(name: &str) -> Option<String> {
     let flag = match AnyFlag::find(name)? {
         AnyFlag::Flag(flag) => flag,

@@ -1,6 +1,6 @@
 //! Notes for the log about settings.
 
-/// A note for the log about a setting that is accepted, but may have another effect than expected.
+/// A note for the log about a setting that is accepted, but may not have the effect that the user expects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
     /// The log message.

@@ -36,9 +36,10 @@ impl fmt::Debug for RawSettings {
 pub(super) struct FileSettings {
     /// The path of the file.
     pub(super) path: String,
-    /// Common names for client certificates, of which a certificate must have one. No flag sets them.
+    /// The allowed common names of client certificates. No flag sets them.
     pub(super) client_allowed_cns: Vec<String>,
-    /// The lists in the file. Unlike the items of a flag, these can contain commas, as in the common name `Doe, Jane`.
+    /// The lists in the file, by flag. Unlike on the command line, their items can contain commas, as in the common
+    /// name `Doe, Jane`.
     pub(super) lists: BTreeMap<Flag, Vec<String>>,
 }
 
@@ -58,7 +59,7 @@ impl RawSettings {
         }
     }
 
-    /// Returns the items of a list that are not empty.
+    /// Returns the non-empty items of a flag whose value is a list.
     pub(super) fn list(&self, flag: Flag) -> Vec<String> {
         let in_file = self.file.as_ref().and_then(|file| file.lists.get(&flag)).cloned();
         let items = in_file
@@ -91,7 +92,7 @@ impl RawSettings {
         &self.notes
     }
 
-    /// Returns the common names of which a client certificate must have one.
+    /// Returns the allowed common names of client certificates. The list is empty unless a configuration file sets it.
     pub(super) fn client_allowed_cns(&self) -> Vec<String> {
         self.file.as_ref().map(|file| file.client_allowed_cns.clone()).unwrap_or_default()
     }
@@ -137,6 +138,7 @@ impl RawSettings {
             let reason = format!("use {replacement}");
             self.notes.push(Note { message: "flag has another name now", setting, reason });
         }
+        // A value that only earlier versions supported is replaced by the flag's default.
         for (flag, value, why) in OLD_VALUES {
             if self.values.get(flag).is_some_and(|values| values == value) {
                 self.values.remove(flag);
@@ -145,6 +147,7 @@ impl RawSettings {
         }
         for (flag, value) in &self.values {
             let name = flag.name();
+            // `actual` is the value that describes what the server does, regardless of the flag.
             if let Effect::Ignored(actual, why) = flag.row().effect
                 && value != actual
             {
@@ -207,7 +210,7 @@ impl AnyFlag {
 }
 
 impl CollectedSettings {
-    /// Parses and stores a value. The error is in Go's words.
+    /// Parses and stores a value. An error has the same text as in Go.
     pub(super) fn parse(&mut self, flag: AnyFlag, value: &str) -> Result<(), String> {
         let (kind, default) = flag.kind();
         let parsed = match flag {

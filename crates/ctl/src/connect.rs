@@ -15,14 +15,15 @@ const KEEP_ALIVE_MIN: Duration = Duration::from_secs(10);
 /// Default maximum size of a request in etcd's Go client, in bytes.
 const REQUEST_MAX: usize = 2 << 20;
 
-/// Valid variables that do not belong to a flag.
+/// Valid environment variables that do not belong to a flag.
 const OTHER_VARIABLES: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
 /// Flags whose values are never printed.
 const SECRETS: [&str; 3] = ["auth-jwt-token", "password", "user"];
 
 impl Call {
-    /// Returns the flags that a variable can set: the shared flags of the groups that contain the command.
+    /// Returns the flags that a variable can set: those that the command inherits from its parent commands, such as
+    /// `--endpoints`.
     fn shared_flags(&self) -> Vec<&'static Flag> {
         let groups = self.path.iter().take(self.path.len() - 1);
         let mut shared: Vec<_> =
@@ -32,8 +33,8 @@ impl Call {
     }
 
     /// Returns the flags whose variables are ignored, because the command line sets the same flag or one that replaces
-    /// it. Compat: the caller does not use this function under the name `etcdctl`. etcdctl rejects a flag together with
-    /// its own variable, and reads the variables of all other flags.
+    /// it. Compat: this does not apply if the program runs under the name `etcdctl`. Like etcdctl, it then rejects a
+    /// flag together with its own variable, and reads the variables of all other flags.
     fn overridden(&self, shared: &[&'static Flag]) -> Vec<&'static str> {
         let names = shared.iter().map(|flag| flag.name);
         let mut overridden: Vec<&str> = names.filter(|name| self.flags.is_set(name)).collect();
@@ -89,6 +90,7 @@ impl Call {
         Ok(())
     }
 
+    /// Prints the shared flags to stderr in the form of variables, with secrets hidden, for `--debug`.
     fn print_settings(&mut self) {
         for flag in self.shared_flags() {
             let value = match self.flags.value(flag.name) {
@@ -167,6 +169,7 @@ impl Call {
         if !domain.is_empty() {
             let found = crate::discover(domain, suffix, self.switch("insecure-discovery"));
             let found = tokio::task::block_in_place(|| Handle::current().block_on(found));
+            // 128 is the exit code for invalid arguments.
             return found.map_err(|exit| exit.with_code(128));
         }
         // Scripts that join names with commas can produce empty endpoints.
@@ -174,8 +177,8 @@ impl Call {
         Ok(endpoints.filter(|endpoint| !endpoint.is_empty()).collect())
     }
 
-    /// Returns the user and the password, and prompts for a missing password. Compat: like etcdctl, a user with an
-    /// empty password is ignored.
+    /// Returns the user and the password, and prompts for a missing password. The user flag can be `name:password` if
+    /// the password flag is empty. Compat: as in etcdctl, returns `None` if the name or the password is empty.
     pub(crate) fn credentials(
         &mut self,
         user_flag: &str,
@@ -215,6 +218,7 @@ impl Call {
         let client = config.connect().map_err(Exit::from)?;
         match tokio::time::timeout(self.duration("dial-timeout"), client.log_in()).await {
             Ok(Ok(())) => Ok(client),
+            // 2 is the exit code for a failed connection.
             Ok(Err(error)) => Err(Exit::from(error).with_code(2)),
             Err(_) => Err(Exit::bad_connection("context deadline exceeded")),
         }

@@ -1,4 +1,4 @@
-//! Parses integers and booleans.
+//! Parses integers and booleans with the same rules and error texts as Go.
 //!
 //! Source: Go's `strconv/atoi.go` and `strconv/atob.go`.
 
@@ -35,8 +35,8 @@ pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     }
 }
 
-/// Parses an unsigned integer (`strconv.ParseUint`). With base 0, a prefix such as `0x` selects the base, and digits can
-/// be separated by `_`.
+/// Parses an unsigned integer (`strconv.ParseUint`). With base 0, a prefix such as `0x` selects the base, and digits
+/// can be separated by `_`.
 ///
 /// # Errors
 /// [`ParseError`].
@@ -46,7 +46,7 @@ pub fn parse_uint<T: TryFrom<u64>>(text: impl AsRef<[u8]>, base: u32) -> Result<
     number.map_err(|reason| error("ParseUint", text, reason))
 }
 
-/// Parses a signed integer (`strconv.ParseInt`). `base` is that of [`parse_uint`].
+/// Parses a signed integer (`strconv.ParseInt`). `base` has the same meaning as in [`parse_uint`].
 ///
 /// # Errors
 /// [`ParseError`].

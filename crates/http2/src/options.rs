@@ -20,29 +20,32 @@ pub struct Options {
     /// Bytes of a request's header fields, counted as in RFC 9113 (32 additional bytes for each
     /// field).
     pub header_list_bytes_max: u32,
-    /// Largest message from the client in a fast call, in bytes.
+    /// Largest message from the client in a fast call, in bytes. A fast call is a gRPC call that the [`crate::Handler`]
+    /// processes in the connection's task.
     pub message_bytes_max: usize,
     /// Time without a frame from the client after which the server sends a ping.
     pub keepalive_interval: Duration,
     /// Time in which the client must reply to that ping.
     pub keepalive_timeout: Duration,
-    /// Minimum time between two pings of a client with open calls.
+    /// Minimum time between two pings of a client with open calls. A client that repeatedly pings earlier is
+    /// disconnected.
     pub ping_interval_min: Duration,
     /// Applies `ping_interval_min` to clients without open calls, too. Otherwise, such a client may
     /// ping only every two hours.
     pub ping_without_calls: bool,
-    /// Time without calls after which the connection is closed gracefully.
+    /// Time without calls after which the connection is closed gracefully; `None` for no limit.
     pub idle_max: Option<Duration>,
     /// Time in which a client must send its preface and SETTINGS, and acknowledge the server's
     /// SETTINGS.
     pub handshake_timeout: Duration,
-    /// Time after which the connection is closed if the transport accepts no output. A message in
-    /// parts must be sent within this time plus the time that it needs at the minimum speed.
+    /// Time after which the connection is closed if the transport accepts no output. It also limits a large response
+    /// message that is produced in parts: the client must read the message within this time plus the transfer time at
+    /// `RESPONSE_BYTES_PER_SECOND_MIN`.
     pub stall_timeout: Duration,
     /// Bytes of responses that can be queued for a client. Above this, the connection is closed.
     pub queued_bytes_max: usize,
-    /// Requests that a client may send and cancel immediately, in a row. Each finished call allows
-    /// one more, and so does each millisecond.
+    /// Requests that a client may send and cancel immediately, in a row. Above this, the connection is closed. The
+    /// count decreases by one with each finished call, and by one per millisecond.
     pub cancelled_max: u32,
     /// Frames without a useful effect, such as PING, that a client may send in a row. A frame of a
     /// request or a response resets the count. One more frame is allowed every 10 ms.
@@ -80,8 +83,8 @@ impl Default for Options {
 }
 
 limits::limit! {
-    /// Maximum number of connections that produce parts of large responses at once. With one, a second processor would
-    /// be idle. Each further one can delay small calls.
+    /// Maximum number of connections that produce parts of large responses at once. A limit of 1 would leave a second
+    /// processor idle. A higher limit would delay small calls, which run on the same threads.
     const LARGE_RESPONSES_MAX: usize = 2, least 1;
 }
 

@@ -1,10 +1,10 @@
-//! The types that a limit can have.
+//! The types that a constant declared with `limit!` can have.
 
 use std::time::Duration;
 
 /// A number or duration. Tests set it as a whole number, which is in milliseconds for a duration.
 pub trait Value: Copy {
-    /// Converts to a whole number.
+    /// Converts to a whole number. A negative value becomes 0.
     fn to_number(self) -> u64;
 
     /// Converts from a whole number. The result is the highest value of the type if the number is

@@ -1,6 +1,6 @@
 //! Restores the index and the current revision from the store's revisions, and the compact revision from the bucket
-//! `meta` (`kvstore.go: restore`). A member calls [`restore`] at its start, and [`Mvcc::replace`] when it receives a
-//! snapshot.
+//! `meta` (etcd `kvstore.go: restore`). A member calls [`restore`] at its start, and [`Mvcc::replace`] when it receives
+//! a snapshot.
 
 use crate::Result;
 use crate::compact::{Compaction, Target};
@@ -30,10 +30,12 @@ pub struct RestoredMvcc {
 /// # Errors
 /// [`crate::Error::BadMeta`], and errors of the store.
 pub fn restore(mut restored: Restored, reader: Reader, buckets: &Buckets) -> Result<RestoredMvcc> {
+    // The revisions of the last compaction that was finished, and of the last one that was started.
     let finished = read_meta(buckets, FINISHED)?;
     let scheduled = read_meta(buckets, SCHEDULED)?;
     let compact_revision = finished.max(scheduled);
     let mut loader = KeyLoader { compact_revision, ..KeyLoader::default() };
+    // The revisions arrive sorted by key, and by revision within a key.
     while let Some(found) = restored.next()? {
         if found.key != loader.key {
             loader.end_key(&reader);
@@ -47,8 +49,8 @@ pub fn restore(mut restored: Restored, reader: Reader, buckets: &Buckets) -> Res
     loader.end_key(&reader);
     let KeyLoader { builder, last, leases, .. } = loader;
     let index = builder.finish();
-    // The last revision can be higher than that of any record, if it was a deletion that a
-    // compaction has removed.
+    // The current revision can be higher than that of any record, if the last change was a deletion that a compaction
+    // has removed. An empty store has revision 1.
     let mut revision = last.max(compact_revision).max(1);
     if planted::is(Bug::RevisionFromRemainingChanges) {
         revision = last.max(1);
@@ -84,8 +86,9 @@ fn new_mvcc(
     compaction: Option<Compaction>,
     reader: Reader,
 ) -> Mvcc {
-    // The opened store is completely synced, including the compaction that determines the index. So
-    // the store's compactor need not wait for any raft index.
+    // The store's compactor may remove the records of a compaction only after the store is synced up to
+    // `pruned_raft_index`. A store that was just opened is completely synced, including its last compaction, so this
+    // index is 0.
     let (pruned_raft_index, pruned_revision) = (0, compact_revision);
     let snapshot = Snapshot {
         index: index.clone(),
@@ -118,7 +121,7 @@ struct KeyLoader {
     items: Vec<Item>,
     /// Lease of the last revision of the key.
     lease: i64,
-    /// The highest revision so far.
+    /// The highest main revision of all keys so far.
     last: i64,
     leases: Vec<(Bytes, i64)>,
 }
@@ -129,6 +132,7 @@ impl KeyLoader {
         if planted::is(Bug::StartDropsDeletion) {
             self.items.pop_if(|last| last.is_tombstone() && last.main() <= self.compact_revision);
         }
+        // Of the revisions up to the compact revision, at most the newest one is kept.
         let kept = History::new(&self.items, None).kept(self.compact_revision).is_some();
         let compacted_count =
             self.items.partition_point(|item| item.main() <= self.compact_revision);

@@ -21,6 +21,7 @@ use tokio_rustls::LazyConfigAcceptor;
 #[derive(Debug)]
 pub struct Acceptor {
     config: Arc<ServerConfig>,
+    /// The certificate revocation list; `None` without a CRL file.
     revoked: Option<Revoked>,
     /// Whether a client must connect from an address that its certificate contains.
     checks_origin: bool,
@@ -35,7 +36,8 @@ pub(crate) struct Rejected {
     pub(crate) server_name: String,
     /// The client certificate, if it passed the handshake and was rejected by a later check.
     pub(crate) certificate: Option<Box<Certificate>>,
-    /// The connection, over which the client can still receive the reason.
+    /// The connection, if it is still available. The listener keeps it open briefly, so that the client can read the
+    /// TLS alert.
     pub(crate) socket: Option<Socket>,
 }
 
@@ -49,6 +51,7 @@ impl Acceptor {
         let provider = Arc::new(options.provider()?);
         let algorithms = provider.signature_verification_algorithms;
         let pair = KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?;
+        // The acceptor does not use the client key pair. It is opened only to report invalid files at the start.
         if options.client_cert_file.is_some() {
             KeyPairFiles::open(options.client_pair()?, Arc::clone(&provider))?;
         }
@@ -69,7 +72,7 @@ impl Acceptor {
             PortKind::Peer => vec![b"http/1.1".to_vec()],
         };
         // etcd's clients keep their connections open and resume no sessions. With session tickets, a client could
-        // return after its certificate was revoked.
+        // resume a session after its certificate was revoked.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Acceptor {

@@ -26,9 +26,10 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns true if a listener on this endpoint uses all addresses of the machine. Open such a listener after those
-    /// with a single IPv6 address on the same port, so that it falls back to IPv4 only. In the other order, the second
-    /// listener cannot be opened.
+    /// Returns true if the host is empty or `0.0.0.0`; `[::]` does not count. A listener on such an endpoint uses all
+    /// IPv4 and IPv6 addresses of the machine, or only the IPv4 addresses if the port is already in use for IPv6. So
+    /// open it after the listeners with a specific IPv6 address on the same port, which would otherwise find their
+    /// address in use.
     #[must_use]
     pub fn is_unspecified(&self) -> bool {
         let Endpoint::Tcp(authority) = self else { return false };
@@ -120,7 +121,8 @@ impl Address {
         }
     }
 
-    /// Returns the `Host` header of HTTP/1 requests to this endpoint. Servers would reject most paths of unix sockets.
+    /// Returns the `Host` header of HTTP/1 requests to this endpoint. It is `localhost` for a unix socket, because
+    /// servers would reject most paths as a host.
     #[must_use]
     pub fn host_header(&self) -> &str {
         match &self.endpoint {

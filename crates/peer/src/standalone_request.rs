@@ -1,5 +1,5 @@
 //! Requests to a member's peer port without a [`Transport`](crate::Transport). A starting member uses them before it
-//! has one, to request the members of the cluster, their versions and hashes of their data.
+//! has a transport, to request the members of the cluster, their versions and hashes of their data.
 
 use crate::connection::dial;
 use crate::local::CLUSTER_ID;
@@ -24,13 +24,13 @@ pub struct MemberResponse {
     pub body: Bytes,
 }
 
-/// The reason why there is no response.
+/// The reason why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GetError {
     /// The request timed out.
     #[error("no answer in {0:?}")]
     Timeout(Duration),
-    /// The connection could not be established, or failed.
+    /// The connection could not be established or has failed, the request is invalid, or the response body is too long.
     #[error("{0}")]
     Failed(String),
     /// The status is not 200.
@@ -97,6 +97,7 @@ async fn exchange(
     headers.insert(header::HOST, url.host_header());
     let bytes_max = request.answer_bytes_max;
     let request = request.to_http(headers).map_err(GetError::Failed)?;
+    // The argument of `plain` only determines `dial_timeout`, which is replaced here.
     let settings = Settings {
         dial_timeout: timeout,
         dialer: dialer.clone(),
@@ -169,6 +170,7 @@ mod tests {
         let dialer = Dialer::new(&net::TlsOptions::default()).unwrap();
         let response = tokio::spawn(async move { get(&dialer, &url, "/", TIMEOUT, 10).await });
         let (mut stream, _) = listener.accept().await.unwrap();
+        // 22 is the content type of a TLS handshake record.
         assert_eq!(stream.read_u8().await.unwrap(), 22, "a handshake begins");
         drop(stream);
         assert!(matches!(response.await.unwrap(), Err(GetError::Failed(_))));

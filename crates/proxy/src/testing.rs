@@ -1,4 +1,4 @@
-//! Commands and listeners that must fail, for the tests of both proxies.
+//! Helpers for the tests of the gRPC proxy and the TCP gateway: commands and listeners that must fail.
 
 use crate::PROXY;
 use ctl::{CommandLine, Io};
@@ -52,9 +52,11 @@ pub(crate) async fn failing_listener() -> Listener {
     let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
     let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
     let listener = listener.expect("a port is free");
+    // `accept` fails on a socket that was shut down. To do that, find the listener's file descriptor through `/proc`.
     let address = listener.local_address().expect("it has an address");
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-    // The system lists its sockets with hexadecimal addresses, and the inode in the tenth column.
+    // The system lists its sockets with hexadecimal addresses, and the inode in the tenth column. `0100007F` is
+    // 127.0.0.1 in little-endian order.
     let own = format!("0100007F:{:04X}", port.expect("a port"));
     let sockets = std::fs::read_to_string("/proc/self/net/tcp").expect("a list of sockets");
     let mut sockets = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
@@ -68,7 +70,8 @@ pub(crate) async fn failing_listener() -> Listener {
     listener
 }
 
-/// Runs a future for a time of the paused clock, and returns when it was active, in milliseconds.
+/// Runs a future for `time` on tokio's paused clock. Returns the times at which it was polled, in milliseconds since
+/// the start.
 pub(crate) async fn active_times(future: impl Future, time: Duration) -> Vec<u128> {
     let (start, mut future, mut times) = (Instant::now(), pin!(future), Vec::new());
     let running = poll_fn(|context| {
@@ -76,7 +79,7 @@ pub(crate) async fn active_times(future: impl Future, time: Duration) -> Vec<u12
         future.as_mut().poll(context).map(drop)
     });
     drop(timeout(time, running).await);
-    // The end of the time limit is the last one.
+    // `timeout` polls the future once more when the time is over. That poll does not count.
     times.retain(|active| *active < time.as_millis());
     times.dedup();
     times

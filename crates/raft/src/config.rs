@@ -14,7 +14,8 @@ pub enum ReadOnlyOption {
 /// The settings of one node. Times are in ticks, sizes in bytes.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The node's id. Must not be 0 or the id of a storage thread.
+    /// The node's id. Must not be 0 or one of the ids reserved for the storage threads ([`crate::LOCAL_APPEND_THREAD`],
+    /// [`crate::LOCAL_APPLY_THREAD`]).
     pub id: u64,
     /// Minimum number of ticks without a message from a leader before a node starts an election. The actual timeout is
     /// drawn at random from `[election_tick, 2 * election_tick)`.
@@ -32,7 +33,7 @@ pub struct Config {
     pub apply_unstable: bool,
     /// With `async_storage_writes`: request votes before this node's term, vote and log are durable, as etcd-io/raft
     /// does. This is unsafe: a candidate that crashes before they are durable can campaign again in the same term,
-    /// possibly with a shorter log, and receive the same votes (decision 0003).
+    /// possibly with a shorter log, and receive the same votes (see 0003 in `docs/decisions`).
     pub early_vote_requests: bool,
     /// Maximum encoded bytes of the entries in one append; 0 means one entry per append.
     pub max_size_per_msg: u64,

@@ -1,12 +1,11 @@
 //! The client API of a member: gRPC, HTTP, JSON, metrics.
 //!
-//! Layer F8 of ARCHITECTURE.md. The member itself is in the `server` crate, which has no types of gRPC. `member.rs`
-//! starts a member with its ports.
+//! Layer F8 of ARCHITECTURE.md. The member itself is in the `server` crate, which does not depend on gRPC's types.
+//! `member.rs` starts a member with its ports.
 //!
-//! A request arrives through `accept.rs` and `connection.rs`. `fast_calls/` handles the frequent
-//! gRPC calls, `grpc/service.rs` all other gRPC calls, and `http/` everything else. `methods.rs`
-//! contains the table of all methods, and `grpc/` their implementations, with one file for each
-//! service.
+//! A request arrives through `accept.rs` and `connection.rs`. `fast_calls/` handles the frequent gRPC calls in the
+//! connection's own task, `grpc/service.rs` all other gRPC calls, and `http/` everything else. `methods.rs` contains
+//! the table of all methods, and `grpc/` their implementations, with one file for each service.
 
 pub mod accept;
 mod audit;

@@ -9,11 +9,11 @@
 //! monitor_compactions   the leader compares the hashes that all members computed during each compaction
 //! compare_history       the leader compares the latest changes on members that run Quorate, and marks none
 //! ```
-//! The first, third and fourth also exist in etcd. For these, `hash_request.rs` requests the hashes, and this file
-//! compares them and logs the result.
+//! `InitialCheck` and the two `monitor_` functions also exist in etcd. For these, `hash_request.rs` requests the
+//! hashes, and this file compares them and logs the result.
 //!
 //! A member is marked as corrupt with the alarm CORRUPT. Invariants: hashes are compared only if both members have
-//! compacted the same revision, and a member that reports no hash is never marked for that.
+//! compacted the same revision, and a missing hash is never a reason to mark a member.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
@@ -52,7 +52,7 @@ pub(crate) struct MemberHash {
 pub(crate) enum HashError {
     /// The member has not reached the revision yet.
     FutureRev,
-    /// The member has compacted the revision, so the requesting member lags behind.
+    /// The member has already compacted the revision, which means that the requesting member lags behind.
     Compacted,
     /// The URL belongs to a member of another cluster.
     OtherCluster,
@@ -60,8 +60,8 @@ pub(crate) enum HashError {
     Failed,
 }
 
-/// Returns true if member `id`, which has the hash `local`, may serve clients. Returns false if another member reports
-/// a different hash for the same keys. Logs all differences.
+/// Returns true if member `id`, which has the hash `local`, may serve clients. Returns false if another member with the
+/// same compact revision reports a different hash. Logs all differences.
 pub(crate) fn has_same_keys(id: u64, local: KeyHash, peers: &[PeerHash]) -> bool {
     let mut is_same = true;
     for other in peers {
@@ -100,7 +100,7 @@ pub(crate) fn has_same_keys(id: u64, local: KeyHash, peers: &[PeerHash]) -> bool
 /// revision, requested the hashes `peers` at the same revision, waited for a linearizable read, and then computed the
 /// hash `after` at its new revision.
 ///
-/// Compat: returns only the first corrupt member.
+/// Compat: as in etcd, returns only the first corrupt member, although all are logged.
 pub(crate) fn find_corrupt_member(
     id: u64,
     before: KeyHash,
@@ -126,6 +126,7 @@ pub(crate) fn find_corrupt_member(
         let Ok(MemberHash { keys: peer, revision }) = other.reply else { continue };
         checked += 1;
         let follower_peer_id = format_id(other.id);
+        // The linearizable read came after the peer's reply, so a correct peer cannot be ahead of `after`.
         if revision > after.hash_revision {
             tracing::warn!(
                 leader_revision = after.hash_revision,
@@ -175,16 +176,17 @@ impl CompactionHashes {
         hashes
     }
 
-    /// Compares the leader's hash of a compaction with those of the other members. Returns the members to mark as
-    /// corrupt, or the single id 0, which means the whole cluster, if they cannot be identified. Returns `None` if the
-    /// comparable hashes are equal, but some members reported none: the caller then continues with the next older hash.
+    /// Compares the hash `local` that the leader `id` computed during a compaction with those of the other members.
+    /// Returns the members to mark as corrupt, which are none if all hashes are equal. If hashes differ and no quorum
+    /// has the same hash, returns the single id 0, which means the whole cluster. Returns `None` if the comparable
+    /// hashes are equal, but some members reported none: the caller then continues with the next older hash.
     pub(crate) fn compare(
         &mut self,
         id: u64,
         local: KeyHash,
         peers: &[PeerHash],
     ) -> Option<Vec<u64>> {
-        // The hashes are `u64` here, because the compiler then reuses the code of other maps.
+        // The hashes are `u64` here, so that the binary needs no further instantiation of `BTreeMap` for `u32` keys.
         let mut by_hash = BTreeMap::from([(local.hash.into(), vec![id])]);
         let mut checked = 0;
         for other in peers {
@@ -205,6 +207,7 @@ impl CompactionHashes {
         if by_hash.len() == 1 {
             return self.record_equal_hashes(local, checked, peers.len()).then(Vec::new);
         }
+        // A majority of the `peers.len() + 1` members, which include the leader.
         let quorum = peers.len().div_ceil(2) + 1;
         Some(corrupt_members(id, local, by_hash, quorum))
     }

@@ -1,4 +1,4 @@
-//! A small replacement for `join_all`, which waits for the responses of several members.
+//! A small replacement for `join_all`, used to wait for the responses of several members.
 
 use futures_util::future::maybe_done;
 use std::future::poll_fn;

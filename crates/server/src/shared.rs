@@ -31,16 +31,19 @@ pub(crate) struct Shared {
     pub config: Config,
     pub dirs: Dirs,
     pub metrics: Arc<Metrics>,
+    /// Generates the ids of requests and leases.
     pub ids: IdGenerator,
+    /// The callbacks of proposals and linearizable reads that wait for their result.
     pub waiters: Waiters,
+    /// Decides whether the apply stage lags so much that new requests are rejected.
     pub apply_lag: ApplyLag,
-    /// The queue of the driver.
+    /// The input queue of the driver, which is the stage that runs raft.
     pub inbox: Inbox,
     /// The queue of the apply stage for requests other than entries.
     pub apply: WakingSender<ApplyRequest>,
     /// The keys, as last applied.
     pub views: mvcc::Views,
-    /// The files of the store. A snapshot that the leader sends replaces the store.
+    /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
     pub reader: RwLock<backend::Reader>,
     pub raft: Arc<PublishedRaftState>,
     /// Index of the last entry that is applied and visible.
@@ -52,7 +55,8 @@ pub(crate) struct Shared {
     pub installed: AtomicU64,
     /// The leader's id; 0 if there is none.
     pub lead: watch::Sender<u64>,
-    /// Whether the keys may differ from those of the other members (`corruption/unchecked.rs`).
+    /// True while the store may contain writes that the other members rejected. The member serves no clients until it
+    /// has compared its keys with theirs (`corruption/unchecked.rs`).
     pub unchecked: watch::Sender<bool>,
     /// Whether the member has published its name and URLs. It serves clients from then on.
     pub published: watch::Sender<bool>,
@@ -122,7 +126,7 @@ pub(crate) struct PublishedRaftState {
 }
 
 impl PublishedRaftState {
-    /// Returns the state of a raft node that starts. Only its commit index is known, from the log.
+    /// Returns the initial state: the commit index from the log, and defaults in all other fields.
     pub(crate) fn of(raw: &RawNode<MemoryStorage>) -> Self {
         let committed = AtomicU64::new(raw.basic_status().hard_state.commit());
         Self { committed, ..Self::default() }
@@ -164,9 +168,9 @@ impl Shared {
         self.raft.term.load(Ordering::Relaxed)
     }
 
+    /// Returns the commit index, which is never lower than the applied index.
     pub(crate) fn committed(&self) -> u64 {
-        // The apply stage can be ahead of this number, because the driver's thread publishes it
-        // later.
+        // The apply stage can be ahead of `raft.committed`, because the driver's thread publishes that index later.
         self.raft.committed.load(Ordering::Acquire).max(self.applied_index())
     }
 

@@ -38,14 +38,13 @@ limits::limit! {
     const LEASE_CHECKPOINT_BATCH: usize = lease::CHECKPOINT_BATCH, least 1;
     /// The shortest time between two checks for expired leases, as in etcd. A lease can remain this much longer.
     const LEASE_EXPIRY_PERIOD: Duration = Duration::from_millis(500), least Duration::from_millis(1);
-    /// Time after its start in which a member can shorten the time until its first election, once it is connected to
-    /// others, as in etcd.
+    /// Time for which `advance_ticks` waits for connections to peers after the start, as in etcd. After that, the first
+    /// election is not accelerated.
     const FIRST_PEERS_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(1);
 }
 
 /// Time until the next batch of revocations after a full one. So at most 16,000 leases per second expire, and most of
-/// the log's capacity remains for clients. (etcd: 1,000 per second, so that a hundred thousand leases take two
-/// minutes.)
+/// the log's capacity remains for clients. (etcd: 1,000 per second, so 100,000 leases take two minutes.)
 const REVOKE_PAUSE: Duration = Duration::from_millis(31);
 
 /// Time for which a removed member continues to run.
@@ -65,7 +64,7 @@ pub(crate) async fn exit_after_removal(server: Server) {
 }
 
 /// Shortens the time until the first election of a member that has found peers. If there is a leader, its heartbeat
-/// arrives before this time has passed. Otherwise, the members elect a leader sooner.
+/// arrives within the remaining ticks. Otherwise, the members elect a leader sooner.
 pub(crate) async fn advance_ticks(server: Server) {
     let config = &server.shared.config;
     let election_ticks = config.election_ticks;
@@ -111,7 +110,7 @@ pub(crate) async fn advance_ticks(server: Server) {
 }
 
 /// Returns the number of members at the start. A new member has not applied the entries that add the members, so it
-/// counts those of the flags.
+/// counts the members in `--initial-cluster`.
 fn initial_member_count(applied: &Cluster, config: &Config) -> usize {
     match applied.members().len() {
         0 => config.initial_cluster.urls.len(),
@@ -119,8 +118,8 @@ fn initial_member_count(applied: &Cluster, config: &Config) -> usize {
     }
 }
 
-/// Compacts the store at intervals if this member leads. Otherwise only records the revisions, for the time when it
-/// leads.
+/// Compacts the store at intervals if this member leads. A follower only records the current revision at intervals, so
+/// that it knows which revision to compact if it becomes the leader.
 pub(crate) async fn compact(server: Server, keep: AutoCompaction) {
     let shared = &server.shared;
     let revision_now = || mvcc::Read::revision(&server.view());
@@ -217,7 +216,7 @@ pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>)
 }
 
 /// Handles the start of a leader's term. If this member is the leader, it starts to measure the time of all leases, and
-/// extends them.
+/// extends each by an election timeout, because clients could not renew during the election.
 pub(crate) fn start_term(shared: &Shared) {
     let extension = shared.config.election_timeout();
     let (leads, now, mut expiry) = (shared.leads(), shared.now(), shared.expiry());
@@ -234,8 +233,8 @@ fn expiry_pause(due: usize) -> Duration {
     if due < LEASE_REVOKE_BATCH.get() { LEASE_EXPIRY_PERIOD.get() } else { REVOKE_PAUSE }
 }
 
-/// Returns the time from now in which no lease expires and no checkpoint is due. A lease that is granted later has at
-/// least the minimum time to live, and its first checkpoint follows after half of it.
+/// Returns the time until the next expiry or checkpoint, but at most half the minimum time to live: a lease that is
+/// granted while the task sleeps can have its first checkpoint that early.
 fn time_to_next_lease(shared: &Shared) -> Duration {
     let time_max = Duration::from_secs(shared.config.min_lease_ttl().unsigned_abs()) / 2;
     let next = shared.expiry().next_timer();
@@ -273,8 +272,8 @@ async fn checkpoint(server: &Server) {
 /// Proposes the checkpoints that are due, as many as fit into an entry. Returns their leases. If there are none, the
 /// waiter is dropped without a result.
 pub(crate) fn submit_checkpoints(shared: &Shared, waiter: Waiter) -> Vec<i64> {
-    // Keep the lock until the checkpoints are submitted. A renewal removes the checkpoint of its lease with an entry,
-    // which must follow the checkpoint in the log.
+    // Keep the lock until the checkpoints are submitted. A renewal proposes an entry that clears the checkpoint of its
+    // lease, and that entry must follow the checkpoint in the log.
     let (_expiry, due) = loop {
         // `due_checkpoints` can return early, so that renewals get the lock before the next call.
         let mut expiry = shared.expiry();
@@ -538,7 +537,7 @@ mod tests {
         assert_eq!(pauses, [500, 500, 31]);
     }
 
-    /// Checks the leases three times after 301 seconds. Returns the number of remaining times that each check records.
+    /// Lets the checkpoint interval (300 s) pass. Returns the number of checkpoints in each of the next three checks.
     fn record_remaining_times(single: &mut SingleMember) -> [usize; 3] {
         single.advance_clock(Duration::from_secs(301));
         [(); 3].map(|()| {
@@ -561,6 +560,7 @@ mod tests {
         let config =
             Config { lease_checkpoints: true, max_request_bytes: 120, ..Config::default() };
         let mut single = with_leases([1000, 2000, 3000], config);
+        // 120 bytes have space for the header (64) and two checkpoints (24 each).
         assert_eq!(record_remaining_times(&mut single), [2, 1, 0]);
     }
 

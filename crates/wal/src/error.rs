@@ -46,7 +46,7 @@ pub enum Error {
         dir: PathBuf,
     },
 
-    /// No segment can contain the entries after the snapshot.
+    /// The directory has no segment that starts at or before the snapshot from which to read.
     #[error("no log segment in {} for snapshot index {index}", dir.display())]
     NoSegment {
         /// The directory.
@@ -93,8 +93,8 @@ pub enum Error {
         found: u64,
     },
 
-    /// The log continues from a later snapshot, which a leader sent. That snapshot replaced the entries after the
-    /// requested one, so the log is of no use without the file of the later snapshot.
+    /// The log continues from a later snapshot, which a leader sent. The later snapshot replaced the entries after the
+    /// requested snapshot, so the log is of no use without the file of the later snapshot.
     #[error(
         "a snapshot at index {snapshot} has replaced the log, so it cannot be read from index {start}"
     )]

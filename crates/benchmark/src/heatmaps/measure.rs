@@ -31,11 +31,13 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
                     let mixed = TxnMixed {
                         key_size: flags.key_size,
                         val_size: *value_size,
+                        // No fixed rate: each client sends its next request after the response.
                         rate: 0.0,
                         total: flags.total,
                         end_key: String::new(),
                         limit: flags.limit,
                         key_space_size: flags.key_space_size,
+                        // Linearizable reads.
                         consistency: Consistency::L,
                         rw_ratio: *ratio,
                     };
@@ -60,6 +62,7 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
 
 /// Compacts the whole history, so that overwritten values do not fill the server.
 async fn compact(client: &Client) -> Result<(), client::Error> {
+    // The key does not matter. Only the revision in the response header is used.
     let revision = client.get(" ").await?.header.map_or(0, |header| header.revision);
     match client.compact(revision).await {
         // There was no write since the last compaction.
@@ -113,6 +116,7 @@ mod tests {
             let address = FakeServer::default().listen().await.to_string();
             let client = Client::connect([address]).unwrap();
             compact(&client).await.unwrap();
+            // The revision is already compacted, which must not be an error.
             compact(&client).await.unwrap();
         });
     }

@@ -12,18 +12,19 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 limits::limit! {
-    /// Pause before a request is repeated whose result is unknown. Connections have longer pauses of their own.
+    /// Pause before a request is repeated. It can be short, because the transport has its own, longer pauses between
+    /// attempts to connect.
     pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(50), least Duration::from_millis(1);
 }
 
-/// Repeats requests until their result is known. Otherwise, a key could remain that the client does not know: if the
+/// Repeats requests until their result is known. Otherwise, the client could own a key without knowing it: if the
 /// response to the creation of a lock's key was lost, other clients would wait for this key until the session ends.
 ///
 /// All requests of locks and elections have the same effect when they are executed twice.
 #[derive(Debug, Clone)]
 pub(super) struct RetryingStore(pub(super) Client);
 
-/// Repeats a call while its result is unknown.
+/// Repeats a call while its result is unknown, or the cluster rejects it temporarily, for example without a leader.
 macro_rules! retry {
     ($call:expr) => {
         loop {

@@ -12,7 +12,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Call {
     endpoint: Arc<str>,
-    /// Counts the call, so that the connection sends pings.
+    /// Counts the call as active until it is dropped. The connection sends keep-alive pings only while it has active
+    /// calls.
     _active: ActiveCall,
     sender: h2::SendStream<Bytes>,
     response: Response,

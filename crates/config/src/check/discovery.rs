@@ -6,7 +6,8 @@ use crate::raw_settings::RawSettings;
 use crate::table::Flag;
 use crate::values::duration;
 
-/// Returns the source of the members, if it is not `--initial-cluster`.
+/// Returns the settings for discovery through DNS SRV records or a discovery service. Returns `None` if neither is
+/// configured, so that the members come from `--initial-cluster`.
 pub(super) fn discovery(raw: &RawSettings) -> Result<Option<Discovery>, ConfigError> {
     let text = |flag| raw.get(flag).to_owned();
     let endpoints = list(raw.get(Flag::DiscoveryEndpoints));

@@ -44,7 +44,8 @@ pub struct Settings {
     pub level: Severity,
     /// The format of the lines.
     pub format: Format,
-    /// Whether a terminal also shows info lines, not only notices and problems.
+    /// Whether a terminal with [`Format::Auto`] shows all lines of `level` and above. Otherwise it shows only notices
+    /// ([`notice`]), warnings and errors. True if the user has set a log level.
     pub is_verbose: bool,
     /// The outputs.
     pub outputs: Vec<Output>,
@@ -86,7 +87,7 @@ pub enum Severity {
     Warn,
     /// Failures.
     Error,
-    /// Compat: a level of etcd that no line has.
+    /// Compat: accepted as a setting because etcd has this level. No line is logged with it.
     Dpanic,
     /// A panic in a thread. The process ends.
     Panic,
@@ -170,7 +171,8 @@ fn started() -> &'static RwLock<State> {
     log
 }
 
-/// Selects JSON for terminals too, if logging has been started.
+/// Switches the initial log on stderr to JSON, even on a terminal, until [`configure`] is called. Does nothing if
+/// logging has not been started.
 pub(crate) fn use_json() {
     if let Some(log) = LOG.get() {
         let mut state = log.write().unwrap_or_else(PoisonError::into_inner);
@@ -204,15 +206,15 @@ pub fn write<'a>(
     emit(&Line { level, caller, message, fields, target: "" });
 }
 
-/// Writes a notice to terminals, for an event that other outputs receive as log lines.
+/// Writes a notice: plain text for the user, which appears only on terminals with [`Format::Auto`]. The caller reports
+/// the same event to the other outputs with ordinary log lines.
 pub fn notice(text: &str) {
     if let Some(log) = LOG.get() {
         log.read().unwrap_or_else(PoisonError::into_inner).write_notice(text);
     }
 }
 
-/// The `tracing` target of warnings about defaults. A terminal shows them only if a log level was
-/// requested.
+/// The `tracing` target of warnings about default settings. A terminal shows them only if the user has set a log level.
 pub const DEFAULTS: &str = "quorate::defaults";
 
 /// Makes a panic in any thread end the process, after a last line in the log. The other threads could not work
@@ -239,8 +241,8 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
 }
 
 fn emit(line: &Line<'_>) {
-    // Do not wait for the lock, as the panicking thread may have it. Without the lock, or if
-    // logging was never started, write to stderr.
+    // Do not wait for the lock, as the panicking thread may hold it. If the lock is not available, or if logging was
+    // never started, write to stderr.
     let state = LOG.get().and_then(|log| log.try_read().ok());
     match state {
         Some(state) => state.write(line),

@@ -1,4 +1,4 @@
-//! The commands that find keys, and restore many of them. etcdctl does not have them.
+//! The commands `ls` and `search`, which find keys, and `undo`, which restores keys. etcdctl does not have them.
 
 use crate::command::Command;
 use crate::commands::{block_on, explore};

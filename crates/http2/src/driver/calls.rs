@@ -1,5 +1,6 @@
-//! Fast calls, which are gRPC calls without a task of their own: passes the requests and messages that the [`Driver`]
-//! receives to the [`Handler`].
+//! Fast calls, which are gRPC calls without a task of their own. The [`Driver`] passes their headers and messages to
+//! the [`Handler`], in the connection's task. Each other request goes to the [`Service`]. In this file, `key`
+//! identifies a stream, and `end` is true if the frame was the client's last on that stream (`END_STREAM`).
 
 use super::{Call, Driver, Service};
 use crate::connection::Connection;
@@ -18,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The state of a fast call.
 pub(super) struct FastCall<H: Handler> {
+    /// The handler's own state for this call.
     pub(super) call: H::Call,
     /// The status with which the call ended. None while the call is open.
     pub(super) code: Option<Code>,
@@ -25,15 +27,18 @@ pub(super) struct FastCall<H: Handler> {
     /// The message of a unary call was received.
     has_message: bool,
     message_reader: MessageReader,
+    /// The state that the driver shares with the call's [`Responder`].
     pub(super) state: Arc<CallState<H::Response>>,
-    /// The number of entries for this call in the driver's `deadlines`.
+    /// The number of entries for this call in the driver's `deadlines`: one for the client's timeout, and one for each
+    /// response message that is sent in parts.
     pub(super) deadlines: u8,
     /// The part of the client's media type after `application/grpc`, such as `+proto`. The response
     /// has the same media type.
     pub(super) subtype: Option<Box<str>>,
     /// Both sides may compress their messages.
     pub(super) compressed: bool,
-    /// Consumed bytes for which the stream's window was not reopened yet.
+    /// Bytes received while the call is paused ([`CallState::is_paused`]). They are added to the stream's receive
+    /// window only when the pause ends, which slows the client down.
     withheld: usize,
 }
 
@@ -184,8 +189,8 @@ where
         }
     }
 
-    /// Ends a call because of an invalid message from the client. The status goes through the
-    /// outbox, so that it follows the responses that the handler has already added.
+    /// Ends a call because of an invalid or missing message from the client. The status goes through the outbox, which
+    /// is the connection's queue of responses, so that it follows the responses that the handler has already added.
     fn fail_call(&mut self, key: Key, status: Status) {
         let fast = fast_call(&mut self.connection, key);
         fast.code = Some(status.code);
@@ -194,8 +199,9 @@ where
 
     /// Ends a call whose deadline has expired, if it is still open.
     ///
-    /// If the response has unsent data, the stream is reset, because a status in the middle of a
-    /// message would look like a broken response. Clients know the reason from their own deadline.
+    /// A fast call normally receives the status `DeadlineExceeded`. The stream of a service call is reset. So is that
+    /// of a fast call whose response has unsent data, because a status in the middle of a message would look like a
+    /// broken response. Clients know the reason from their own deadline.
     pub(super) fn expire(&mut self, key: Key) {
         let status = Status::deadline_exceeded();
         let has_unsent_data = self.connection.has_unsent_data(key);

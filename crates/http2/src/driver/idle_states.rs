@@ -6,8 +6,8 @@ use crate::streams::Key;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of states of ended calls that a connection keeps for new calls. Few clients have more calls at
-    /// once, and more would be idle memory.
+    /// Maximum number of states of ended calls that a connection keeps for new calls. Few clients have more concurrent
+    /// calls, so a higher limit would mostly keep unused memory.
     pub(super) const IDLE_CALL_STATES_MAX: usize = 64, least 1;
 }
 

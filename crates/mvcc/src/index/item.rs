@@ -1,14 +1,16 @@
-//! [`Item`], the index entry of a revision. It has 40 bytes and no pointer.
+//! [`Item`], the index entry of a revision. It occupies 40 bytes and owns no heap memory.
 
 use backend::{Location, RestoredRevision, Revision};
 
 /// The data that the index stores about a revision of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Item {
+    /// The main revision, which is that of the transaction.
     main: i64,
     create: i64,
     version: i64,
-    /// The sub revision shifted left by one. The lowest bit is set for a deletion.
+    /// The sub revision (the position of the change in its transaction), shifted left by one bit. The lowest bit is set
+    /// for a deletion.
     sub_mark: u32,
     location: Location,
 }
@@ -27,7 +29,7 @@ impl Item {
         Self { main: revision.main, create: 0, version: 0, sub_mark, location }
     }
 
-    /// Creates the entry of a revision that was read from a segment's footer at the start.
+    /// Creates the entry of a revision that was read from a segment's footer when the store was opened.
     #[must_use]
     pub fn restored(found: &RestoredRevision<'_>) -> Self {
         match found.tombstone {

@@ -1,7 +1,8 @@
-//! The nodes of the index above the leaves, and changes of the tree: splitting, joining and removing nodes.
+//! The inner nodes of the index, which is a copy-on-write B+ tree, and changes of the tree: splitting, joining and
+//! removing nodes.
 //!
-//! Before a change, `Arc::make_mut` copies each node from the root to the changed leaf that a reader uses. The other
-//! nodes are changed in place.
+//! Before a change, `Arc::make_mut` copies those nodes on the path from the root to the leaf that a reader also uses.
+//! The other nodes are changed in place. A key is *live* at a revision if it exists and is not deleted.
 
 use super::item::Item;
 use super::keys::Keys;
@@ -9,8 +10,8 @@ use super::leaf::{Delta, Leaf, i64_of};
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of children of a node of the index. A write copies the whole node if a reader uses it; fewer make
-    /// the tree deeper.
+    /// Maximum number of children of a node of the index. A write copies the whole node if a reader uses it; a lower
+    /// limit would make the tree deeper.
     pub(crate) const NODE_CHILDREN_MAX: usize = 32, least 3;
     /// Maximum size in bytes of the keys in a node of the index, unless it has at most three children. A write copies
     /// the whole node if a reader uses it.
@@ -36,7 +37,7 @@ pub(crate) struct Child {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inner {
     /// The separators between the children. Separator `i` is greater than all keys of child `i`, and not greater than
-    /// any key of child `i + 1`.
+    /// any key of child `i + 1`. `Keys` stores a number with each key, which is unused here and always 0.
     seps: Keys,
     children: Vec<Child>,
 }
@@ -85,8 +86,8 @@ impl Child {
         }
     }
 
-    /// Appends a revision to the history of `key`. `is_last` is true if this is the last subtree of the tree. Returns
-    /// the new right node if this one was split.
+    /// Appends a revision to the history of `key`. `is_last` is true if this is the rightmost subtree of the tree.
+    /// Returns the change of the counters, and the new right node if this node was split.
     pub(crate) fn push(&mut self, key: &[u8], item: Item, is_last: bool) -> (Delta, Option<Split>) {
         self.newest = self.newest.max(item.main());
         let (delta, split) = match &mut self.node {
@@ -104,7 +105,7 @@ impl Child {
         (delta, split)
     }
 
-    /// Removes the revisions of `key` that a compaction at `main` makes unused.
+    /// Removes the revisions of `key` that a compaction at revision `main` makes unused, and passes each to `dropped`.
     pub(crate) fn prune(
         &mut self,
         key: &[u8],
@@ -192,6 +193,7 @@ impl Inner {
         if let [only] = &*self.children { Some(only) } else { None }
     }
 
+    /// Returns true if both nodes together fill at most three quarters of a node, which leaves space for new children.
     fn fits(&self, other: &Self) -> bool {
         self.children.len() + other.children.len() <= NODE_CHILDREN_MAX.get() * 3 / 4
     }
@@ -211,6 +213,7 @@ impl Inner {
 
     fn split(&mut self, is_last: bool) -> Split {
         let len = self.children.len();
+        // At the right edge of the tree, move only two children, so that keys in ascending order fill their nodes.
         let index = if is_last { len - 2 } else { len / 2 };
         let children = self.children.split_off(index);
         let seps = self.seps.split_off(index);

@@ -55,7 +55,7 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
     }
 }
 
-/// Requests the stream. Errors are texts for the log, because the reader always tries again.
+/// Requests the stream. Errors are only texts for the log, because `read_streams` retries after every kind of error.
 async fn dial(
     peer: &PeerState,
     kind: StreamKind,
@@ -70,6 +70,7 @@ async fn dial(
     request.headers_mut().insert(HOST, url.host_header());
     let mut exchange = connection::send(&peer.settings, url, request).await.map_err(|error| {
         if error.is_refused() {
+            // The peer's process has probably stopped.
             peer.raft.report_gone(peer.id);
         }
         error_text(&error)
@@ -124,6 +125,7 @@ async fn read(
         buffer.extend_from_slice(data);
         loop {
             match decoder.decode(&mut buffer) {
+                // A link heartbeat only keeps the stream from timing out, and is not a message for raft.
                 Ok(Some(message)) if is_link_heartbeat(&message) => {}
                 Ok(Some(message)) => raft_queues.push(message),
                 Ok(None) => break,
@@ -172,12 +174,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_ends_at_invalid_data_and_at_the_end_of_the_response() {
-        // A heartbeat of the connection, and a frame of an unknown kind.
+        // One chunk of two bytes: a link heartbeat (0), and a frame of an unknown kind (9).
         let invalid = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                        2\r\n\0\x09\r\n";
         let ended = read_response(StreamKind::Append, invalid).await;
         assert_eq!(ended, ("stream holds a frame of unknown kind 9".to_owned(), 0));
-        // The length of a message, a heartbeat from member 2 to member 1, and trailers.
+        // One chunk with a length of eight bytes and a raft heartbeat from member 2 to member 1, and then trailers.
         let complete = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                         e\r\n\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02\r\n0\r\nX-Trailer: 1\r\n\r\n";
         let ended = read_response(StreamKind::Message, complete).await;
@@ -186,6 +188,7 @@ mod tests {
 
     #[tokio::test]
     async fn messages_are_received_wherever_their_data_is_divided() {
+        // Each has a length of eight bytes before it. The message is a raft heartbeat from member 2 to member 1.
         let (message, link_heartbeat) =
             ("\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02", "\0\0\0\0\0\0\0\x02\x08\x08");
         let data = [message, message, link_heartbeat, message, message].concat();
@@ -225,7 +228,7 @@ mod tests {
         member.update_urls(vec![first, second.clone()]);
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
-        // This is before the second attempt.
+        // Stop after the first attempt, before a second one could change the URL again.
         timeout(REDIAL_INTERVAL.get() / 2, reading).await.expect_err("it never ends");
         assert_eq!(member.pick_url(), Some(second));
     }

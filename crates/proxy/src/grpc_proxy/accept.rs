@@ -47,6 +47,7 @@ pub(super) async fn serve(mut stream: Stream, proxy: Arc<Proxy>, port: Port) -> 
     let first_bytes = timeout(PROXY_OPENING_TIMEOUT.get(), read_preface(&mut stream));
     let first_bytes = first_bytes.await.map_err(|_| io::ErrorKind::TimedOut)??;
     let is_http2 = first_bytes == PREFACE[..];
+    // The HTTP server must read the bytes again that `read_preface` has consumed.
     let stream = Rewound::new(first_bytes, stream);
     if !is_http2 {
         return http::serve(stream, proxy, port).await.map_err(io::Error::other);

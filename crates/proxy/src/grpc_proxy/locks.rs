@@ -1,7 +1,9 @@
 //! etcd's lock and election services, restricted to the namespace of the proxy.
 //!
-//! etcd's proxy ignores its namespace for these services. A client then receives the key of its lock but
-//! cannot find that key, and it can read keys outside its namespace, as the leader of an election.
+//! etcd's proxy ignores its namespace for these services, which has two effects. A client receives the key of its lock,
+//! but cannot read that key through the proxy. And it can read keys outside its namespace, by requesting the leader of
+//! an election with their prefix as its name. So this proxy adds its prefix to the names and keys in requests, and
+//! removes it from responses.
 
 use super::call::{self, Sent, member_gone};
 use super::members::Members;
@@ -33,6 +35,7 @@ pub(super) fn unknown_method(path: &str) -> Status {
 pub(super) struct Call<'a> {
     pub(super) members: &'a Members,
     pub(super) request: Request<RecvStream>,
+    /// Sends the response to the client.
     pub(super) to: SendResponse<Bytes>,
 }
 
@@ -105,7 +108,7 @@ impl Call<'_> {
         }
     }
 
-    /// Converts the request, and each message of the response.
+    /// Forwards the call, and converts its request (`Q`) and each message of its response (`A`).
     async fn forward_converted<Q, A>(
         self,
         convert_request: impl Fn(&mut Q),
@@ -128,12 +131,13 @@ impl Call<'_> {
             Err(status) => return messages::respond(to, Err(status)).await,
         };
         convert_request(&mut message);
+        // `false`: the headers do not end the stream, because the message follows.
         let sent = call::send(members, head, false).await;
         let Sent { response, mut body, call: _call } = match sent {
             Ok(sent) => sent,
             Err(status) => return messages::reject(&mut to, &status),
         };
-        // If the member disconnects, the response is an error.
+        // An error can be ignored here: if the member has disconnected, `response` fails below.
         drop(body.send_data(frame(&message), true));
         let response = tokio::select! {
             response = response => response,
@@ -150,6 +154,7 @@ impl Call<'_> {
         let Ok(mut stream) = to.send_response(Response::from_parts(head, ()), is_end_stream) else {
             return;
         };
+        // A response with only headers already contains the status.
         if is_end_stream {
             return;
         }

@@ -1,8 +1,8 @@
 //! Quorums: decide whether an index is committed and whether an election is won.
 //!
-//! A [`MajorityConfig`] needs more than half of its voters; a [`JointConfig`] (raft section 6) needs a majority of both
-//! of its sets. This module has no access to logs and elections: callers pass functions that return acknowledged
-//! indexes and votes.
+//! A [`MajorityConfig`] needs more than half of its voters; a [`JointConfig`] (section 6 of the raft paper) needs a
+//! majority of both of its sets. This module has no access to logs and elections: callers pass functions that return
+//! acknowledged indexes and votes.
 
 mod joint;
 mod majority;

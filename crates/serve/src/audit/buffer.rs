@@ -3,9 +3,10 @@
 //!
 //! Invariants:
 //! - adding a line never waits for the disk;
-//! - while the file cannot be written, the memory is limited. Lines above the limit are counted, and the next line that
-//!   can be added is preceded by their number. If changes are rejected instead, their lines are never lost: only the
-//!   changes in progress add lines, and they are few.
+//! - while the file cannot be written, the memory is limited. Lines above the limit are dropped and counted, and a line
+//!   with their number precedes the next line that is added. With `--audit-log-on-error=reject`, the member rejects new
+//!   changes (requests that write) while lines cannot be written. Lines of changes are then added even above the limit:
+//!   only the few changes that are already in progress can add them.
 
 use crate::audit::line::{Fields, LineStart};
 use grpc::{Code, Status};
@@ -28,7 +29,7 @@ pub(super) struct Buffer {
     state: Mutex<State>,
     /// Notified when lines must be written.
     changed: Condvar,
-    /// Whether changes are rejected while the lines cannot be written.
+    /// Whether changes are rejected while the lines cannot be written (`--audit-log-on-error=reject`).
     rejects_on_error: bool,
     /// Whether changes are rejected now.
     is_rejecting: AtomicBool,
@@ -40,10 +41,11 @@ pub(super) struct Buffer {
 struct State {
     /// Complete lines.
     lines: Vec<u8>,
+    /// Formats the fields with which each line starts: the time and the member.
     line_start: LineStart,
     /// The number of lines that were lost since the last line was added.
     lost: u64,
-    /// The reason why the file cannot be written.
+    /// The error of the last write; `None` if it succeeded.
     error: Option<String>,
     is_closed: bool,
 }
@@ -64,7 +66,7 @@ impl State {
     /// write them now.
     fn remaining_time(&self, waited: Duration) -> Option<Duration> {
         let is_half_full = self.lines.len() >= AUDIT_BUFFER_BYTES_MAX.get() / 2;
-        // After an error, more lines are no reason to try again earlier.
+        // A half-full buffer is written at once, except after a failed write: a retry waits for the full period.
         if self.is_closed || (is_half_full && self.error.is_none()) {
             return None;
         }
@@ -72,10 +74,12 @@ impl State {
     }
 }
 
-/// The importance of a line, which decides whether it can be lost if the buffer is full and changes are rejected.
+/// The importance of a line, which decides whether a full buffer drops it if `rejects_on_error` is set. Without that
+/// setting, a full buffer drops every line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Importance {
-    /// A start, a stop, or a change that has or may have taken effect. Never lost while changes are rejected.
+    /// The start or stop of the member, or a change that has or may have taken effect. Never dropped if
+    /// `rejects_on_error` is set.
     High,
     /// Any other line.
     Low,
@@ -123,6 +127,7 @@ impl Buffer {
             });
         }
         state.add_line(fill);
+        // Wake the writer for the first line, which starts the write period, and when the buffer becomes half full.
         if old_len == 0 || (old_len < max / 2 && state.lines.len() >= max / 2) {
             self.changed.notify_one();
         }
@@ -146,8 +151,9 @@ impl Buffer {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Waits until lines must be written, and moves them to `lines`, unless it still contains lines of a failed write.
-    /// Returns false if the buffer is closed and there are no more lines.
+    /// Waits until lines must be written, and moves them to `lines`. If `lines` still contains the rest of a failed
+    /// write, only waits until the retry is due, and leaves newer lines in the buffer. Returns false if the buffer is
+    /// closed and there are no more lines.
     pub(super) fn take(&self, lines: &mut Vec<u8>) -> bool {
         let mut state = self.lock();
         if lines.is_empty() {
@@ -186,7 +192,7 @@ impl Buffer {
         self.is_rejecting.store(is_rejecting, Ordering::Relaxed);
     }
 
-    /// Adds the last line, and ignores all later ones.
+    /// Adds the `stop` line. Lines that are added later are ignored.
     pub(super) fn close(&self) {
         let mut state = self.lock();
         if !state.is_closed {
@@ -222,7 +228,7 @@ mod tests {
         });
     }
 
-    /// Returns the numbers of the lines, and the negative numbers of lost lines.
+    /// Empties the buffer, and returns the field `n` of each line. A line that reports k lost lines appears as -k.
     fn numbers(buffer: &Buffer) -> Vec<i64> {
         let lines = buffer.take_now();
         let parse = |line: &[u8]| -> Value { serde_json::from_slice(line).expect("JSON") };

@@ -2,7 +2,8 @@
 //! do not go through the log.
 //!
 //! A read that does not have to wait is executed by the thread that has received the request. A task is started only
-//! for a read that must wait: for the read index, for memory, or for the user of a new token.
+//! for a read that must wait: for the read index, for memory, or to find the user of a token that the member does not
+//! know yet.
 
 use crate::caller::Caller;
 use crate::grpc::resources::Resources;
@@ -20,14 +21,16 @@ pub(super) trait Read: Send + 'static {
 
     fn timer(&mut self) -> &mut ReadTimer;
 
-    /// Makes all steps that may wait. If the future is dropped before it completes, this is called again.
+    /// Does the work that may wait, such as identifying the user. Must be safe to repeat: `Resources::read` polls the
+    /// future once, and if it is not ready, drops it and calls this function again in a task.
     fn prepare(
         &mut self,
         resources: &Resources,
         caller: &Caller,
     ) -> impl Future<Output = Result<Self::Prepared, Status>> + Send;
 
-    /// Reads the applied state, and calls `done` on any thread.
+    /// Reads the applied state, and calls `done` with the result, possibly on another thread. `prepared` is an error if
+    /// `prepare` or the wait for the read index has failed.
     fn execute(
         self,
         resources: &Resources,
@@ -73,8 +76,8 @@ impl Resources {
         let server = self.server.clone();
         server.confirm(Box::new(move |outcome| {
             let runtime = self.runtime.clone();
-            // This callback runs in the thread that notifies all waiting reads, so it must not read
-            // here.
+            // This callback runs in the thread that notifies all waiting reads. Reading here would delay the other
+            // reads, so a task does it.
             runtime.spawn(boxed(async move {
                 let prepared = match outcome.answer {
                     Ok(_) => {

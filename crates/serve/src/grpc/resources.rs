@@ -19,14 +19,16 @@ use usage::Usage;
 #[derive(Clone)]
 pub(crate) struct Resources {
     pub(super) server: Server,
+    /// Limits the memory of all large responses together.
     budget: Budget,
+    /// Creates the `ResponseHeader` of responses.
     pub(super) headers: Headers,
     /// Limits the number of large reads that run at the same time.
     pub(super) turns: Turns,
     pub(super) runtime: Handle,
     /// Counts requests by client, prefix and user.
     pub(crate) usage: Usage,
-    /// The state for the requests of the service Usage, which read the statistics in `usage`.
+    /// The state for requests to Quorate's gRPC service `Usage`, which read the statistics in `usage`.
     pub(super) usage_requests: Arc<UsageRequests>,
     /// Requests that read or write keys are logged if they take longer than this.
     slow_request_threshold: Duration,
@@ -59,8 +61,8 @@ impl Resources {
         }
     }
 
-    /// Returns resources for the requests that a single call consists of. Slow ones are not logged, because the log has
-    /// a line for the call.
+    /// Returns resources for the requests that the server makes itself to execute a client's call, such as the
+    /// transactions of an undo. These requests are never logged as slow, because the client did not send them.
     pub(super) fn for_inner_requests(&self) -> Self {
         Self { slow_request_threshold: Duration::MAX, ..self.clone() }
     }
@@ -94,7 +96,8 @@ impl Resources {
         Ok((Some(share), identity))
     }
 
-    /// Reserves memory for a response of `bytes` bytes, unless it is small.
+    /// Reserves memory for a response of `bytes` bytes, and waits if the budget is exhausted. Returns `None` for a
+    /// small response, which needs no reservation.
     pub(crate) async fn reserve(
         &self,
         bytes: u64,
@@ -137,7 +140,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// The user still has the permission, so the request must not fail.
+    /// A role is added while a request waits for memory, which makes the identity from before the wait outdated. The
+    /// user still has the permission, so `prepare` must return an identity that passes the check.
     #[tokio::test]
     async fn users_may_change_while_a_response_waits_for_memory() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);

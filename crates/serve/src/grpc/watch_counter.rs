@@ -1,4 +1,5 @@
-//! Counts the watchers and the events of a watch stream (crate `usage`).
+//! Counts the watchers and the events of a watch stream, for the statistics by client, key prefix and user (crate
+//! `usage`).
 
 use crate::budget::Connection;
 use crate::caller::Caller;
@@ -51,8 +52,10 @@ fn event_prefix(event: &WatchEvent) -> &[u8] {
     prefix::of_key(key(&event.record))
 }
 
-/// Returns the key of an encoded `mvccpb.KeyValue`. It is the first field.
+/// Returns the key of an encoded `mvccpb.KeyValue`. It is the first field. An empty key is not encoded, so the result
+/// is empty if the record starts with another field.
 fn key(mut record: &[u8]) -> &[u8] {
+    // The protobuf tag of the key: field 1, wire type 2 (length-delimited).
     const KEY: u8 = 1 << 3 | 2;
     if record.split_off_first() != Some(&KEY) {
         return &[];

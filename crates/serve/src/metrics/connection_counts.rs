@@ -1,8 +1,9 @@
-//! The counts of one connection for its fast calls.
+//! The counters of one connection for its fast calls: the frequent gRPC methods, which `fast_calls/` handles in the
+//! connection's task. These methods have the indexes below `FAST_METHODS`.
 //!
-//! Invariant: only the connection's task writes them. So an increment is a load and a store,
-//! without contention between processors. A request for the metrics page reads the counts of all
-//! open connections. When a connection is closed, its counts are added to a total ([`Totals`]).
+//! Invariant: only the connection's task writes the counters. So an increment is a load and a store, without contention
+//! between processors. A request for the metrics page reads the counts of all open connections. When a connection is
+//! closed, its counts are added to a total ([`Totals`]).
 
 use crate::methods::{FAST_METHODS, Method};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -48,8 +49,8 @@ struct MethodCounters {
 }
 
 impl ConnectionCounts {
-    /// Counts a request of a client with this API version. If the first request of the connection
-    /// had another version, returns false and does not count the request.
+    /// Counts a request of a client with this API version. If the first request of the connection had another version,
+    /// returns false and does not count the request; the caller then uses the counters that all connections share.
     pub(super) fn count_request(&self, method: Method, version: VersionId) -> bool {
         let version_number = version.0 as u64 + 1;
         match self.version.load(Ordering::Relaxed) {
@@ -102,7 +103,7 @@ pub(super) struct Totals {
     pub methods: [MethodTotals; FAST_METHODS],
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// Unary calls and streams, by the API version of their clients.
+    /// The numbers of `[unary calls, streaming calls]`, indexed by the [`VersionId`] of their clients.
     versions: Vec<[u64; 2]>,
 }
 

@@ -20,9 +20,9 @@ use wal::snap::Snapshotter;
 const RETRY: Duration = Duration::from_millis(50);
 
 limits::limit! {
-    /// Bytes of entries since the last snapshot of the log after which the next one is made, however few the entries
-    /// are: they stay in memory until then. With less, a load of large values causes a sync of the store several times a
-    /// second.
+    /// A snapshot is due once more than this many bytes of entries were applied since the last snapshot, even if
+    /// `--snapshot-count` is not reached. This limits memory, because entries stay in memory until a snapshot. With a
+    /// lower limit, a load of large values would cause a sync of the store several times a second.
     const SNAPSHOT_LOG_BYTES: u64 = 32 << 20, least 1;
 }
 
@@ -41,12 +41,13 @@ pub(crate) struct SavedSnapshot {
     pub record: raftpb::wal::Snapshot,
     /// Once the record is in the log, segments that only have entries up to this index may be deleted.
     pub lock_to: u64,
+    /// The value of `Shared::applied_bytes` at the snapshot's index.
     applied_bytes: u64,
 }
 
-/// Returns true if the next snapshot is due, after all entries up to `applied` are applied. A snapshot that the leader has
-/// sent counts as the last one: a second snapshot with the same index would first truncate its file, which a restart
-/// needs.
+/// Returns true if the next snapshot is due at the applied index `applied`. A snapshot received from the leader also
+/// counts as the last snapshot. Otherwise this member could write a snapshot with the same index and file name, and so
+/// truncate a file that a restart needs.
 pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
     let LastSnapshot { index, applied_bytes, .. } = &shared.last_snapshot;
     let last = index.load(Ordering::Relaxed).max(shared.installed.load(Ordering::Acquire));
@@ -56,22 +57,23 @@ pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
         || (bytes > SNAPSHOT_LOG_BYTES.get() && applied > last)
 }
 
-/// Wakes [`SnapshotTask`] if it has work, after all entries up to `applied` are applied.
+/// Wakes [`SnapshotTask`] if a snapshot is due at the applied index `applied`.
 pub(crate) fn notify_if_due(shared: &Shared, applied: u64) {
     if is_due(shared, applied) {
         shared.last_snapshot.next_due.notify_one();
     }
 }
 
-/// Makes a snapshot due once the present batch is applied, as if its entries were large.
+/// Makes a snapshot due once the current batch of entries is applied, by adding more than `SNAPSHOT_LOG_BYTES` to the
+/// count of applied bytes.
 pub(crate) fn request_snapshot(shared: &Shared) {
     shared.applied_bytes.fetch_add(SNAPSHOT_LOG_BYTES.get() + 1, Ordering::Relaxed);
 }
 
 impl SnapshotWriter {
-    /// Writes the snapshot file. Returns `None` if it is too early: the store, which is synced up to `synced`, must
-    /// contain all entries up to the snapshot, and the member must have applied them since its start. After a start,
-    /// the store can already contain entries that raft has yet to return.
+    /// Writes the snapshot file. Returns `None` if it is too early: both `synced`, the index up to which the store is
+    /// synced, and the member's applied index must have reached the snapshot's index. The second condition matters
+    /// after a restart, when the store can already contain entries that raft has yet to return for applying.
     pub(crate) fn save(
         &self,
         state: &SnapshotState,
@@ -109,7 +111,8 @@ impl SnapshotWriter {
     pub(crate) fn purge(&self) -> Result<(), Fatal> {
         let (dirs, config) = (&self.shared.dirs, &self.shared.config);
         self.snapshotter.purge(config.max_snapshots)?;
-        // Snapshots that were received before the last one are installed, so their databases are not needed.
+        // A database that a leader sent for an index below this member's last snapshot is no longer needed, because the
+        // store already contains that state.
         let last = self.shared.last_snapshot.index.load(Ordering::Relaxed);
         self.snapshotter.release_snap_dbs(last)?;
         wal::purge(&*dirs.fs, &dirs.wal, config.max_wals)?;
@@ -162,7 +165,7 @@ impl SnapshotTask {
     async fn purge(&self) {
         let snapshot_writer = self.snapshot_writer.clone();
         if let Err(error) = run_blocking(move || snapshot_writer.purge()).await {
-            // The remaining files have no effect.
+            // The remaining files only use disk space, and the next snapshot tries to remove them again.
             let error = &error as &dyn std::error::Error;
             tracing::error!(error, "failed to remove unused files");
         }
@@ -223,6 +226,7 @@ mod tests {
             shared.applied_bytes.store(bytes, Ordering::Relaxed);
             is_due(shared, last + entries)
         };
+        // The arguments are the entries and the bytes since the last snapshot. One of them must exceed its limit.
         assert_eq!([is_due(7, 100), is_due(8, 0), is_due(1, 101)], [false, true, true]);
         assert!(!is_due(0, 101), "there is nothing new");
         // A snapshot that the leader has sent must not be written again.
@@ -230,7 +234,7 @@ mod tests {
         installed.store(last + 100, Ordering::Release);
         assert_eq!([is_due(107, 0), is_due(100, 101), is_due(108, 0)], [false, false, true]);
         installed.store(0, Ordering::Release);
-        // One entry with more bytes is enough, and the next snapshot needs as many again.
+        // One entry above the byte limit causes a snapshot. A small entry after it does not.
         assert_snapshots_made(&mut single, "large", 1);
         assert_snapshots_made(&mut single, "", 0);
     }
@@ -292,7 +296,8 @@ mod tests {
         server.stop().await;
     }
 
-    /// Puts a value of about a hundred bytes or none. Checks how many snapshots were made.
+    /// Resets the count of bytes since the last snapshot, and puts `value` repeated 20 times. Checks that this causes
+    /// `made` snapshots (0 or 1).
     fn assert_snapshots_made(single: &mut SingleMember, value: &str, made: u64) {
         let shared = Arc::clone(single.member.shared());
         let last = &shared.last_snapshot;

@@ -1,5 +1,5 @@
-//! [`Shards`]: a map of tokens in several parts. Each part has its own lock, so that concurrent lookups seldom wait for
-//! each other.
+//! [`Shards`]: a collection of authentication tokens that is split into shards. Each shard has its own lock, so that
+//! concurrent lookups seldom wait for each other.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -17,15 +17,15 @@ impl<T: Default> Default for Shards<T> {
 }
 
 impl<T> Shards<T> {
-    /// Locks the part for a token. `random` are some of its random bytes. `None` is for tokens that are too short,
-    /// which all belong to the same part.
+    /// Locks the shard of a token. `random` is eight bytes from the random part of the token, and selects the shard.
+    /// The caller passes `None` for a token that is too short; all such tokens belong to the same shard.
     pub(super) fn lock(&self, random: Option<[u8; 8]>) -> MutexGuard<'_, T> {
         let mixed = u64::from_le_bytes(random.unwrap_or_default()).wrapping_mul(MULTIPLIER);
         let shard = usize::from(mixed.to_be_bytes()[0]) % SHARDS;
         self.0[shard].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks all parts, one after the other.
+    /// Returns an iterator that locks each shard when it yields the shard.
     pub(super) fn all(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
         self.0.iter().map(|part| part.lock().unwrap_or_else(PoisonError::into_inner))
     }

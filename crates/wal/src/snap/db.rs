@@ -20,8 +20,8 @@ static TRANSFERS: AtomicU64 = AtomicU64::new(0);
 static RENAME: Mutex<()> = Mutex::new(());
 
 impl Snapshotter {
-    /// Receives the database of the snapshot at `index` from `reader`, and returns its size in bytes. An existing file
-    /// is kept.
+    /// Receives the database of the snapshot at `index` from `reader`, and returns its size in bytes. If the database
+    /// for `index` already exists, it is kept, and the received copy is discarded.
     ///
     /// # Errors
     /// [`Error::Receive`] if the reader fails, and [`Error::Disk`]. The temporary file is removed if possible.
@@ -32,8 +32,8 @@ impl Snapshotter {
         let saved = self.receive(reader, &temporary, index).and_then(|bytes| {
             let _lock = RENAME.lock().unwrap_or_else(PoisonError::into_inner);
             if self.fs.exists(&path)? {
-                // The rename of that file may have failed, or been interrupted, before it synced
-                // the directory.
+                // The earlier rename that created the existing file may have failed, or been interrupted, before it
+                // synced the directory.
                 self.fs.sync_dir(&self.dir)?;
             } else {
                 self.fs.rename(&temporary, &path)?;
@@ -75,7 +75,8 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Removes a database. Its space is freed in steps, so that syncs of the log do not wait.
+    /// Removes a database. The open handle lets `free` release the space in steps. Releasing a large file at once would
+    /// delay syncs of the log.
     fn remove_database(&self, path: &Path) -> Result<()> {
         let file = self.fs.open(path, OpenMode::Read)?;
         self.fs.remove(path)?;
@@ -104,7 +105,7 @@ impl Snapshotter {
 }
 
 limits::limit! {
-    /// Bytes of a received database that are written at once. More would only need more memory.
+    /// Bytes of a received database that are written at once. A higher limit would only use more memory.
     const DATABASE_COPY_BYTES: usize = 256 << 10, least 1;
 }
 
@@ -127,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_failed_operation_leaves_no_temporary_database() {
-        // Each operation fails once, up to the sync of the directory.
+        // In run `nth`, the `nth` file operation fails. The loop ends with the first run that saves the database.
         for nth in 1.. {
             let fs = Arc::new(MemFs::new());
             fs.create_dir_all(Path::new("/snap")).unwrap();
@@ -165,7 +166,8 @@ mod tests {
 
     #[test]
     fn two_receptions_at_once_do_not_mix_their_bytes() {
-        /// Receives another database after the first half of this one, whose parts are in reverse order.
+        /// A reader that returns its parts, starting at the end of the list. Before the last part, it saves another
+        /// database with the same index, as a second leader would.
         struct Interleaved<'a>(&'a Snapshotter, Vec<&'a [u8]>);
         impl Read for Interleaved<'_> {
             fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {

@@ -1,4 +1,5 @@
-//! Tests with messages that arrive in different parts than they were sent, and with incomplete messages.
+//! Tests the reading of gRPC responses: statuses, messages that are split across HTTP/2 frames, and incomplete
+//! responses.
 
 use super::*;
 use crate::Snapshot;
@@ -32,7 +33,7 @@ fn finish(stream: &mut SendStream<Bytes>) {
     stream.send_trailers(trailers).expect("the client reads");
 }
 
-/// Returns the values of all messages, and the error after them.
+/// Reads the whole response. Returns the `blob` of each message, and the error that ended the response, if any.
 async fn read(mut snapshot: Snapshot) -> (Vec<Bytes>, Option<Error>) {
     let mut blobs = Vec::new();
     loop {
@@ -79,6 +80,8 @@ async fn an_incomplete_response_is_an_error() {
     let blob = Bytes::from_static(b"1234");
     let message = encode(&SnapshotResponse { blob, ..Default::default() }).expect("it is short");
     let two = [&message[..], &message].concat();
+    // The columns are the body, whether trailers with a status follow, the number of messages read, and the error. A
+    // message starts with five bytes: the compressed flag and the length.
     for (bytes, has_status, messages, expected) in [
         (&two[..], true, 2, None),
         (&two[..], false, 2, Some("the answer ends without a status")),
@@ -107,7 +110,8 @@ async fn an_incomplete_response_is_an_error() {
     }
 }
 
-/// A server could announce 4 GiB and send nothing.
+/// The reader reserves at most `RESPONSE_RESERVE_BYTES` for a message in advance, because a server could announce a
+/// length of 4 GiB and send nothing.
 #[tokio::test(start_paused = true)]
 async fn memory_for_an_announced_message_is_limited() {
     let _limit = RESPONSE_RESERVE_BYTES.set(500);

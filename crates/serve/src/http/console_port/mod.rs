@@ -1,9 +1,11 @@
-//! The port of the console in the browser (`crates/console`): its files, and the calls of its script.
+//! The port of the web console (`crates/console`). It serves the console's static files, and the API calls that the
+//! console's script sends from the browser.
 //!
 //! A call is a request to the JSON gateway, with the same checks as on the client port. Three rules differ:
 //!
 //! - Only the console's own pages can send calls (`console::Rules`).
-//! - Only a token identifies the user. Browsers add cookies and client certificates to requests of other sites as well.
+//! - Only a token identifies the user. Cookies and client certificates are ignored, because a browser also adds them to
+//!   requests that another site sends to this port.
 //! - A call can name another member of the cluster (`remote.rs`), because browsers only reach this port.
 
 mod remote;
@@ -27,7 +29,8 @@ pub(crate) struct ConsolePort {
     grpc: GrpcService,
     /// The checks of host names, and that a call comes from the console's own pages.
     rules: Rules,
-    /// Whether the port is closed while authentication is disabled.
+    /// Whether all requests are rejected while authentication is disabled. True if other machines can reach the port,
+    /// unless `--console-allow-without-auth` is set.
     requires_auth: bool,
     /// The TLS options of the client ports, for connections to other members.
     tls: TlsOptions,

@@ -18,7 +18,7 @@ impl Deadline {
     /// Reads the header of a request that has just arrived.
     ///
     /// # Errors
-    /// The header is not a number with a unit, or the time is already over.
+    /// The header is not a number with a unit, or the number is negative, which counts as an expired deadline.
     pub(super) fn read(headers: &HeaderMap) -> Result<Self, Status> {
         let Some(value) = headers.get(HEADER).filter(|value| !value.is_empty()) else {
             return Ok(Self(None));
@@ -52,10 +52,11 @@ enum Timeout {
     /// Compat: 0 means no limit.
     Unlimited,
     After(Duration),
+    /// The number is negative.
     Expired,
 }
 
-/// Parses a number with the unit `H`, `M`, `S`, `m`, `u` or `n`.
+/// Parses a number with the unit `H`, `M`, `S`, `m`, `u` or `n` (hours down to nanoseconds).
 fn parse(text: &str) -> Option<Timeout> {
     let unit = http2::timeout_unit(*text.as_bytes().last()?)?;
     let number: i64 = text[..text.len() - 1].parse().ok()?;
@@ -73,7 +74,7 @@ fn parse(text: &str) -> Option<Timeout> {
 mod tests {
     use super::*;
 
-    /// Like in etcd's gateway, except for numbers that overflow there.
+    /// The results equal those of etcd's gateway, except that a timeout that overflows there saturates here.
     #[test]
     fn timeouts_are_parsed() {
         let after = |millis| Some(Timeout::After(Duration::from_millis(millis)));

@@ -1,13 +1,15 @@
-//! The promotion of a learner with `--initial-cluster-state auto`.
+//! With `--initial-cluster-state auto`, a member that has joined as a learner requests its own promotion to a voter.
 
 use crate::{Error, Server};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Time until the next attempt. The leader waits two seconds for a learner that lags.
+/// Pause after a failed attempt. The attempt itself can take longer: the leader waits up to two seconds for a lagging
+/// learner before it rejects the promotion.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Promotes this member if it is a learner, as soon as it has nearly the whole log.
+/// Requests the promotion of this member until it is no longer a learner, or stops. The leader accepts the request once
+/// the learner has nearly the whole log.
 pub(crate) async fn promote_itself(server: Server) {
     if !server.ready().await {
         return;

@@ -1,4 +1,5 @@
-//! Determines when a member without peers needs no ticks, so that an idle one does not wake up ten times per second.
+//! Determines when a member without peers needs no raft ticks. Otherwise, an idle member would wake up for each tick,
+//! by default ten times per second.
 
 use super::Driver;
 
