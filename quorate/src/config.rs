@@ -1,4 +1,5 @@
-//! The settings of a member inside a program. They are those of the server, with the names of its flags.
+//! The settings of a member that is embedded in another program. Each setting is a flag of the standalone server, and
+//! has the same name.
 
 use serve::config::{
     Action, ConfigError, Flag, FlagError, ServerSettings, check, parse, redact_args,
@@ -65,14 +66,14 @@ impl Config {
         self.set("name", name)
     }
 
-    /// Accepts clients at this URL, and advertises it to them. If the two URLs must differ, set `listen-client-urls`
-    /// and `advertise-client-urls`.
+    /// Accepts clients at this URL, and advertises it to them. To advertise a different URL, [`set`](Config::set)
+    /// `listen-client-urls` and `advertise-client-urls` instead.
     pub fn client_url(self, url: impl AsRef<str>) -> Config {
         self.set("listen-client-urls", &url).set("advertise-client-urls", url)
     }
 
-    /// Accepts other members at this URL, and advertises it to them. If the two URLs must differ, set
-    /// `listen-peer-urls` and `initial-advertise-peer-urls`.
+    /// Accepts other members at this URL, and advertises it to them. To advertise a different URL,
+    /// [`set`](Config::set) `listen-peer-urls` and `initial-advertise-peer-urls` instead.
     pub fn peer_url(self, url: impl AsRef<str>) -> Config {
         self.set("listen-peer-urls", &url).set("initial-advertise-peer-urls", url)
     }
@@ -89,7 +90,9 @@ impl Config {
         self.set("initial-cluster-state", "existing")
     }
 
-    /// Sets any setting of the server by the name of its flag. `quorate --help` lists them.
+    /// Sets any setting of the server by the name of its flag, without the leading `--`. `quorate --help` lists the
+    /// flags. [`start`](Config::start) reports an unknown flag or an invalid value. If `config-file` is set, the file
+    /// replaces all other settings, including the data directory.
     pub fn set(mut self, flag: impl AsRef<str>, value: impl AsRef<str>) -> Config {
         let flag = flag.as_ref();
         if flag == "data-dir" {
@@ -100,6 +103,7 @@ impl Config {
     }
 
     fn check(self) -> Result<ServerSettings, Error> {
+        // `[]`: an embedded member ignores environment variables.
         let action = parse(self.flags, [])?;
         let Action::Run(raw) = action else {
             // `help` and `version` are not settings.
@@ -123,11 +127,11 @@ impl Config {
         Ok(checked)
     }
 
-    /// Starts the member. It serves requests once most members of its cluster run. Calls of its
+    /// Starts the member. It serves requests once a quorum of its cluster runs. Calls of its
     /// [`client`](Member::client) wait until then.
     ///
     /// # Errors
-    /// [`Error`], which names the invalid setting.
+    /// [`Error`] if a setting is invalid, or the start fails, for example because a port is in use.
     pub async fn start(self) -> Result<Member, Error> {
         let mut member = Opened::open(self.check()?).await?.start().await?;
         member.serve();

@@ -28,14 +28,15 @@ fn run(call: &mut Call) -> Result<(), Exit> {
     written.map_err(|error| Exit::from_error(&*error))
 }
 
-/// The files in which the shells search for completions.
+/// Each shell, with the file in which it searches for completions. `NAME` stands for the name of the program.
 const SHELLS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/NAME"),
     ("zsh", "share/zsh/site-functions/_NAME"),
     ("fish", "share/fish/vendor_completions.d/NAME.fish"),
 ];
 
-/// Writes all files, and prints their location.
+/// Writes all files, and prints their location. If the configuration file exists, it is kept and the function fails,
+/// after it has written the other files.
 fn write_all(folder: &Path, data_dir: &str) -> Result<()> {
     let write = |path_in_folder: &str, text: &str| {
         let path = folder.join(path_in_folder);
@@ -46,6 +47,7 @@ fn write_all(folder: &Path, data_dir: &str) -> Result<()> {
     for program in [QUORATECTL, QUORATEUTL] {
         let page = format!("share/man/man1/{}.1", program.name);
         write(&page, &program_page(program)?)?;
+        // The page with etcd's name for the program, such as `etcdctl`, only includes the page above (`.so`).
         write(
             &format!("share/man/man1/{}.1", program.etcd_name),
             &format!(".so man1/{}.1\n", program.name),
@@ -72,7 +74,7 @@ fn write_all(folder: &Path, data_dir: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command line in this process, and returns its output.
+/// Runs `program` in this process, as if it were invoked as `name` with the arguments `words`, and returns its output.
 pub fn output(program: Program, name: &str, words: &[&str]) -> Result<String> {
     let (printed, errors) = (OutputBuffer::default(), OutputBuffer::default());
     let io = Io {
@@ -157,7 +159,8 @@ fn section(title: &str, text: &str) -> String {
     format!(".SH {title}\n.nf\n{}\n.fi\n", escape(text.trim_end()))
 }
 
-/// Escapes text for `man`, which treats a line as a command if it starts with a period or an apostrophe.
+/// Escapes text for `man`: backslashes, hyphens, and a period or an apostrophe at the start of a line, which would make
+/// the line a command.
 fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
     let lines = text.lines().map(|line| {

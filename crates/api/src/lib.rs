@@ -5,8 +5,8 @@
 //! `proto/`; the generated files are in git. [`Error`] contains all errors that clients receive.
 //!
 //! Invariants:
-//! - Field numbers and types are the same as in etcd. If prost would generate an unusual field name, `proto/` has
-//!   another name, and `json_name` contains etcd's.
+//! - Field numbers and types are the same as in etcd. If prost would derive an awkward Rust name from etcd's field
+//!   name, the field is renamed in `proto/`, and its option `json_name` keeps etcd's name for JSON.
 //! - Byte fields are `bytes::Bytes`, so that received data is written to the log without a copy.
 
 mod accessors;

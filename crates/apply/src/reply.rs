@@ -17,7 +17,9 @@ pub enum Reply {
     LeaseGrant(LeaseGrantResponse),
     LeaseRevoke(LeaseRevokeResponse),
     Alarm(AlarmResponse),
-    /// The reply to requests without a response message: checkpoints, versions, attributes, users and roles.
+    /// Success without a response message. It is the reply to lease checkpoints, and to changes of the cluster version,
+    /// the downgrade state, member attributes, users and roles. It also replaces the response to a range that was
+    /// skipped, because no client of this member waits for it.
     Done,
 }
 

@@ -1,7 +1,10 @@
 //! The [`Reader`], which reads single records, or many at once. `mvcc` uses it with the locations in its index.
 //!
-//! A reader locks the state in [`Shared`] only to find the file of a record, so it never waits for a sync, a rewrite or
-//! another reader. If a rewrite replaces the file while it is being read, the old file stays readable.
+//! A record is in a file, or still in the overlay: the committed frames in memory that are not yet written to a file.
+//!
+//! A reader locks the state in [`Shared`] only to find the file of a record, so it never waits for a sync, for another
+//! reader, or for a rewrite (the compactor copying the used records of a file to a new one). If a rewrite replaces the
+//! file while it is being read, the old file stays readable.
 
 use crate::frame::usize_of;
 use crate::pin::Pin;
@@ -26,6 +29,7 @@ pub struct Reader {
 /// A stored revision with a valid CRC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
+    /// The encoded record: a head of `HEAD_BYTES`, the key, and the value.
     bytes: Vec<u8>,
     key_len: usize,
 }
@@ -94,8 +98,8 @@ impl Reader {
         Ok(value)
     }
 
-    /// Reads all `locations`, and passes the value of each to `take` with its index in `locations`. The order is the
-    /// most efficient one: first those in memory, then those in files by position.
+    /// Reads all `locations`, and passes the value of each to `take` with its index in `locations`. The values arrive
+    /// in the order that is fastest to read: first the records in the overlay, then the records in files by position.
     ///
     /// # Errors
     /// The same as [`Reader::get`]. Some values can already have been passed to `take`.
@@ -165,7 +169,8 @@ impl Reader {
         Pin::new(&self.shared)
     }
 
-    /// Returns the value of [`Usage::file_bytes`] from a counter, while [`Reader::usage`] has to visit all files.
+    /// Returns the value of [`Usage::file_bytes`] from a counter. This is cheaper than [`Reader::usage`], which has to
+    /// visit all files.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.shared.file_bytes()
@@ -181,7 +186,7 @@ impl Reader {
 /// The positions of the records to read.
 #[derive(Debug, Default)]
 struct Plan {
-    /// Records in the overlay: the frame, the position in it, and the index in the result.
+    /// Records in the overlay: the frame, the byte offset in the frame, and the index in `locations`.
     in_memory: Vec<(Arc<UnwrittenFrame>, usize, usize)>,
     /// The open files with the records in `in_files`, by [`Item::file`]. After a rewrite, a file can contain several
     /// segments.
@@ -196,6 +201,6 @@ struct Item {
     file: u32,
     offset: u32,
     len: u32,
-    /// Index in the result.
+    /// Index in the `locations` of [`Reader::gather`].
     index: usize,
 }

@@ -10,13 +10,13 @@ pub(crate) struct Method {
 }
 
 impl Method {
-    /// A method that is repeated if a member is unavailable, even if it may have processed the request. This includes
-    /// changes such as the revocation of a lease, whose second execution has no further effect.
+    /// Declares a method whose calls are repeated if a member is unavailable, even if that member may have processed
+    /// the request. Besides reads, this suits changes whose second execution has no effect, such as revoking a lease.
     pub(crate) const fn repeatable(path: &'static str) -> Method {
         Method { path, repeatable: true }
     }
 
-    /// A method that must not be executed twice.
+    /// Declares a method that must not be executed twice. A call is repeated only if it certainly had no effect.
     pub(crate) const fn not_repeatable(path: &'static str) -> Method {
         Method { path, repeatable: false }
     }

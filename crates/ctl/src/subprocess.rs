@@ -13,14 +13,17 @@ use std::process::{Command, ExitStatus, Stdio};
 /// The failure of a program.
 #[derive(Debug)]
 pub(crate) struct SubprocessError {
+    /// The program's exit code; 255 if a signal killed it, and 1 if it could not be started.
     pub(crate) code: u8,
+    /// The error message, as Go's `os/exec` words it.
     pub(crate) text: String,
 }
 
-/// Runs a program with additional environment variables, and waits until it exits.
+/// Runs a program with additional environment variables, and waits until it exits. `words` are the program and its
+/// arguments.
 ///
-/// `watch` and `lock` pass an empty standard input. If a shell script runs them in a loop such as `while read`, the
-/// program would otherwise consume the input of the loop.
+/// `input` is the program's standard input. `watch` and `lock` pass an empty one: if a shell script runs these commands
+/// in a loop such as `while read`, the program would otherwise consume the input of the loop.
 pub(crate) async fn run(
     words: &[Word],
     env: Vec<(&'static str, OsString)>,

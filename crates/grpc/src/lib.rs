@@ -1,8 +1,8 @@
 //! gRPC's wire format, for the server, the client and the proxy. Error texts equal those of
 //! grpc-go, because users know them from the logs of their clients.
 //!
-//! Layer F0 of ARCHITECTURE.md. This crate sends and receives nothing: HTTP/2 is in the crate
-//! `http2` (servers) and the library `h2` (clients).
+//! The crate is in F0, the lowest layer of ARCHITECTURE.md. Except for reading the preface, it does
+//! no I/O: HTTP/2 is in the crate `http2` (servers) and the library `h2` (clients).
 //!
 //! - `message.rs`: the prefix of each message, and [`MessageReader`], which finds messages in received data.
 //! - `gzip.rs`: the compression of messages.

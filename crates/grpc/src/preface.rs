@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Reads until the received bytes are the whole preface, or differ from it. Returns these bytes;
-/// all later ones stay in `stream`. The result is empty if the client closes the connection without
-/// sending anything.
+/// all later ones stay in `stream`. If the client closes the connection before that, returns the
+/// bytes so far, which can be none.
 ///
 /// # Errors
 /// The connection has failed.
@@ -31,6 +31,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_rest_of_the_connection_remains_unread() {
+        // `expected` is `None` for HTTP/1, where the number of returned bytes depends on `cut`, the position at which
+        // the data is split into two reads.
         for (sent, expected) in [
             (&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0"[..], Some(&PREFACE[..])),
             (b"PRI * HTTP/2.0\r\n\r\nSM", Some(b"PRI * HTTP/2.0\r\n\r\nSM")),

@@ -1,10 +1,11 @@
 //! The members of a cluster, the cluster version, and the rules for changes of both.
 //!
-//! [`Cluster`] is the replicated part. The state machine (`apply`) changes it when it applies an entry, and stores it
-//! in the buckets `members`, `members_removed` and `cluster`. [`InitialCluster`] contains the members of a new cluster,
-//! as given by the flag `--initial-cluster`. All encodings are identical to etcd's, because members that run etcd read
-//! them from the log and from disk: ids, JSON, the first log entries of a cluster, and the dump of the members in a
-//! snapshot (`v2_dump.rs`).
+//! [`Cluster`] is the state that raft replicates. The state machine (crate `apply`) changes it when it applies an
+//! entry, and stores it in the buckets `members`, `members_removed` and `cluster`. [`InitialCluster`] contains the
+//! members of a new cluster, as given by the flag `--initial-cluster`.
+//!
+//! Ids, JSON, the first log entries of a cluster, and the member list in a snapshot (`v2_dump.rs`) are encoded exactly
+//! as in etcd, because members that run etcd read them from the log and from disk.
 //!
 //! Invariants:
 //! - The result of a change depends only on the buckets and the change, so that every member accepts and rejects the

@@ -1,9 +1,11 @@
 //! Builds and verifies the chain from a certificate to a trusted one.
 //!
-//! `webpki` builds and verifies most chains. This file implements the differences of Go's `crypto/x509` (decision
-//! 0008). `webpki` trusts every certificate in the list of roots, while Go trusts only CA certificates. Go also accepts
-//! certificates that `webpki` rejects, such as those from `openssl x509 -req` without extensions or from etcd's
-//! `--auto-tls`. Here, a root must have signed them directly, while Go also accepts them below an intermediate CA.
+//! `webpki` builds and verifies most chains. This file adds the rules in which Go's `crypto/x509`, which etcd uses,
+//! differs from `webpki` (`docs/decisions`, number 0008):
+//! - `webpki` accepts every certificate in the list of roots as an issuer, while Go accepts only CA certificates.
+//! - Go accepts leaves that `webpki` rejects, such as those from `openssl x509 -req` without extensions or from etcd's
+//!   `--auto-tls`. This file accepts such a leaf only if it is a root itself, or a root has signed it directly. Go also
+//!   accepts it below an intermediate CA.
 
 use crate::Error;
 use crate::certificate::{Certificate, Purpose, read_certificates};
@@ -62,7 +64,7 @@ impl Roots {
 /// The search for a chain from a presented certificate to a root. `verify.rs` creates one for each handshake.
 pub(crate) struct ChainBuilder<'c> {
     roots: &'c [Certificate],
-    /// The other certificates that were presented, if they can be intermediate CAs.
+    /// The certificates that were presented with the leaf, and that may sign certificates and permit `purpose`.
     intermediates: Vec<Certificate>,
     algorithms: WebPkiSupportedAlgorithms,
     purpose: Purpose,
@@ -136,7 +138,7 @@ impl<'c> ChainBuilder<'c> {
         let anchors = [anchor_from_trusted_cert(&root.der).map_err(from_webpki)?];
         let intermediates: Vec<_> =
             self.intermediates.iter().map(|certificate| certificate.der.clone()).collect();
-        // `webpki` checks this limit only for intermediate CAs.
+        // `webpki` checks the path length constraints of intermediate CAs, but not that of the root.
         let path_length_max = root.basic_constraints.and_then(|(_, max)| max);
         let is_short_enough = |path: &VerifiedPath<'_>| {
             let path_length = path.intermediate_certificates().count();
@@ -184,7 +186,7 @@ impl<'c> ChainBuilder<'c> {
 }
 
 /// Accepts any extended key usage. [`Certificate::permits`] checks the usage instead, because `webpki` does not support
-/// the value that permits all usages.
+/// `anyExtendedKeyUsage`, the value that permits all usages.
 struct AnyPurpose;
 
 impl ExtendedKeyUsageValidator for AnyPurpose {
@@ -193,8 +195,8 @@ impl ExtendedKeyUsageValidator for AnyPurpose {
     }
 }
 
-/// Converts an error of `webpki`. Compat: as in Go, a wrong signature means that the issuer is unknown. Other errors
-/// in the chain, such as too many intermediate CAs, have the same result.
+/// Converts an error of `webpki`. Compat: as in Go, a wrong signature means that the issuer is unknown. All other
+/// errors except those about the validity period, such as too many intermediate CAs, also become `UnknownIssuer`.
 fn from_webpki(error: webpki::Error) -> CertificateError {
     match error {
         webpki::Error::CertExpired { time, not_after } => {
@@ -268,7 +270,7 @@ mod tests {
         builder.run(&Certificate::parse(leaf)?)
     }
 
-    /// Returns a DER element.
+    /// Returns a DER element. The tag 0x30 is a sequence, and 0x03 is a bit string.
     fn element(tag: u8, content: &[u8]) -> Vec<u8> {
         let [high, low] = u16::try_from(content.len()).expect("a short one").to_be_bytes();
         // DER requires the shortest encoding of the length.
@@ -284,7 +286,8 @@ mod tests {
     fn as_version_1(der: &[u8], key: &impl SigningKey) -> Vec<u8> {
         let parsed = Certificate::parse(der).expect("a certificate");
         let algorithm = element(0x30, &parsed.signature_algorithm);
-        // The header of the element, and then the version, which always has five bytes.
+        // Skip the tag and length of the signed part (3 or 4 bytes), and the version, which always has five bytes. Keep
+        // the fields up to the public key, which the extensions follow.
         let head = if parsed.signed[1] == 0x82 { 4 } else { 3 };
         let fields = &parsed.signed[head + 5..];
         let mut windows = fields.windows(parsed.public_key_info.len());
@@ -312,7 +315,7 @@ mod tests {
         assert_eq!(verify(authority.der(), &[], root.der(), Purpose::Server), Ok(()));
         assert_eq!(verify(&leaf, &[], &leaf, Purpose::Server), Ok(()));
 
-        // An intermediate certificate must be a CA certificate.
+        // An intermediate certificate must be marked as a CA certificate, which is impossible in version 1.
         let below = der(&authority.sign("below", &[]).cert);
         let presented = [authority.der().to_vec()];
         assert_eq!(verify(&below, &presented, root.der(), Purpose::Client), Ok(()));
@@ -330,7 +333,8 @@ mod tests {
         leaf[end] ^= 1;
         assert_eq!(verify(&leaf, &[], root.der(), Purpose::Client), unknown);
 
-        // All authorities have the same name, so each could have signed the next one and the leaf.
+        // All authorities have the same name, so each is a candidate for the issuer of the leaf and of every other
+        // authority. The search must give up instead of trying all these chains.
         let root = Authority::new("one");
         let many: Vec<_> = (0..150).map(|_| Authority::new("one")).collect();
         let presented: Vec<_> = many.iter().map(|one| one.der().to_vec()).collect();

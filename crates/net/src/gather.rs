@@ -12,7 +12,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 limits::limit! {
-    /// Maximum number of bytes of small writes that wait for a flush. Larger writes are not faster.
+    /// Maximum number of buffered bytes. A write that does not fit is sent at once, together with the buffer. A larger
+    /// buffer would not be faster.
     const GATHERED_BYTES_MAX: usize = 16 << 10, least 1;
 }
 
@@ -93,6 +94,7 @@ mod tests {
     async fn writes_of_all_sizes_arrive_in_order() {
         let (near, mut far) = tokio::io::duplex(5000);
         let mut near = Gather::new(near);
+        // The first three writes fill the buffer of 16,384 bytes exactly, and some later ones are larger than it.
         let sizes = [1, 300, 16_083, 1, 16_385, 20_000, 7, 0, 100_000, 3];
         let sent: Vec<u8> = (0..=250).cycle().take(sizes.iter().sum()).collect();
         let expected = sent.clone();

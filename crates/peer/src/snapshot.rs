@@ -1,7 +1,7 @@
 //! Sends a snapshot: its message, followed by the bytes of the database, in one request body.
 //!
-//! The receiver does not know the size, so the end of the body means that the snapshot is complete. If the source
-//! fails, the connection is therefore aborted.
+//! The receiver does not know the size, so the end of the body means that the snapshot is complete. If the source (the
+//! stream that reads the local database) fails, the connection is therefore aborted.
 //!
 //! If the receiver's machine fails, TCP reports this only after up to 15 minutes. Until then, raft would send no
 //! entries to that member, so the transfer fails earlier if the peer accepts no data.
@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
 limits::limit! {
-    /// Time after which a snapshot fails if the peer accepts no data. It exceeds the time for which a slow disk of the
-    /// peer stops the transfer.
+    /// Time after which a snapshot fails if the peer accepts no data. It must be longer than the pauses that a slow
+    /// disk of the peer causes in a transfer.
     const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(10);
 }
 
@@ -79,8 +79,9 @@ async fn post(
         raft.note(id, Traffic::Sent { bytes: part.len() as u64 });
         io::Result::Ok(Frame::data(part))
     }));
-    // The time since which the connection has not requested the next part. `None` while the
-    // connection waits for the source or for the response, which can take long.
+    // The time at which the connection received the last part of the body. It requests the next part only when it has
+    // space, so an old time means that the peer accepts no data. `None` while the connection waits for the source or
+    // for the response: both can take long, and are no stall.
     let idle_since = Arc::new(Mutex::new(None));
     let since = Arc::clone(&idle_since);
     let frames = stream::poll_fn(move |context| {
@@ -140,11 +141,13 @@ mod tests {
         assert_eq!(raft.unreachable.load(Ordering::SeqCst), 2);
     }
 
-    /// The peer receives half a megabyte a minute, and then writes everything to its disk.
+    /// The stall timeout limits only single pauses within the body. Here, the peer pauses for almost the timeout after
+    /// each 500 kB, and responds only after ten times the timeout, as if it were writing to a slow disk.
     #[tokio::test(start_paused = true)]
     async fn a_slow_peer_can_receive_a_snapshot() {
         let (member, url) = member_served_by(&Arc::default(), |mut peer_end| async move {
             let (mut received, mut pause_at) = (Vec::new(), 0);
+            // These bytes end a chunked HTTP body.
             while !received.ends_with(b"\r\n0\r\n\r\n") {
                 if received.len() >= pause_at {
                     sleep(SNAPSHOT_STALL_TIMEOUT.get() - Duration::from_secs(5)).await;

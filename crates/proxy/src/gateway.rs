@@ -18,12 +18,13 @@ limits::limit! {
     /// the next member.
     const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(100);
 
-    /// Pause of the gateway after the system fails to accept a connection, as with too many open files. It is also the
-    /// least value of `--retry-delay`.
+    /// Pause of the gateway after the system fails to accept a connection, as with too many open files. A lower
+    /// `--retry-delay`, the time between attempts to reach failed members, is raised to this value.
     const GATEWAY_RETRY_DELAY: Duration = Duration::from_millis(100), least Duration::from_millis(1);
 }
 
-/// Share of a member with weight 0. Weight 1 has a share of 100 (RFC 2782: "a very small chance").
+/// The `Member::share` for weight 0 in an SRV record. Other weights are multiplied by 100, so that a member with weight
+/// 0 has only "a very small chance" of being selected (RFC 2782).
 const UNWEIGHTED_SHARE: i64 = 1;
 
 /// Runs the command.
@@ -66,6 +67,7 @@ struct Member {
     priority: u16,
     /// Share of the connections among the members with the same priority.
     share: i64,
+    /// Whether the last attempt to connect has failed.
     has_failed: AtomicBool,
 }
 
@@ -107,7 +109,8 @@ impl Member {
 struct Gateway {
     members: Vec<Member>,
     /// A credit for each member, for a weighted round robin. Each choice adds the share of every candidate to its
-    /// credit, selects the candidate with the highest credit, and subtracts the sum of their shares from this credit.
+    /// credit, selects the candidate with the highest credit, and subtracts the sum of all candidates' shares from the
+    /// credit of the selected one.
     credits: Mutex<Vec<i64>>,
     dialer: Dialer,
 }
@@ -184,8 +187,9 @@ impl Gateway {
         None
     }
 
-    /// Chooses among the members with the best priority, in proportion to their shares. Members with equal shares take
-    /// turns. Ignores members that have failed, unless `with_failed` is true.
+    /// Returns the index of the next member to try. Skips members that are marked in `was_tried`, and failed members
+    /// unless `with_failed` is true. Of the remaining members, chooses among those with the lowest `priority` number,
+    /// in proportion to their shares. Members with equal shares take turns.
     fn choose(&self, was_tried: &[bool], with_failed: bool) -> Option<usize> {
         let usable = |(index, member): &(usize, &Member)| {
             !was_tried[*index] && (with_failed || !member.has_failed.load(Ordering::Relaxed))
@@ -195,7 +199,7 @@ impl Gateway {
         let best = || all().filter(move |(_, member)| member.priority == priority);
         let mut credits = self.credits.lock().unwrap_or_else(PoisonError::into_inner);
         best().for_each(|(index, member)| credits[index] += member.share);
-        // `max_by_key` returns the last maximum. The reverse order makes it the first member.
+        // `max_by_key` returns the last of equal maxima, so the order is reversed to let the first member win a tie.
         let (chosen, _) = best().rev().max_by_key(|(index, _)| credits[*index])?;
         credits[chosen] -= best().map(|(_, member)| member.share).sum::<i64>();
         Some(chosen)
@@ -234,7 +238,7 @@ mod tests {
 
     async fn serve_number(listener: TcpListener, number: u8) {
         while let Ok((mut client, _)) = listener.accept().await {
-            // The gateway closes a connection that only tests whether the member is back.
+            // The write can fail: the gateway at once closes a connection that only tests whether the member is back.
             drop(client.write_u8(number).await);
         }
     }
@@ -354,7 +358,7 @@ mod tests {
         assert!(received == data, "{} of {} bytes arrive", received.len(), data.len());
     }
 
-    /// Otherwise, the client would wait for a response.
+    /// The gateway must close the client's connection, because the client would otherwise wait for a response.
     #[tokio::test]
     async fn a_connection_is_closed_if_no_member_is_reachable() {
         // The port belongs to this test, and refuses connections.
@@ -405,6 +409,7 @@ mod tests {
         let members = weights.map(|weight| of_service("127.0.0.1:1", 0, weight));
         let gateway = Gateway::new(members.into());
         let mut counts = [0; 3];
+        // Two full rounds: the weights result in shares of 1, 1000 and 3000.
         for _ in 0..2 * (1 + 1000 + 3000) {
             counts[gateway.choose(&[false; 3], false).expect("a member")] += 1;
         }
@@ -429,7 +434,7 @@ mod tests {
             let checked = gateway.check_no_loop(&listener, &address).await;
             assert_eq!(checked.is_err(), is_loop, "{endpoint}");
         }
-        // Clients of a unix socket cannot be members.
+        // A gateway that listens on a unix socket has no IP address and port, so the check finds no loop.
         let folder = tempfile::tempdir().expect("a temporary folder");
         let socket = Endpoint::Unix(folder.path().join("socket"));
         let listener = Listener::bind(&socket, SocketOptions::default(), Security::Plain).await;

@@ -1,5 +1,5 @@
 //! Opens the databases that the commands read: files of etcd, snapshots, and data directories of etcd and Quorate. Also
-//! converts errors to messages, and adds a remedy if one is known.
+//! converts errors to messages, and adds a remedy (advice for the user on how to fix the problem) if one is known.
 //!
 //! Invariant: no server writes to a file while it is open here, because servers and these commands use the same lock.
 
@@ -155,8 +155,8 @@ fn is_inaccessible(error: &(dyn Error + 'static)) -> bool {
 /// Time between two attempts to open a data directory of Quorate that a server uses.
 const RETRY_PERIOD: Duration = Duration::from_millis(50);
 
-/// Repeats an operation on a data directory of Quorate until no server uses the directory, at most for the time in
-/// `--timeout`; zero means no limit. Returns the result of the last attempt.
+/// Repeats an operation on a data directory of Quorate as long as it fails because a server uses the directory, at most
+/// for `timeout`; zero means no limit. Returns the result of the last attempt.
 pub(crate) fn wait_for_server<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, Fatal>,
@@ -169,7 +169,7 @@ pub(crate) fn wait_for_server<T>(
         if !is_in_use || (remaining.is_zero() && !timeout.is_zero()) {
             return result;
         }
-        // The system does not report when a lock of this kind is released.
+        // `attempt` fails at once if the directory is locked, and nothing reports the release of the lock. So poll.
         thread::park_timeout(match timeout.is_zero() {
             true => RETRY_PERIOD,
             false => remaining.min(RETRY_PERIOD),
@@ -183,15 +183,15 @@ fn is_locked(error: &(dyn Error + 'static)) -> bool {
         || matches!(error.downcast_ref(), Some(wal::Error::Locked { .. }))
 }
 
-/// Opens a file and waits until no server uses it, at most for the time in `--timeout`. `to_write` is true if the file
-/// will be replaced.
+/// Opens and locks a file. Waits until no server uses it, at most for the time in `--timeout`; zero means no limit.
+/// `to_write` is true if the file will be replaced: the lock is then exclusive instead of shared.
 pub(crate) fn lock(call: &Call, path: &Path, to_write: bool) -> Result<File, Exit> {
     let file = File::open(path).map_err(|error| system_call_error("open", path, &error))?;
     lock_opened(file, path, call.duration("timeout"), to_write)
 }
 
-/// Locks a file that was opened at `path`. If another file is there now, a server has defragmented its database in the
-/// meantime, and still uses the new one.
+/// Locks a file that was opened at `path`, and fails if `path` then refers to another file. A server that defragments
+/// its database replaces the file and unlocks the old one, so that lock does not prove that the server has stopped.
 fn lock_opened(file: File, path: &Path, timeout: Duration, to_write: bool) -> Result<File, Exit> {
     let file = wait_for_lock(file, path, timeout, to_write)?;
     let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
@@ -233,7 +233,8 @@ pub(crate) fn open_file(
     path: &Path,
     to_write: bool,
 ) -> Result<Reader<File>, FileError> {
-    // If the file cannot be read, `lock` reports the error below.
+    // `not_a_database` returns `Some` with a message if the file cannot be a database. Its I/O errors are ignored,
+    // because opening the file below reports them.
     match not_a_database(path) {
         // If a snapshot is empty, it was not copied correctly. If the database of a member is
         // empty, its data is lost, which needs another remedy.
@@ -296,7 +297,8 @@ impl Database {
         database_error(&self.path, error)
     }
 
-    /// Reads the database completely, and returns its size as a file.
+    /// Reads the database completely to detect damage. Returns the used bytes of a database file, or for a store of
+    /// Quorate, the size in bytes that a database file with the same content would have.
     pub(crate) fn check(&mut self) -> bolt::Result<u64> {
         match &mut self.content {
             Content::File(reader) => reader.check().map(|_| reader.used_bytes()),

@@ -19,6 +19,7 @@ pub(crate) fn defrag(call: &mut Call) -> Result<(), Exit> {
     done.map_err(why)
 }
 
+/// Defragments the store in a data directory of Quorate, or the database file in a data directory of etcd.
 fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
     let data_dir = path(data_dir.as_bytes());
     if is_quorate_dir(&data_dir) {
@@ -28,7 +29,7 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
             wait_for_server(timeout, || server::offline::defragment(&data_dir, &mut log_progress));
         drop(log_progress);
         let (before, after) = sizes.map_err(|error| error_exit(&error))?;
-        finished(call, &data_dir, before, after);
+        log_finished(call, &data_dir, before, after);
         return Ok(());
     }
     let db = etcd_database_path(&data_dir);
@@ -42,11 +43,12 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
         server::offline::replace_database(&db, &mut reader, used, &mut progress_logger(call));
     written.map_err(|error| error_exit(&error))?;
     let after = std::fs::metadata(&db).map_or(0, |metadata| metadata.len());
-    finished(call, &db, before, after);
+    log_finished(call, &db, before, after);
     Ok(())
 }
 
-fn finished(call: &mut Call, path: &Path, before: u64, after: u64) {
+/// Logs the result. `before` and `after` are the sizes of the database in bytes.
+fn log_finished(call: &mut Call, path: &Path, before: u64, after: u64) {
     let fields = [
         ("path", text(path.to_string_lossy())),
         ("current-db-size-bytes-diff", (i128::from(after) - i128::from(before)).to_string()),

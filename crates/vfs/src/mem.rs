@@ -7,15 +7,14 @@
 //! ```
 //! Reads return the live state. [`MemFs::crash`] returns the state after a power failure, which is random within these
 //! rules:
-//! - Each sector of 512 bytes of a file has its content after any number of its pending changes, independently of other
-//!   sectors. So writes can be lost, torn or reordered.
-//! - Of the pending changes to a directory, only the first ones survive, because journaling file systems keep them in
-//!   order.
+//! - Each sector (512 bytes) of a file keeps the first n of its unsynced changes, where n is chosen separately for each
+//!   sector. So writes can be lost, torn or reordered.
+//! - A directory keeps the first n of its unsynced changes, because journaling file systems write them in order.
 //! - If the entry of a directory is lost, so are all files in the directory, even if they were synced.
 //! - A sector is never partially written. The format of the write-ahead log also assumes this.
 //!
-//! Time and bit rot are not simulated; a test can flip bits with [`File::write_at`]. The seed determines all random
-//! choices.
+//! Time and bit rot are not simulated; a test can flip bits with [`File::write_at`]. The `seed` argument of `crash`
+//! determines all random choices.
 
 mod disk;
 mod random;
@@ -54,8 +53,9 @@ impl MemFs {
         self.lock().operations
     }
 
-    /// Makes the `n`-th counted operation after this call fail once. A failing write still writes the first half of its
-    /// bytes.
+    /// Makes the `n`-th counted operation after this call fail once; 1 is the next one. A failing write still writes
+    /// the first half of its bytes. This replaces a failure that was planned earlier with this method, `fail_nth_with`,
+    /// `fail_nth_sync` or `fail_power_after`.
     pub fn fail_nth(&self, n: u64) {
         self.fail_nth_with(n, io::ErrorKind::Other);
     }
@@ -71,7 +71,8 @@ impl MemFs {
         self.lock().recording = Some(Vec::new());
     }
 
-    /// Returns the operations on files since the last call, or since [`MemFs::record`].
+    /// Returns the operations on files since the last call, or since [`MemFs::record`]. Without `record`, there are
+    /// none.
     #[must_use]
     pub fn recorded(&self) -> Vec<FileAccess> {
         self.lock().recording.as_mut().map(std::mem::take).unwrap_or_default()
@@ -97,8 +98,8 @@ impl MemFs {
         self.lock().has_locks = false;
     }
 
-    /// Simulates a power failure after `n` more counted operations: all later ones fail. The write of the first failing
-    /// operation can be partially or completely present after [`MemFs::crash`].
+    /// Simulates a power failure after `n` more counted operations: all later ones fail. If the first failing operation
+    /// is a write, its data can be partially or completely present after [`MemFs::crash`].
     pub fn fail_power_after(&self, n: u64) {
         let mut disk = self.lock();
         disk.fault = Fault::PowerFailure { after: disk.operations + n };
@@ -254,6 +255,7 @@ impl Fs for MemFs {
 }
 
 impl MemFs {
+    /// Removes the entry at `path`, which must be a directory if `directory` is true, and a file otherwise.
     fn unlink(&self, path: &Path, directory: bool) -> Result<()> {
         let failed = |kind: io::ErrorKind| Error::new(Operation::Remove, path, kind.into());
         let mut disk = self.lock();
@@ -385,8 +387,9 @@ impl File for MemFile {
         Ok(())
     }
 
-    /// Discards the content at once if the file has no name. So a test notices if another handle still reads the file,
-    /// which a real disk would hide for some time. If a crash restores the name, it also restores the content.
+    /// Discards the content at once if the file was removed, so a test notices if another handle still reads the file.
+    /// The real file system frees the space gradually, which can hide such a bug. If a crash undoes the removal, the
+    /// file has its content again.
     fn free(&self) {
         let mut disk = self.fs.lock();
         if !disk.has_name(ROOT, self.id) {

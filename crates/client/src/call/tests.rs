@@ -1,4 +1,4 @@
-//! Calls whose requests or responses are lost, and those that servers reject.
+//! Tests of retries and logins: what the client does if a request or response is lost, or a server rejects a call.
 
 use super::{CALL_ATTEMPTS_MAX, CALL_RETRY_DELAY, RETRY_JITTER_PERCENT, jittered};
 use crate::pb::{
@@ -26,7 +26,7 @@ async fn reads_are_repeated_up_to_the_limit_of_attempts() {
         let found = client.get("a").await;
         assert_eq!(found.is_ok(), failures < 3, "{failures} failures: {found:?}");
     }
-    // The last read has consumed three of the four failures.
+    // Each read makes at most three attempts. So the last read has consumed only three of its four failures.
     assert_eq!(server.requests::<RangeRequest>("Range").len(), 1 + 2 + 3 + 3 + 3);
     client.get("a").await.expect("the second attempt succeeds");
 }
@@ -35,6 +35,7 @@ async fn reads_are_repeated_up_to_the_limit_of_attempts() {
 async fn repeated_calls_pause_once_half_of_the_endpoints_have_failed() {
     let _delay = CALL_RETRY_DELAY.set(millis(7));
     let _jitter = RETRY_JITTER_PERCENT.set(0);
+    // `expected` has the time of each of the four attempts, in milliseconds.
     for (endpoints, expected) in [(1, [0, 7, 14, 21]), (2, [0, 0, 7, 14]), (4, [0, 0, 0, 7])] {
         let server = FakeServer::default();
         let endpoints = (0..endpoints).map(|nth| format!("http://member-{nth}:1")).collect();
@@ -56,9 +57,11 @@ fn pauses_differ_by_a_tenth() {
     assert_eq!((pauses.iter().min(), pauses.iter().max()), (Some(&900), Some(&1100)));
 }
 
-/// An error is better than a change that is applied twice.
+/// A put that the server may have processed fails with an uncertain result instead of being repeated, because an error
+/// is better than a change that is applied twice.
 #[tokio::test(start_paused = true)]
 async fn puts_are_repeated_only_if_the_server_has_not_processed_them() {
+    // `puts` is the number of times that the server applies the put.
     for (outcome, puts, result) in [
         (Outcome::RejectStream, 1, "done"),
         (Outcome::LoseRequest, 0, "uncertain"),
@@ -118,7 +121,7 @@ async fn messages_have_the_length_that_the_settings_permit() {
     let limited = |request, response| {
         config(&server).limits(request, response).connect().expect("valid settings")
     };
-    // A put of one key byte has four bytes more than its value.
+    // With a key of one byte, an encoded put is five bytes longer than its value.
     limited(10, 0).put("a", "123456").await.expect_err("it has 11 bytes");
     assert!(server.requests::<PutRequest>("Put").is_empty());
     limited(10, 100).put("a", "12345").await.expect("it has 10 bytes");
@@ -143,7 +146,8 @@ async fn a_grant_with_an_id_is_not_repeated() {
     assert!(grant.as_ref().is_err_and(Error::is_uncertain), "the lease exists: {grant:?}");
 }
 
-/// The server rejects the TLS handshake, but the client must attempt it.
+/// A client that was created with only `http` endpoints must still be able to use TLS. The fake server has no TLS, so
+/// the test only checks that the connection does not fail for lack of a TLS configuration in the client.
 #[tokio::test]
 async fn endpoints_without_tls_can_be_replaced_by_endpoints_with_tls() {
     let address = FakeServer::default().listen().await;
@@ -169,6 +173,7 @@ fn logins(server: &FakeServer) -> usize {
     server.requests::<AuthenticateRequest>("Authenticate").len()
 }
 
+/// Returns a client that logs in as the user `ann`.
 fn ann(server: &FakeServer) -> Client {
     config(server).user("ann", "secret").connect().expect("valid settings")
 }
@@ -186,6 +191,7 @@ async fn calls_that_fail_with_an_expired_token_share_one_login() {
         assert_eq!(logins(&server), expired);
         server.expire_tokens();
     }
+    // In the second and third round, each of the four puts is sent twice: with the expired token, and with the new one.
     assert_eq!(server.requests::<PutRequest>("Put").len(), 4 + 8 + 8);
 }
 
@@ -252,7 +258,7 @@ async fn a_member_without_a_leader_can_be_backed_up() {
     server.set_next_outcome("Snapshot", Outcome::message(&part));
     let mut snapshot = connect(&server).snapshot().await.expect("the server responds");
     assert_eq!(snapshot.next().await.expect("no leader is required"), Some(part));
-    // A watch would miss the events of the other members.
+    // Unlike a snapshot, a watch requires a leader: a member without one misses the changes that the others commit.
     let client = config(&server).timeout(millis(100)).connect().expect("valid settings");
     client.watch("a").await.expect_err("a watch requires a leader");
 }
@@ -288,7 +294,8 @@ async fn a_lost_grant_is_repeated_unless_the_caller_has_chosen_the_id() {
     client.put("a", "1").lease(lease).await.expect("the lease exists");
 }
 
-/// The server could not compare the permissions of such a call, because another user was changed at the same time.
+/// `AuthOldRevision` means that users or roles changed while the server processed the call. A client without a token,
+/// such as one with a client certificate, repeats the call. A client with a fixed token cannot renew it, and fails.
 #[tokio::test(start_paused = true)]
 async fn only_clients_without_a_token_repeat_a_call_with_old_permissions() {
     let server = FakeServer::default();
@@ -334,7 +341,8 @@ async fn a_watch_can_use_a_member_without_a_leader_if_the_settings_permit_it() {
     assert_eq!(watcher.next().await.expect("the watch continues").events.len(), 1);
 }
 
-/// A member checks the token of a watch when it creates it, and not when the stream is opened.
+/// A member checks the token when it creates a watch, not when the stream is opened. So it reports an invalid token as
+/// the reason of a canceled watch, and the client must recognize this text and log in again.
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_one() {
     let server = FakeServer::default();
@@ -378,7 +386,8 @@ async fn streams_report_a_failed_login_unless_another_member_can_accept_it() {
     }
 }
 
-/// Only an invalid token ends the stream that all watches share.
+/// All watches of a client share one stream. The client replaces the stream if a watch is canceled for an invalid
+/// token. A watch that is canceled for a compaction must not affect the stream.
 #[tokio::test(start_paused = true)]
 async fn a_compacted_watch_of_a_user_does_not_end_the_others() {
     let server = FakeServer::default();

@@ -18,7 +18,8 @@ pub enum KeyProperty {
     Lease,
 }
 
-/// A condition without its operator. A method such as [`equal`](Compare::equal) completes it.
+/// A condition without its operator. A method such as [`equal`](Compare::equal) completes it. The type parameter
+/// selects the operand of these methods: a number for a [`KeyProperty`], and bytes for the value of a key.
 ///
 /// ```
 /// use quorate_client::Compare;
@@ -152,7 +153,8 @@ impl Compare<Value> {
     }
 }
 
-/// For a range, the condition must be true for every existing key.
+/// These methods extend the condition from one key to a range. It must then be true for every existing key in the
+/// range.
 impl<O> Compare<O> {
     range_options!();
 }

@@ -12,15 +12,16 @@ use std::io;
 use std::net::SocketAddr;
 use tokio::net::lookup_host;
 
-/// The name of the SRV records.
+/// The settings for the lookup of SRV records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Srv {
-    /// The domain.
+    /// The domain with the records (`--discovery-srv`).
     pub domain: String,
-    /// A suffix of the service's name, if there are several clusters.
+    /// A suffix of the service name, which distinguishes clusters in one domain (`--discovery-srv-name`). Empty for
+    /// none.
     pub suffix: String,
-    /// Whether members whose host has no address count too. With `--initial-cluster-state=auto`, such a member may have
-    /// data.
+    /// Whether records whose host name cannot be resolved are kept instead of ignored. It is set with
+    /// `--initial-cluster-state=auto`, because such a member may have the data of an existing cluster.
     pub includes_unresolved_hosts: bool,
 }
 
@@ -28,8 +29,11 @@ pub struct Srv {
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
 impl Srv {
-    /// Returns the members in the records. The records have no names: this member, which is recognized by its address
-    /// in `advertised`, has the name `name`, and the others are numbered. `lookup` returns the records of a service.
+    /// Returns the members in the records. `lookup` returns the records of a service.
+    ///
+    /// Records contain no member names. A record belongs to this member if it resolves to the same address and port as
+    /// one of `advertised`, this member's peer URLs. This member gets the name `name`, and the other members get the
+    /// names `0`, `1` and so on.
     ///
     /// # Errors
     /// If there are no records, or none for this member.
@@ -129,7 +133,8 @@ mod tests {
             cluster,
             InitialCluster::parse("0=http://127.0.0.1:1,m=http://127.0.0.2:2").unwrap()
         );
-        // Other members can be missing in DNS, and this one can have a record for each scheme.
+        // Two records are ignored: `a\0`, which cannot be resolved, and this member's record for https, because it
+        // advertises only http.
         let missing = vec![service("a\0", 1), service("127.0.0.3", 3)];
         let services_by_scheme = [
             ("https", vec![service("127.0.0.2", 2)]),

@@ -15,14 +15,17 @@ pub(super) fn start(log: &'static RwLock<State>) {
     let _ = tracing::subscriber::set_global_default(Events(log));
 }
 
-/// Makes `tracing` evaluate the log level again, which it caches for each event in the code.
+/// Makes a change of the log level take effect. `tracing` caches for each call site whether it is enabled.
 pub(super) fn refresh_levels() {
     tracing::callsite::rebuild_interest_cache();
 }
 
 impl Events {
-    /// Returns the most detailed level that is logged for a `tracing` target. Other crates are logged one level less
-    /// detailed, as their events are mainly useful to developers.
+    /// Returns the most detailed level that is logged for a `tracing` target. If the configured level is debug or info,
+    /// third-party crates are logged one level less detailed, as their events are mainly useful to developers.
+    ///
+    /// The events of the target `HEADER_FIELDS` contain the header fields of requests. `GODEBUG=http2debug=2` enables
+    /// them at every configured level (`headers.rs`).
     fn max_level(&self, target: &str) -> LevelFilter {
         if target == http2::HEADER_FIELDS && headers::is_enabled() {
             return LevelFilter::TRACE;
@@ -104,7 +107,8 @@ mod tests {
             let outputs = output::open(&settings).unwrap_or_else(|error| panic!("{error}"));
             *log.write().expect("no panic") = State { level, outputs };
             with_default(&dispatch, || {
-                // If the process has only one subscriber, `tracing` reads the levels from that of the calling thread.
+                // This must run inside `with_default`: if the process has only one subscriber, `tracing` takes the
+                // levels from the default subscriber of the calling thread.
                 refresh_levels();
                 write();
             });
@@ -140,7 +144,8 @@ mod tests {
         // The message of an event without a text is the file and line that created the event.
         assert!(written[1]["msg"].as_str().is_some_and(|text| text.contains("events.rs:")));
 
-        // Other crates are logged one level less detailed.
+        // Third-party crates such as `h2` are logged one level less detailed. Each message is a digit, so a result
+        // lists the events that were logged at one configured level.
         let write: fn() = || {
             tracing::debug!("1");
             tracing::debug!(target: "h2", "2");

@@ -23,7 +23,7 @@ use vfs::{Fs as _, OsFs};
 /// The size limit of a log file, and the rules for full files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotation {
-    /// The largest size of a file, in bytes.
+    /// The size in bytes up to which a file is filled. A single line that is longer still gets a file of its own.
     pub max_bytes: u64,
     /// The days after which a full file is removed; 0 for never.
     pub max_age_days: u32,
@@ -42,10 +42,11 @@ const DEFAULT_MEGABYTES: u32 = 100;
 const NAME_TIME: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
 impl Rotation {
-    /// Parses the value of etcd's flag.
+    /// Parses the value of etcd's flag `--log-rotation-config-json`. Missing fields have their defaults, and unknown
+    /// fields are ignored.
     ///
     /// # Errors
-    /// The reason, which starts with etcd's text.
+    /// If the JSON or one of its fields is invalid. The message starts with the same words as etcd's.
     pub fn parse(json: &str) -> Result<Self, String> {
         let json: Value = serde_json::from_str(json)
             .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;
@@ -78,8 +79,9 @@ pub struct RotatingFile {
     path: PathBuf,
     rotation: Rotation,
     file: File,
+    /// The size of `file`.
     bytes: u64,
-    /// Whether the file is empty or ends with a line break.
+    /// Whether the file is empty or ends with a line break. `append` keeps this up to date, and `write` does not.
     ends_with_line: bool,
     /// Wakes the thread that compresses and removes full files. The thread exits when this is dropped.
     cleaner: SyncSender<()>,
@@ -111,8 +113,8 @@ impl RotatingFile {
         Ok(rotating)
     }
 
-    /// Writes a line, to a new file if it would exceed the size limit of this one. If the rotation fails, the line is
-    /// written to the old file, and the next line retries.
+    /// Writes a line. If the line would make the file exceed its size limit, rotates the file first. If the rotation
+    /// fails, writes the line to the old file and returns the error; the next call tries to rotate again.
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let len = line.len() as u64;
         let is_full = self.bytes > 0 && self.bytes + len > self.rotation.max_bytes;
@@ -146,7 +148,8 @@ fn open_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-/// Splits a path into the folder, the part of the name before the time, and the part after it.
+/// Returns the folder of a log file, and the texts before and after the time in the names of its full files. For
+/// `logs/etcd.log`, these are `logs`, `etcd-` and `.log`.
 fn parts(path: &Path) -> (PathBuf, String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
@@ -208,7 +211,8 @@ fn rotated_files(path: &Path) -> io::Result<BTreeSet<RotatedFile>> {
     Ok(found)
 }
 
-/// Removes surplus and old files, and compresses the others.
+/// Removes the full files that exceed `max_backups` or `max_age_days`. Compresses the remaining ones if `rules` require
+/// it.
 fn clean_up(path: &Path, rules: &Rotation, now: DateTime<Utc>) -> io::Result<()> {
     let folder = parts(path).0;
     // Compat: times in names count as UTC, even if they are local.
@@ -217,7 +221,8 @@ fn clean_up(path: &Path, rules: &Rotation, now: DateTime<Utc>) -> io::Result<()>
     let (mut surplus, mut uncompressed) = (Vec::new(), Vec::new());
     let mut times = BTreeSet::new();
     for full in rotated_files(path)?.into_iter().rev() {
-        // If the process ended during a compression, both files exist, and count as one.
+        // If the process ended during a compression, the plain and the compressed file both exist. They have the same
+        // time, so they count as one.
         times.insert(full.time);
         let too_many = rules.max_backups > 0 && times.len() > rules.max_backups as usize;
         let too_old = rules.max_age_days > 0 && full.time < oldest;

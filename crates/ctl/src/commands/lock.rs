@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::process::Stdio;
 
 /// The time to live of a candidate's session, in seconds. If the leader's process is killed, the next candidate leads
-/// after this time.
+/// after this time at the latest.
 const ELECTION_TTL: i64 = 60;
 
 pub(crate) async fn lock(call: &mut Call) -> Result<(), Exit> {
@@ -27,7 +27,8 @@ pub(crate) async fn lock(call: &mut Call) -> Result<(), Exit> {
     lock_with(call, &client, &name, &program).await
 }
 
-/// Acquires a lock, and keeps it while `program` runs. If `program` is empty, keeps the lock until a signal arrives.
+/// Acquires a lock, and keeps it while `program` runs. If the session is lost, prints a note and lets the program
+/// continue. If `program` is empty, keeps the lock until a signal arrives, and fails if the session is lost.
 async fn lock_with(
     call: &mut Call,
     client: &Client,
@@ -60,14 +61,14 @@ async fn lock_with(
             running.await
         }
     };
-    // Compat: the key is deleted even if the session was lost. If this fails, so does the command, but the error of the
-    // program has priority.
+    // Compat: as in etcdctl, the key is deleted even if the session was lost. If the deletion fails, `lock` fails too.
+    // If the program has also failed, `lock` reports the program's error.
     let unlocked = client.delete(queue_entry.key).await;
     ended.map_err(Exit::from).and(unlocked.map(drop).map_err(Exit::from))
 }
 
-/// Waits for a lock or an election. If the session is lost, fails with the message `lost_text` instead of waiting for
-/// longer, because the cluster may be unreachable.
+/// Returns the result of `waiting`, which acquires a lock or wins an election. If the session is lost first, fails at
+/// once with the message `lost_text`: the cluster may be unreachable, so `waiting` might never complete.
 async fn while_session_lives<T>(
     session: &Session,
     lost_text: &str,
@@ -86,6 +87,7 @@ async fn canceled_by_signal(stop: Stop) -> CancelReason {
 }
 
 /// Prints the key of a lock or an election, and waits until a signal arrives. The caller must then delete the key.
+/// Fails with the message `lost_text` if the session is lost first.
 ///
 /// After an error, the caller does not delete the key: the session is usually lost, and a request would only delay the
 /// message. The key is then deleted when its lease expires.
@@ -170,6 +172,7 @@ mod tests {
         let losing = async {
             let opening = spawn_blocking(|| File::options().write(true).open(pipe));
             let writer = opening.await.expect("no panic").expect("the command reads the pipe");
+            // The session has lease 1. The client notices the loss at its next renewal, and then prints the note.
             server.expire(1);
             advance(Duration::from_secs(30)).await;
             for _ in 0..1000 {
@@ -183,7 +186,8 @@ mod tests {
         assert_eq!(errors.text(), note);
     }
 
-    /// If the command continued, two commands could hold the lock.
+    /// `lock` without a program, and `elect`, must fail when their lease expires. Another client can then acquire the
+    /// lock, so a command that continued to run would wrongly appear to hold it.
     #[tokio::test(start_paused = true)]
     async fn a_command_that_only_keeps_a_lock_ends_when_it_is_lost() {
         for (words, error) in

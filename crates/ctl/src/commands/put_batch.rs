@@ -38,8 +38,9 @@ impl PutBatch {
         self.puts.push(Put::new(key, value).into_request());
     }
 
-    /// Sets all keys, and removes them from the batch. Returns the number of keys that were set. If it is lower than
-    /// the number of keys in the batch, the result is the error of the next key.
+    /// Puts all keys, and empties the batch, even after an error. Returns the number of keys that were certainly set,
+    /// which are the first ones, and the error that stopped the rest. If the outcome of the failed request is
+    /// uncertain, as after a timeout, its keys may have been set too.
     pub(super) async fn send(&mut self, client: &Client) -> (usize, client::Result<()>) {
         self.bytes = 0;
         let puts = std::mem::take(&mut self.puts);
@@ -50,8 +51,8 @@ impl PutBatch {
             match client.txn_request(TxnRequest { success, ..TxnRequest::default() }).await {
                 Ok(_) => return (puts.len(), Ok(())),
                 Err(error) if error.is_uncertain() => return (0, Err(error)),
-                // The limits of the server are lower, or it rejects one of the keys. Separate requests succeed, or
-                // show which key it is.
+                // The transaction had no effect: it exceeds the limits of this server, or the server rejects one of the
+                // keys. The separate puts below then succeed, or show which key is rejected.
                 Err(_) => {}
             }
         }

@@ -1,4 +1,7 @@
-//! The commands for the cluster and its members.
+//! The definitions of the commands for the cluster and its members, with their flags and help texts.
+//!
+//! The arguments of `Command::leaf` are the function that runs the command, its name, the synopsis of its arguments
+//! (empty if it has none), and its description. A `shared` flag of a group is also accepted by the group's commands.
 
 use super::requests::CONSISTENCY;
 use crate::command::Command;

@@ -1,4 +1,8 @@
-//! Builds an index from sorted keys when a member starts: first the leaves, and then the levels above them.
+//! Builds the index, a B+ tree, from sorted keys when a member starts: first the leaves, and then the levels above
+//! them.
+//!
+//! The *separator* between two neighboring nodes is a byte string that is greater than all keys of the left node, and
+//! not greater than any key of the right node.
 
 use super::item::Item;
 use super::leaf::{LEAF_KEYS_MAX, Leaf, i64_of};
@@ -19,8 +23,9 @@ pub struct IndexBuilder {
     /// The current leaf. Its memory is reused, and finished leaves are copied from it. Growing each leaf separately
     /// would take half of the time of a start.
     leaf: Leaf,
-    /// The separator before the current leaf.
+    /// The separator before the current leaf; empty for the first leaf.
     sep: Vec<u8>,
+    /// The number of keys that were added.
     keys: usize,
 }
 
@@ -31,6 +36,7 @@ impl IndexBuilder {
         if items.is_empty() {
             return;
         }
+        // `is_full` also limits the total bytes of the keys, so it can be true for a leaf with few keys.
         if self.leaf.len() >= initial_len(LEAF_KEYS_MAX.get(), 1) || self.leaf.is_full() {
             let sep = separator(self.leaf.key(self.leaf.len() - 1), key).to_vec();
             self.end_leaf();
@@ -58,7 +64,7 @@ impl IndexBuilder {
             let mut rest = level.into_iter().peekable();
             while rest.peek().is_some() {
                 let mut children: Vec<_> = rest.by_ref().take(children_at_first).collect();
-                // A node must not have a single child.
+                // A node must not have a single child. If only one child remains for the next node, add it to this one.
                 if rest.len() == 1 {
                     children.extend(rest.next());
                 }

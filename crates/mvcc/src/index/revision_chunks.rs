@@ -10,8 +10,8 @@ use backend::Revision;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of a key's older revisions that are outside of chunks, so that each write copies them. With a lower
-    /// limit, a long history has more chunks.
+    /// Maximum number of revisions in the tail. The tail is not shared, so a higher limit would make it more expensive
+    /// to copy a leaf. A lower limit would give a long history more chunks.
     pub(super) const HISTORY_TAIL_MAX: usize = 32, least 1;
     /// Maximum number of revisions in a chunk that results from joining two chunks. A compaction that removes the first
     /// revisions of a chunk copies the remaining ones.
@@ -57,7 +57,7 @@ impl RevisionChunks {
         self.chunks.iter().map(|chunk| chunk.len()).sum::<usize>() + self.tail.len()
     }
 
-    /// Returns the newest revision up to `main`.
+    /// Returns the newest item whose main revision (that of its transaction) is at most `main`.
     pub(crate) fn floor(&self, main: i64) -> Option<&Item> {
         if self.tail.first().is_some_and(|first| first.main() <= main) {
             return floor(&self.tail, main);
@@ -79,8 +79,8 @@ impl RevisionChunks {
         self.chunks.iter().flat_map(|chunk| chunk.iter()).chain(&self.tail)
     }
 
-    /// Returns the revisions from `main` on in ascending order. Skips all earlier chunks, because a history can be very
-    /// long.
+    /// Returns the items whose main revision is at least `main`, in ascending order. A binary search skips the earlier
+    /// chunks, because a history can be very long.
     pub(crate) fn since(&self, main: i64) -> impl Iterator<Item = &Item> {
         let earlier = self.chunks.partition_point(|chunk| chunk[chunk.len() - 1].main() < main);
         let chunks = self.chunks[earlier..].iter().flat_map(|chunk| chunk.iter());
@@ -151,6 +151,7 @@ mod tests {
         let _limits = (HISTORY_TAIL_MAX.set(2), HISTORY_CHUNK_MAX.set(4));
         let mut older = RevisionChunks::default();
         (1..=5).for_each(|main| older.push(put(main)));
+        // Two chunks of 2 revisions were joined. Below, chunks of 4 + 4 and of 1 + 4 revisions stay separate.
         assert_eq!(chunks(&older), [4], "as long as the limit");
         (6..=9).for_each(|main| older.push(put(main)));
         assert_eq!(chunks(&older), [4, 4], "longer than the limit");

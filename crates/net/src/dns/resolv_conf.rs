@@ -9,7 +9,7 @@ const PATH: &str = "/etc/resolv.conf";
 
 const DNS_PORT: u16 = 53;
 
-/// Maximum number of name servers.
+/// Maximum number of name servers. Further `nameserver` lines are ignored.
 const SERVERS_MAX: usize = 3;
 
 /// Maximum length of a name, without the final dot (RFC 1035, 2.3.4).
@@ -31,13 +31,15 @@ pub(crate) struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// Reads this machine's file. A missing file is the same as an empty one.
+    /// Reads this machine's file. A missing or unreadable file is the same as an empty one.
     pub(crate) fn read() -> ResolvConf {
         let text = std::fs::read_to_string(PATH).unwrap_or_default();
         let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         ResolvConf::parse(&text, host_name.trim_end())
     }
 
+    /// Parses the content of the file. If it has no search domains, the part of `host_name` after the first dot is
+    /// used.
     pub(super) fn parse(text: &str, host_name: &str) -> ResolvConf {
         let mut conf = ResolvConf {
             servers: Vec::new(),
@@ -68,6 +70,8 @@ impl ResolvConf {
         conf
     }
 
+    /// Applies one word of an `options` line, such as `ndots:5`. Ignores unknown and invalid options. Values are
+    /// clamped as in Go.
     fn set_option(&mut self, word: &str) {
         let Some((name, Ok(number))) =
             word.split_once(':').map(|(name, number)| (name, number.parse::<u32>()))

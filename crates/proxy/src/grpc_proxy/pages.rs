@@ -1,4 +1,5 @@
-//! The proxy's monitoring pages, on the client port and on the port of `--metrics-addr`.
+//! The proxy's monitoring pages, on the client port and on the port of `--metrics-addr`. `/metrics` returns the metrics
+//! of a member, and `/proxy/metrics` those of the proxy. `/health` and `/proxy/health` both check the cluster.
 //!
 //! Source: etcd `server/proxy/grpcproxy/{health,metrics}.go`, `etcdhttp/health.go`.
 
@@ -19,7 +20,7 @@ limits::limit! {
     /// proxy.
     pub(super) const PROXY_HEALTH_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_secs(1);
 
-    /// Time limit of the gRPC proxy for fetching the metrics of a member. Prometheus waits as long.
+    /// Time limit of the gRPC proxy for fetching the metrics of a member. It is Prometheus's default scrape timeout.
     pub(super) const PROXY_METRICS_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(1);
 }
 
@@ -32,7 +33,7 @@ const PLAIN: &str = "text/plain; charset=utf-8";
 pub(super) const PATHS: [&str; 4] = ["/health", "/metrics", "/proxy/health", "/proxy/metrics"];
 
 impl Proxy {
-    /// Returns the page at `path`, or an error if there is none.
+    /// Returns the page at `path`, or status 404 if there is none.
     pub(super) async fn page(&self, method: &Method, path: &str) -> Response<Bytes> {
         match path {
             "/health" | "/proxy/health" if method != Method::GET => http_method_not_allowed("GET"),
@@ -51,12 +52,14 @@ impl Proxy {
     /// Checks the health of the cluster with a read. Compat: as in etcd, a permission error also means that
     /// the cluster is healthy.
     async fn health(&self) -> Response<Bytes> {
+        // The key need not exist: any successful read shows that the cluster has a quorum.
         let key = [self.keys.namespace.as_bytes(), b"a"].concat();
         let reading = async { self.keys.client.get(key).await };
         let error = match timeout(PROXY_HEALTH_TIMEOUT.get(), reading).await {
             Ok(Ok(_)) => None,
             Ok(Err(error)) if error.code() == Code::PermissionDenied => None,
-            // Members require authentication for each call, but not for their own health page.
+            // With authentication enabled, members reject a read without a user with this code. Their own health page
+            // needs no authentication, so use it instead.
             Ok(Err(error)) if error.code() == Code::InvalidArgument => {
                 match timeout(PROXY_HEALTH_TIMEOUT.get(), self.page_of_member("/health")).await {
                     Ok(Ok(page)) if page.status() == StatusCode::OK => None,
@@ -77,7 +80,7 @@ impl Proxy {
         http_error(StatusCode::SERVICE_UNAVAILABLE, &text)
     }
 
-    /// Fetches a page from a member. Nothing from the client's request is forwarded.
+    /// Fetches a page from the next reachable member. Nothing from the client's request is forwarded.
     async fn page_of_member(&self, path: &str) -> io::Result<Response<Bytes>> {
         let (stream, address) =
             self.members.stream().await.ok_or(io::ErrorKind::ConnectionRefused)?;

@@ -1,5 +1,5 @@
-//! The list of the cluster's proxies. Clients that request the member list receive it instead, so that they connect to
-//! the proxies.
+//! The list of the cluster's proxies. A client that requests the member list from a proxy receives this list instead,
+//! so that it connects to the proxies and not to the members.
 //!
 //! Each proxy writes its address to a key with a common prefix, attached to a lease. Source: etcd
 //! `server/proxy/grpcproxy/{cluster,register}.go`.
@@ -51,7 +51,8 @@ impl Registry {
         Registry { address: address.to_owned(), endpoints: RwLock::default() }
     }
 
-    /// Returns the response to a request for the member list.
+    /// Returns the encoded response to a request for the member list, with each registered proxy as a member. If none
+    /// is registered, the list contains only this proxy.
     pub(super) fn members(&self) -> Bytes {
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let member = |name: String, url: &str| Member {
@@ -74,7 +75,8 @@ impl Registry {
         frame(&MemberListResponse { members, ..MemberListResponse::default() })
     }
 
-    /// Registers this proxy, and renews its lease while the proxy runs.
+    /// Registers this proxy with a lease whose TTL is `seconds`, and renews the lease. Registers again if the lease is
+    /// lost, and never returns.
     pub(super) async fn register(
         self: Arc<Self>,
         client: Client,

@@ -19,8 +19,9 @@ const ENCODING_FIELD: &str = "grpc-encoding";
 /// The maximum length of a message to a client.
 const SENT_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Returns true if a client may compress its messages. Compat: responses are compressed if and only
-/// if this is true, whatever `grpc-accept-encoding` contains.
+/// Returns true if the request's header fields announce gzip, so that its messages may be compressed. Fails for an
+/// unsupported encoding. Compat: as in etcd, responses are compressed if and only if the request announces gzip,
+/// whatever `grpc-accept-encoding` contains.
 pub(super) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
     let encoding = head.get(ENCODING_FIELD).map_or(&b""[..], HeaderValue::as_bytes);
     gzip::is_announced(encoding)
@@ -51,7 +52,9 @@ struct RequestReader {
     /// Received data that was not processed yet.
     data: Bytes,
     is_compressed: bool,
+    /// The maximum length of a message, in bytes.
     max: usize,
+    /// The code of the error if the body ends within a message.
     incomplete_code: Code,
 }
 
@@ -136,7 +139,7 @@ impl http_body::Body for MessageBody {
     }
 }
 
-/// Encodes a message with its flag and its length.
+/// Encodes a message with its prefix: one byte that is 1 if the message is compressed, and four bytes for the length.
 fn frame(reply: &Reply, is_compressed: bool) -> Result<Bytes, Status> {
     let mut frame = vec![0; PREFIX_LEN];
     reply.put(&mut frame);
@@ -174,7 +177,8 @@ mod tests {
         KeyValue { key: key.into(), ..KeyValue::default() }
     }
 
-    /// Reads the messages from `bytes`, which arrive in pieces of `size` bytes.
+    /// Reads the messages of a streaming call from `bytes`, which arrive in pieces of `size` bytes. A message may have
+    /// at most 60 bytes.
     async fn read(bytes: &[u8], size: usize, is_compressed: bool) -> Vec<Result<Bytes, Status>> {
         let pieces: Vec<_> =
             bytes.chunks(size).map(|piece| Ok::<_, Infallible>(piece.to_vec().into())).collect();

@@ -1,5 +1,6 @@
-//! The details of slow requests for keys in the server's log: counts and sizes, but no values of
-//! keys.
+//! Builds the details that the server logs for a slow range, put, deletion or transaction: counts, sizes in bytes and a
+//! description of the request, but no values of keys. In all functions, `response` or `extent` is `None` if the request
+//! has failed.
 //!
 //! Compat: as in etcd, the request count of ranges and deletions is 0, and so is the response count of puts and
 //! transactions.
@@ -16,9 +17,11 @@ use server::describe;
 
 /// The size of a range response.
 pub(super) struct Extent {
+    /// The number of key-value pairs in the response.
     pub records: usize,
-    /// The number of keys in the range.
+    /// The number of keys in the range. It exceeds `records` if the request has a lower limit, or only counts keys.
     pub count: i64,
+    /// The encoded size of the response.
     pub bytes: usize,
 }
 
@@ -62,7 +65,8 @@ pub(super) fn logged_txn(data: &Bytes, response: Option<&TxnResponse>) -> Reques
     txn(&decode_entry(data).txn.unwrap_or_default(), response)
 }
 
-/// Returns the details of a transaction, with the sizes of the executed branch.
+/// Returns the details of a transaction. The request count and size cover only the operations of the executed branch.
+/// A failed transaction has no such branch, so its details are empty.
 pub(super) fn txn(txn: &TxnRequest, response: Option<&TxnResponse>) -> RequestDetails {
     let Some(response) = response else { return RequestDetails::default() };
     let executed = if response.succeeded { &txn.success } else { &txn.failure };

@@ -1,5 +1,5 @@
-//! Executes the requests that change keys: puts, deletions and transactions. They go through the
-//! log. `kv.rs` calls [`Resources::write`] after its checks.
+//! Executes the requests that change keys: puts, deletions and transactions. Each is proposed as an entry of the raft
+//! log. `kv.rs` validates a request, and then calls [`Resources::write`].
 
 use crate::audit::WriteResponse;
 use crate::budget::{Connection, MemoryShare};
@@ -33,10 +33,10 @@ pub(super) trait Write:
 {
     const METHOD: Method;
 
-    /// Returns the log entry.
+    /// Wraps the request in the content of a raft entry. `header` identifies the user.
     fn entry(self, header: Option<RequestHeader>) -> InternalRaftRequest;
 
-    /// Returns the request in a log entry.
+    /// Returns the request in a raft entry, or `None` if the entry contains another kind of request.
     fn of_entry(entry: InternalRaftRequest) -> Option<Self>;
 
     /// Returns the response in a reply of the state machine, or `None` if it belongs to another
@@ -53,14 +53,15 @@ pub(super) trait Write:
 /// A request in progress, with everything that is recorded when it is completed.
 struct PendingWrite {
     connection: Arc<Connection>,
-    /// The request statistics; `None` if `connection.usage` already refers to them. This avoids a new reference for
-    /// each request of a known client.
+    /// The server's request statistics (crate `usage`). `None` if they are reachable through `connection.usage`, which
+    /// saves cloning the shared handle for each request.
     usage: Option<Usage>,
     slow_log: SlowRequestLog,
 }
 
 impl PendingWrite {
-    /// Records a completed request. `entry` is its encoded `InternalRaftRequest`, with the user.
+    /// Records a completed request in the request statistics, the log of slow requests and the audit log. `entry` is
+    /// its encoded `InternalRaftRequest`, whose header names the user.
     fn completed<W: Write>(
         &self,
         (took, stages): (Duration, Option<&StageTimes>),
@@ -68,7 +69,8 @@ impl PendingWrite {
         result: Result<&W::Response, &Status>,
     ) {
         let is_slow = self.slow_log.is_slow(took);
-        // `Resources::count_write` has counted the request with its first deleted key.
+        // When the request was proposed, `Resources::count_write` counted it once, which covers its first deleted key.
+        // Only the response shows whether it has deleted more keys.
         let more_deleted = result.map_or(0, W::deleted).saturating_sub(1);
         if is_slow || more_deleted > 0 {
             self.count_more::<W>(entry, is_slow, more_deleted);
@@ -80,7 +82,8 @@ impl PendingWrite {
         }
     }
 
-    /// Counts a request that was slow, or has deleted `deleted` keys in addition to the first one.
+    /// Adds to the request statistics what was unknown when the request was proposed: whether it was slow, and that it
+    /// has deleted `deleted` keys in addition to the first one.
     #[cold]
     fn count_more<W: Write>(&self, entry: &Bytes, is_slow: bool, deleted: u64) {
         let mut entry = InternalRaftRequest::decode(entry.clone()).unwrap_or_default();
@@ -96,7 +99,8 @@ impl PendingWrite {
 }
 
 impl Resources {
-    /// Proposes a request. Calls `done` on any thread.
+    /// Identifies the caller, reserves memory for the response, and proposes the request. `done` receives the result.
+    /// It can run on any thread, even before this function returns.
     pub(super) fn write<W: Write>(
         &self,
         request: W,
@@ -112,6 +116,7 @@ impl Resources {
             usage: caller.connection.usage.is_none().then(|| self.usage.clone()),
             slow_log,
         };
+        // `prepare` rarely has to wait, so try it without a task first.
         if let Some(prepared) = self.prepare(&request, caller).now_or_never() {
             return self.propose(request, prepared, pending, done);
         }
@@ -163,6 +168,8 @@ impl Resources {
     }
 }
 
+/// Implements `Write` for the type `$request`. `$field` is its field in `InternalRaftRequest`, `$method` and `$reply`
+/// are its variants of `Method` and `Reply`, and `$stats` is the function for `Write::stats`.
 macro_rules! write {
     ($request:ident, $field:ident, $method:ident, $response:ident, $reply:ident, $stats:path) => {
         impl Write for $request {

@@ -29,19 +29,23 @@ pub struct PeerMetrics {
     pub receive_failures: Counter,
     /// Number of times that the member stopped responding.
     pub lost: Counter,
+    /// Round-trip times to the member.
     pub round_trips: Histogram,
     pub snapshots_sent: Counter,
     pub snapshot_send_failures: Counter,
     pub snapshots_being_sent: Gauge,
+    /// Durations of the successful transfers of snapshots to the member.
     pub snapshot_sends: Histogram,
     pub snapshots_received: Counter,
     pub snapshot_receive_failures: Counter,
     pub snapshots_being_received: Gauge,
+    /// Durations of the successful transfers of snapshots from the member.
     pub snapshot_receives: Histogram,
 }
 
 impl Default for PeerMetrics {
     fn default() -> Self {
+        // The arguments are the upper bound of the first bucket, and the number of buckets. The bounds double.
         let snapshots = || Histogram::seconds(Duration::from_millis(100), 10);
         Self {
             sent_bytes: Counter::default(),
@@ -69,7 +73,8 @@ impl Peers {
         lock(&self.0).iter().map(|(id, metrics)| (*id, Arc::clone(metrics))).collect()
     }
 
-    /// Records an event that the transport reports.
+    /// Records an event that the transport reports for the member `id`. Ignores the event if `PEER_METRICS_MAX` other
+    /// ids already have metrics.
     pub(crate) fn record(&self, id: u64, traffic: Traffic) {
         let Some(metrics) = self.of(id) else { return };
         match traffic {

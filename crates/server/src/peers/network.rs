@@ -3,9 +3,9 @@
 //!
 //! Messages between members are short and frequent, and other members wait for them. With one thread, the task that
 //! receives a message and the driver that processes it need a single wake-up. A thread pool would wake a second thread
-//! to search for more work. Requests of clients do not delay messages either.
+//! to search for more work. Client connections are served on other threads, so they do not delay these messages.
 //!
-//! Long work must not run on this thread, but on the runtime of the program.
+//! Long work must not run on this thread, but on the program's main tokio runtime.
 
 use crate::background::thread;
 use crate::peers::Peers;
@@ -73,7 +73,7 @@ pub(crate) fn transport(runtime: &Handle, shared: &Arc<Shared>, dialer: Dialer) 
     Transport::new(local, handler, settings)
 }
 
-/// Returns the valid URLs. Logs the others.
+/// Returns the valid URLs. Logs a warning for each invalid one.
 fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     let mut parsed = Vec::new();
     for url in urls {
@@ -90,8 +90,8 @@ fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
 pub(crate) struct NetworkPeers {
     pub shared: Arc<Shared>,
     pub transport: Transport,
-    /// The runtime for tasks that send snapshots. It is not that of the peer protocol, because these tasks run for
-    /// long.
+    /// The runtime for tasks that send snapshots. It is not the runtime of the [`RaftThread`], because these tasks run
+    /// for a long time.
     pub runtime: Handle,
 }
 
@@ -115,7 +115,7 @@ impl Peers for NetworkPeers {
     }
 
     fn add_remote(&self, id: u64, urls: &[String]) {
-        // The transport ignores a remote without URLs.
+        // Unlike in `add`, no check for an empty list is needed: the transport ignores such a call.
         self.transport.add_remote(id, parse_urls(urls));
     }
 
@@ -124,8 +124,8 @@ impl Peers for NetworkPeers {
     }
 }
 
-/// Serves the peer port until the member stops. HTTP requests that do not belong to the peer protocol are passed to
-/// `fallback`, which runs on the runtime of the caller.
+/// Serves the peer port on `runtime` until the member stops. HTTP requests that do not belong to the peer protocol are
+/// passed to `fallback`, which runs on the runtime of the caller.
 pub(crate) async fn serve_peers(
     runtime: &Handle,
     transport: Transport,

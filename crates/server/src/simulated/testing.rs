@@ -1,4 +1,7 @@
 //! A cluster with a single member, on the test's thread and with a disk in memory.
+//!
+//! The member has no threads: its stages, the steps of its work, run only when the test runs them. The driver is the
+//! stage that runs raft.
 
 use super::{Disk, Member, Stage};
 use crate::assemble::{Parts, assemble};
@@ -27,6 +30,7 @@ use vfs::{Fs, MemFs};
 /// A member without peers.
 pub(crate) struct SingleMember {
     pub member: Member,
+    /// The member's clock, in milliseconds. [`SingleMember::advance_clock`] advances it.
     millis: Arc<AtomicU64>,
 }
 
@@ -46,7 +50,7 @@ impl SingleMember {
         single
     }
 
-    /// Starts a member with the key `key`. Then the disk fails to read the files of its store.
+    /// Starts a member, puts the key `key`, and then makes all reads of the store's files fail.
     pub(crate) fn start_with_unreadable_store() -> Self {
         let disk = MemFs::new();
         let config = Config { data_dir: "/data".into(), ..Config::default() };
@@ -60,7 +64,8 @@ impl SingleMember {
         single
     }
 
-    /// Runs all stages until none has work left.
+    /// Runs the stages in `Stage::WOKEN` until none of them has work left. The other stages, which run at intervals,
+    /// are left to the test.
     pub(crate) fn settle(&mut self) {
         while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| self.member.has_work(*stage))
         {
@@ -88,12 +93,15 @@ impl SingleMember {
         self.member.apply().run(vec![Message { entries, ..Message::default() }])
     }
 
-    /// Writes a snapshot to the log, as if another member had sent it. The store does not change, as before a crash.
+    /// Writes a snapshot to the log, as if another member had sent it, but does not install it in the store. This is
+    /// the state of a member that crashes between these two steps.
     pub(crate) fn log_snapshot(&mut self, database: &[u8], snapshot: Snapshot) {
         let message = self.receive(database, snapshot);
         lock(&self.member.parts.stages.log).run(vec![message]).expect("the disk works");
     }
 
+    /// Saves `database` as the received database of `snapshot`. Returns the message that passes the snapshot to the log
+    /// or apply stage.
     fn receive(&mut self, database: &[u8], snapshot: Snapshot) -> Message {
         let (index, term) = (snapshot.index(), snapshot.term());
         self.member.receive_database(&mut &*database, index).expect("it is valid");
@@ -126,7 +134,8 @@ impl SingleMember {
         self.propose(self.compaction()).expect("there is such a revision");
     }
 
-    /// Starts the same compaction as [`SingleMember::compact`], and runs only the steps that follow at once.
+    /// Starts the same compaction as [`SingleMember::compact`], but runs only the driver. The request is then applied,
+    /// and any work that it leaves for other stages is still pending.
     pub(crate) fn start_compaction(&mut self) {
         let result = self.submit(self.compaction());
         while self.member.has_work(Stage::Driver) {
@@ -141,7 +150,7 @@ impl SingleMember {
         InternalRaftRequest { compaction, ..InternalRaftRequest::default() }
     }
 
-    /// Returns true if the member can send messages to another one.
+    /// Returns true if the member can send messages to the member `id`. Discards the messages that wait to be sent.
     pub(crate) fn is_connected_to(&self, id: u64) -> bool {
         let peers = &self.member.parts.peers;
         peers.send(vec![Message { to: Some(id), ..Message::default() }]);
@@ -157,6 +166,7 @@ impl SingleMember {
     pub(crate) fn reject_requests(&self) {
         let shared = self.member.shared();
         shared.raft.committed.store(u64::MAX, Ordering::Release);
+        // The first check only records when the backlog started. Later checks reject requests once it is old enough.
         assert!(!shared.apply_lag.is_too_long(u64::MAX, shared.applied_index(), || shared.now()));
         self.advance_clock(Duration::from_secs(1));
     }

@@ -1,8 +1,8 @@
 //! Channels of threads that sleep until there is work.
 //!
 //! A blocking receiver of `crossbeam_channel` first calls `sched_yield` several times, which is quicker if the next item
-//! arrives within microseconds. At everyday load it does not, and the calls cost more than the work. So these threads
-//! take what is available, and then park.
+//! arrives within microseconds. At everyday load, items arrive less often, and these system calls cost more than the
+//! work. So a thread that uses [`receive`] parks as soon as its channel is empty, and [`WakingSender`] unparks it.
 
 use crate::sync::{Parker, Receiver, Sender, Unparker, unbounded};
 use crossbeam_channel::{RecvTimeoutError, SendError, TryRecvError, TrySendError};
@@ -14,7 +14,8 @@ use std::time::Instant;
 pub(crate) struct WakingSender<T> {
     /// `None` only in `drop`.
     sender: Option<Sender<T>>,
-    /// [`WakingSender::try_send`] rejects an item if this number of items waits.
+    /// [`WakingSender::try_send`] rejects an item if this number of items waits; `send` ignores the limit. It is
+    /// `usize::MAX` unless the channel comes from [`WakingSender::for_requests`].
     items_max: usize,
     wake: Unparker,
 }
@@ -24,9 +25,10 @@ impl<T> WakingSender<T> {
         Self { sender: Some(sender), items_max: usize::MAX, wake: parker.unparker().clone() }
     }
 
-    /// Creates a channel for requests with replies. When the receiver is dropped, the waiting requests are dropped too, so
-    /// that their senders learn that there is no reply. A bounded channel of `crossbeam_channel` would keep them. Threads
-    /// that send at the same time can exceed the limit by one each.
+    /// Creates a channel for requests that contain a sender for their reply. When the receiver is dropped, the queued
+    /// requests are dropped too, so the requesters learn that there is no reply. A bounded channel of
+    /// `crossbeam_channel` would keep the requests. So this channel is unbounded, and `try_send` enforces `items_max`.
+    /// Threads that send at the same time can exceed that limit by one each.
     #[allow(clippy::disallowed_methods, reason = "`try_send` has a limit")]
     pub(crate) fn for_requests(items_max: usize, parker: &Parker) -> (Self, Receiver<T>) {
         let (sender, receiver) = unbounded();
@@ -72,7 +74,8 @@ impl<T> Drop for WakingSender<T> {
     }
 }
 
-/// Waits for the next item until `deadline`, or without a limit.
+/// Waits for the next item until `deadline`; `None` means no limit. `parker` must be the one that was passed to the
+/// channel's [`WakingSender`].
 pub(crate) fn receive<T>(
     from: &Receiver<T>,
     parker: &Parker,
@@ -81,8 +84,8 @@ pub(crate) fn receive<T>(
     receive_unless(|| false, from, parker, deadline)
 }
 
-/// Like [`receive`], but also returns a timeout if `is_interrupted` returns true. This is checked whenever the thread
-/// wakes up.
+/// Like [`receive`], but also returns a timeout if the channel is empty and `is_interrupted` returns true. That
+/// function is called each time before the thread parks, so code that changes its result must unpark the thread.
 pub(crate) fn receive_unless<T>(
     is_interrupted: impl Fn() -> bool,
     from: &Receiver<T>,

@@ -1,4 +1,7 @@
-//! Tests of the times between two checks of the background tasks.
+//! Tests of how long the background tasks sleep between two checks.
+//!
+//! Most tests run a task for a `SingleMember`, whose clock only the test advances. The task needs a `Server`, so
+//! `SingleMember::handle` borrows the threads and connections of an unrelated member, `running`.
 
 use super::timeouts::TIMEOUT_CHECK_PERIOD;
 use super::*;
@@ -20,8 +23,9 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
     let server = single.handle(&running);
     tokio::time::pause();
     let (request_timeout, now) = (server.config().request_timeout(), server.shared.now());
-    // Without requests, the earliest one that can time out arrives after the check.
+    // Without requests, the task sleeps for a whole request timeout: a request that arrives later cannot expire sooner.
     assert_waits(request_timeout, expire_waiters(server.clone())).await;
+    // With a request, the task sleeps for the request's `remaining` milliseconds, but at least for the period of 90 ms.
     for (id, (remaining, pause)) in (1..).zip([(2000, 2000), (91, 91), (89, 90)]) {
         let times = (now, millis(remaining));
         assert!(server.shared.waiters.register(id, RequestKind::Read, times, Box::new(drop)));
@@ -44,11 +48,13 @@ async fn leases_are_checked_when_one_may_have_expired() {
     tokio::time::pause();
     let (_terms_tx, terms) = mpsc::channel(1);
     assert_waits(millis(70), expire_leases(server.clone(), terms)).await;
-    // The first checkpoint of a later lease follows after one second at the earliest.
+    // Even without leases, the next check is in one second. A lease that is granted in the meantime has a TTL of at
+    // least two seconds, and its first checkpoint is due after half of its TTL.
     assert_eq!(time_to_next_lease(&server.shared), millis(1000));
     let lease = |id, ttl| lease::Lease { id, ttl, remaining_ttl: 0 };
     let now = server.shared.now();
     server.shared.expiry().promote(Duration::ZERO, now);
+    // `next` is the time to the next check in milliseconds: one second, or half of `ttl` (in seconds) if that is less.
     for (id, ttl, next) in [(1, 60, 1000), (2, 1, 500)] {
         server.shared.expiry().grant(lease(id, ttl), now);
         assert_eq!(time_to_next_lease(&server.shared), millis(next));
@@ -62,7 +68,7 @@ async fn a_member_waits_for_its_first_peers_until_the_limit() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, server) = other.start_follower().await;
     tokio::time::pause();
-    // The peers are counted every 50 ms.
+    // `advance_ticks` counts the connected peers every 50 ms. None connects, so it returns after `counts` such pauses.
     for (limit, counts) in [(100, 2), (101, 3)] {
         let _limit = FIRST_PEERS_TIMEOUT.set(Duration::from_millis(limit));
         let began = Instant::now();
@@ -73,6 +79,8 @@ async fn a_member_waits_for_its_first_peers_until_the_limit() {
     server.stop().await;
 }
 
+/// Three reads time out. The second one does so 1 ms before a request timeout has passed since the first, and is not
+/// counted in `reads_slow`. The third one, 1 ms later, is counted.
 #[tokio::test]
 async fn slow_reads_are_counted_once_in_each_request_timeout() {
     let other = MockMember::start(|_, _| (404, Vec::new()));

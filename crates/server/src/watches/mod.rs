@@ -1,8 +1,8 @@
 //! The watch thread, and the watch streams of clients.
 //!
-//! `hub.rs` has the stage that sends events to watchers, and `thread.rs` runs it. All requests of clients and all
-//! changes of keys pass through one bounded queue (`inbox.rs`) to this thread, so that the responses and events of a
-//! stream have a single order.
+//! `hub.rs` sends events to watchers. It is a stage, a struct without its own thread, and `thread.rs` runs it on the
+//! watch thread. All watch requests of clients and all changes of keys reach that thread through one bounded queue
+//! (`inbox.rs`), so that the responses and events of a stream have a single order.
 
 mod hub;
 pub(crate) mod inbox;

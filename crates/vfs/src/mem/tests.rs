@@ -35,6 +35,7 @@ fn unsynced_sectors_and_names_can_be_lost() {
     assert!((1..100).contains(&lost), "{lost}");
 
     fs.sync_dir(Path::new("/")).unwrap();
+    // The file has three sectors of 512 bytes. The unsynced write starts in the first one, and fills the other two.
     file.set_len(1536).unwrap();
     file.sync_data().unwrap();
     file.write_at(&[1; 1036], 500).unwrap();
@@ -57,6 +58,7 @@ fn a_planned_failure_occurs_once_and_a_power_failure_is_permanent() {
     file.write_at(b"abcd", 0).unwrap();
     let error = file.write_at(b"efgh", 4).unwrap_err();
     assert_eq!(error.to_string(), "cannot write /f: planned disk failure");
+    // The failed write has written the first half of its bytes.
     assert_eq!(contents(&fs, "/f").unwrap(), b"abcdef");
     file.write_at(b"ij", 6).unwrap();
     fs.fail_power_after(1);
@@ -64,7 +66,8 @@ fn a_planned_failure_occurs_once_and_a_power_failure_is_permanent() {
     assert!(file.write_at(b"kl", 8).is_err());
     assert!(file.sync_data().is_err());
     assert!(file.write_at(b"mn", 10).is_err());
-    // A crash can keep the write during which the power failed, and no later one.
+    // The write during which the power failed (`kl`) is in the live state, so a crash can keep it. The later one is
+    // not.
     assert_eq!(contents(&fs, "/f").unwrap(), b"abcdefijkl");
 }
 
@@ -141,6 +144,7 @@ fn a_freed_file_is_empty_after_its_removal() {
     fs.remove_dir_all(Path::new("/a")).unwrap();
     file.free();
     assert_eq!(file.len().unwrap(), 0);
+    // The removal is not synced, so some crashes undo it. The file then has its content again.
     let left = (0..50).filter_map(|seed| contents(&fs.crash(seed), "/a/f"));
     assert!(left.inspect(|left| assert_eq!(left, b"abcd")).count() > 0);
 }

@@ -1,4 +1,5 @@
-//! The watch stream of a client. Each watch on it joins the group for its keys.
+//! The watch stream of a client of the gRPC proxy. Each watch on the stream joins a group (`group.rs`): the client
+//! watches of the same key range, which share one watch on the cluster.
 
 use super::super::messages::{self, Messages, frame};
 use super::client_watch::{ClientWatch, LaggingWatches, ProgressRequest};
@@ -17,12 +18,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc::{Sender, channel};
 
 limits::limit! {
-    /// Maximum number of messages that may wait for a client of the gRPC proxy. A slower client gets separate watches.
-    /// These are additional work for the members, but the proxy needs no memory for events that the client has not
-    /// read.
+    /// Maximum number of messages that may wait for a client of the gRPC proxy. If the queue is full, the client's
+    /// watch leaves its group, and gets its own watch on the cluster. That is additional work for the members, but the
+    /// proxy needs no memory for further events that the client has not read.
     pub(super) const PROXY_WATCH_QUEUE_MAX: usize = 1024, least 1;
 }
 
+/// The next `ClientWatch::number`. A number is unique in the proxy, while a watch id is unique only in its stream.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// Serves the stream until the client ends it or disconnects.
@@ -60,6 +62,8 @@ struct StreamWatches {
     memberships: HashMap<i64, Membership>,
     /// The next id that the proxy assigns.
     next_id: i64,
+    /// A counter that increases when a watch of this stream starts or falls behind its group. A pending progress
+    /// request then gets no response, because the response would confirm events that this watch has yet to send.
     lagging_watches: LaggingWatches,
 }
 
@@ -100,6 +104,7 @@ impl StreamWatches {
 
     fn create(&mut self, request: WatchCreateRequest) {
         let id = match request.watch_id {
+            // The client lets the proxy choose the id.
             0 => {
                 while self.memberships.contains_key(&self.next_id) {
                     self.next_id += 1;
@@ -134,15 +139,17 @@ impl StreamWatches {
             space: None,
         };
         self.lagging_watches.add();
-        // Compat: an empty key means the first key of the store.
+        // Compat: as in etcd, an empty key stands for `\0`, the smallest possible key.
         let key = if request.key.is_empty() { &[0] } else { &*request.key };
-        // The copies do not keep the read buffer of the client's connection in memory.
+        // Copy the keys: as slices, they would keep the whole read buffer of the client's connection in memory.
         let [key, end] = [key, &request.range_end].map(Bytes::copy_from_slice);
         let range = WatchRange { key, end, prev_kv: request.prev_kv };
         let commands = self.watches.send(&range, Command::Join(watch));
         self.memberships.insert(id, Membership { commands, number, has_ended });
     }
 
+    /// Passes a progress request to the groups of all watches. The response has the lowest revision that a group
+    /// reports, and is sent when the last reference to the `ProgressRequest` is dropped.
     fn request_progress(&self) {
         let progress = ProgressRequest::new(self.lagging_watches.clone(), self.sender.clone());
         let progress = Arc::new(progress);
@@ -150,7 +157,8 @@ impl StreamWatches {
             drop(membership.commands.push(Command::Progress(Arc::clone(&progress))));
         }
         if self.memberships.is_empty() {
-            // Without watches, the client has received all events, so the latest revision is the response.
+            // Without watches, the client has received all events, so the latest revision is the response. The header
+            // of any read contains that revision.
             let client = self.watches.client.clone();
             tokio::spawn(boxed(async move {
                 if let Ok(now) = client.get([0]).await {

@@ -11,7 +11,7 @@ use net::Dialer;
 pub(super) struct Search<'a> {
     pub config: &'a Config,
     pub dialer: &'a Dialer,
-    /// The id of the cluster that this member would create, if its flags list it.
+    /// The id of the cluster that this member would create. `None` if `--initial-cluster` does not list this member.
     pub new_cluster_id: Option<u64>,
 }
 
@@ -22,6 +22,7 @@ pub(super) struct KnownCluster {
     pub url: String,
     pub id: u64,
     pub members: Vec<Member>,
+    /// The cluster version; `None` if the cluster has none yet, or the request for it has failed.
     pub version: Option<Version>,
 }
 
@@ -31,10 +32,12 @@ impl Search<'_> {
         shares_url(member, &self.config.advertise_peer_urls)
     }
 
-    /// Returns true if this member has run before, and has lost its data. `own` is its entry in the list of members.
+    /// Returns true if this member has run before, which means that it has lost its data. `own` is its entry in the
+    /// cluster's list of members, and `version` is the cluster version.
     pub(super) fn was_active(&self, own: &Member, version: Option<Version>) -> bool {
-        // A member with client URLs publishes them at its first start. So its entry shows whether it has started, and
-        // the cluster's version, which `join::was_active` otherwise uses as a sign of a start, is not considered.
+        // `join::was_active` has two signs of an earlier start: client URLs in the entry, or a name in the entry
+        // together with a decided cluster version. A member that is configured with client URLs publishes them at its
+        // first start, so the first sign is enough for it. Passing `None` as the version disables the second sign.
         was_active(own, version.filter(|_| self.config.advertise_client_urls.is_empty()))
     }
 }
