@@ -3,12 +3,13 @@
 use crate::print_to_stderr;
 use server::offline::{Progress, ProgressFilter};
 
-/// Prints a line every two seconds, and at the end of each step; a short command prints none.
+/// A printer of progress lines on standard error. It prints a line every two seconds, and at the end of each step that
+/// already has a line. A command that takes less than two seconds prints none.
 #[derive(Default)]
 pub struct Printer(ProgressFilter);
 
 impl Printer {
-    /// Prints the progress, unless a line was printed just before.
+    /// Prints the progress if a line is due.
     pub fn print(&mut self, progress: Progress) {
         if self.0.is_due(&progress) {
             print_to_stderr(&line(progress));
@@ -16,6 +17,7 @@ impl Printer {
     }
 }
 
+/// Formats a progress line. The total is only an estimate, so `done` can exceed it.
 fn line(Progress { step, done, total }: Progress) -> String {
     let (done, total) = (done >> 20, total >> 20);
     let percent = (done * 100).checked_div(total).map_or(100, |percent| percent.min(100));

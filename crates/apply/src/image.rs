@@ -7,7 +7,8 @@
 //! Invariants:
 //! - An image contains the state at one index, without later changes and without compacted revisions, even if the store
 //!   still has them.
-//! - A database with unknown contents is rejected, and the current state remains unchanged.
+//! - A database with items in an unknown bucket, or with an invalid revision, is rejected. An import fills a new store,
+//!   so the member's current state then remains unchanged.
 
 use crate::planted::{self, Bug};
 use backend::{
@@ -20,7 +21,8 @@ use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 use vfs::COPY_SYNC_BYTES;
 
-/// Key of the index that a database has applied. Quorate's store records this index with every commit instead.
+/// Key in the bucket `meta` for the index of the last entry that a database includes. Quorate's store records this
+/// index with every commit instead.
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 
 /// Key of the term that belongs to [`CONSISTENT_INDEX`].
@@ -30,8 +32,8 @@ const TERM: &[u8] = b"term";
 /// of the log.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-/// Key of the mark that permissions were checked for all writes in this store. Only for this member, and not part of an
-/// image. The first version of Quorate did not check permissions, and does not write this key.
+/// Key of the mark that permissions were checked for all writes in this store. The mark is local to this member, and is
+/// not part of an image. The first version of Quorate did not check permissions, and does not write this key.
 const PERMISSIONS_CHECKED: &[u8] = b"quorate_rights_checked";
 
 /// Keys whose values differ between members with the same state. Hashes exclude them.
@@ -70,8 +72,8 @@ pub enum ImageError {
     },
 }
 
-/// Fills an empty store with a database, and syncs it. The store's index is that of the database, or `index` if that is
-/// higher; the same applies to the term.
+/// Fills an empty store with a database, and syncs it. The store's consistent index becomes the higher of `index` and
+/// the database's index. Its term becomes the higher of `term` and the database's term.
 ///
 /// # Errors
 /// [`ImageError`]; the store must then be discarded.
@@ -126,7 +128,7 @@ pub fn import_at_start<R: ReadAt>(
             })
         });
         let mut writer = Some(writer);
-        // If the writer has stopped, it has failed.
+        // A send fails only if the writer has exited after an error. Return that error.
         let mut write_part =
             || if part_sender.send(()).is_ok() { Ok(()) } else { result_of(writer.take()) };
         // With a minimum index and term of 0, the store gets those of the database.
@@ -138,11 +140,13 @@ pub fn import_at_start<R: ReadAt>(
     Ok(write_out(&mut into.flusher)?)
 }
 
-/// Waits until a thread exits, and returns its result.
+/// Waits until a thread exits, and returns its result. `None` stands for a thread that was already joined.
 fn result_of(thread: Option<ScopedJoinHandle<'_, backend::Result<()>>>) -> backend::Result<()> {
     thread.map_or(Ok(()), |thread| thread.join().expect("the thread does not panic"))
 }
 
+/// Writes all commits of the store to its files, and syncs them. The log index `u64::MAX` means that the flusher does
+/// not wait for the write-ahead log, which an import does not use.
 fn write_out(flusher: &mut Flusher) -> backend::Result<()> {
     flusher.step(Duration::ZERO, u64::MAX)?;
     flusher.sync()
@@ -214,6 +218,7 @@ pub(crate) fn were_permissions_checked(buckets: &Buckets) -> bool {
     buckets.get(Bucket::Meta, PERMISSIONS_CHECKED).is_some()
 }
 
+/// Copies the bucket with the revisions, in parts as in [`copy_database`]. `database_bytes` is only used in the log.
 fn import_keys<R: ReadAt>(
     bucket: bolt::Bucket<'_, R>,
     into: &mut Store,
@@ -222,13 +227,14 @@ fn import_keys<R: ReadAt>(
 ) -> Result<(), ImageError> {
     let unknown = |reason: String| ImageError::Unknown { bucket: KEY_BUCKET.to_vec(), reason };
     let mut cursor = bucket.cursor()?;
-    // Numbers of bytes.
+    // Bytes of keys and values: since the last part, in all earlier parts, and at the time of the last log line.
     let (mut unwritten, mut copied, mut reported) = (0, 0, 0);
     while let Some((key, value)) = cursor.next_item()? {
         let parsed = RevisionKey::parse(key);
         let (revision, tombstone) =
             parsed.ok_or_else(|| unknown(format!("{} is no revision", key.escape_ascii())))?;
-        // A member never writes the same revision twice, for example as a put and as a tombstone.
+        // The keys are sorted, so a revision that is not higher than the last one occurs twice, for example as a put
+        // and as a tombstone. No member writes such a database.
         if revision <= into.last_revision() || backend::KeyValue::parse(value).is_none() {
             return Err(unknown(format!("revision {revision} has no sound record")));
         }
@@ -300,6 +306,7 @@ impl Image {
         Ok(hash)
     }
 
+    /// Passes the revisions to `emit`, except the compacted ones that the store has not removed yet.
     fn visit_keys(&self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
         let visited = self.pin.for_each(|key, value| {
             let (revision, _) = RevisionKey::parse(key).expect("the store checks its keys");
@@ -366,6 +373,7 @@ impl Source for Image {
             items.clear();
         }
         if bucket == Bucket::Auth {
+            // Members of etcd store the auth revision when they start, so their databases always contain it.
             items.entry(auth::REVISION).or_insert(&first_auth_revision);
         }
         items.into_iter().try_for_each(|(key, value)| emit(key, value))

@@ -1,9 +1,10 @@
 //! The replicated state machine: applies log entries to the store, and returns replies and changes.
 //!
-//! This is the only crate that changes several stores: keys (`mvcc`), leases (`lease`), members (`member`), users
-//! (`auth`) and alarms share one [`backend::Store`], so that all changes of a batch are written in one commit of the
-//! store, together with the index of its last entry. The apply stage (`crates/server/src/stages/apply.rs`) owns the
-//! [`StateMachine`]. Start reading at [`StateMachine::apply`].
+//! This is the only crate that changes several parts of the state: keys (`mvcc`), leases (`lease`), members (`member`),
+//! users (`auth`) and alarms. These parts share one [`backend::Store`]. So all changes of a batch of entries are
+//! written in one commit of the store, together with the index of the batch's last entry (the consistent index). The
+//! apply stage (`crates/server/src/stages/apply.rs`) owns the [`StateMachine`]. Start reading at
+//! [`StateMachine::apply`].
 //!
 //! Invariants:
 //! - The same entries produce the same stored bytes on every member: there is no clock, randomness, unordered map or

@@ -5,7 +5,7 @@
 //! 3.6 and later have no v2 keys.
 //!
 //! Compat: etcd 3.7.4 ignores these two requests as well, so its list of members lacks the names of those that run etcd
-//! 3.5. It stops at all other v2 requests, and 3.7.1 stops at every v2 request. Source: etcd 3.5
+//! 3.5. etcd 3.7.4 exits when it applies any other v2 request, and 3.7.1 exits at every v2 request. Source: etcd 3.5
 //! `server/etcdserver/apply_v2.go`, etcd 3.7.4 `server/internal/legacyv2`.
 
 use backend::Store;
@@ -15,6 +15,7 @@ use prost::Message;
 /// All methods of v2 requests. A message with another method is not a v2 request.
 const METHODS: [&[u8]; 5] = [b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC"];
 
+/// The v2 key of the cluster version. The cluster's own data is below `/0`, and the keys of clients are below `/1`.
 const VERSION_PATH: &[u8] = b"/0/version";
 
 /// The fields of a v2 request that this module reads.
@@ -43,7 +44,8 @@ pub(crate) fn apply_v2_request(cluster: &mut Cluster, store: &mut Store, data: &
     let path = String::from_utf8_lossy(&request.path);
     tracing::debug!(%path, "an entry of etcd 3.5 or before");
     if request.method == b"PUT" {
-        // An invalid version or invalid attributes change nothing, on every member alike.
+        // Each function checks the path, so at most one of them has an effect. Errors are ignored: an invalid version
+        // or invalid attributes change nothing, on every member alike.
         set_cluster_version(cluster, store, &request);
         set_member_attributes(cluster, store, &path, &request.value);
     }
@@ -77,6 +79,7 @@ pub(crate) mod tests {
 
     /// Encodes a request like etcd 3.5, which writes all fields, including empty ones.
     pub(crate) fn v2_request(method: &str, path: &str, value: &str) -> Vec<u8> {
+        // Field 1 is the id of the request. The fields 2 to 4 are the texts, and all later fields are zero or empty.
         let mut data = vec![0x08, 0x85, 0x01];
         for (tag, text) in [(0x12, method), (0x1a, path), (0x22, value)] {
             data.extend([tag, u8::try_from(text.len()).expect("short")]);
@@ -129,6 +132,7 @@ pub(crate) mod tests {
         }
         assert_eq!((machine.cluster().members().len(), machine.cluster().version()), (0, None));
         assert_eq!(machine.mvcc().revision(), 1);
+        // Neither is a v2 request. Eight entries were applied above, so both fail at index 9.
         for broken in [v2_request("LOOK", "/1/key", ""), b"no message".to_vec()] {
             let error = apply(&mut machine, broken).unwrap_err();
             assert!(matches!(error, ApplyError::Entry { index: 9, .. }), "{error}");

@@ -1,14 +1,15 @@
 //! Records that are located once and then read in parts, for responses that clients receive slowly
 //! (`mvcc::LocatedRange`).
 //!
-//! The records stay readable when a rewrite replaces their files, because [`Records`] keeps the old files open. Such a
-//! file has no name, but occupies disk space until the [`Records`] are dropped. Writers and rewrites do not wait for
-//! this.
+//! A rewrite copies the live records of old segments to a new file, and deletes the old files. Located records stay
+//! readable afterwards, because [`Records`] keeps the old files open. Such a file has no name, but occupies disk space
+//! until the [`Records`] are dropped. Writers and rewrites never wait for [`Records`].
 //!
 //! - Until a record is read, it needs memory only for its location.
-//! - A record in the overlay is later read from its file, if the frame was written in the meantime. So [`Records`] need
-//!   not keep the frame in memory. The exception is a frame whose segment has no file yet. This is rare, because the
-//!   flusher creates the file with the first write.
+//! - A frame (the data of one commit) is in the overlay, which is in memory, until the flusher writes it. A record from
+//!   the overlay is read from its file if the frame has been written by then, and from the overlay otherwise. So
+//!   [`Records`] need not keep the frame in memory. The exception is a frame whose segment has no file yet. This is
+//!   rare, because the flusher creates the file with the first write.
 
 use crate::frame::usize_of;
 use crate::read_group::first_group;
@@ -103,6 +104,7 @@ impl Records {
         if !order.is_sorted_by_key(at) {
             order.sort_unstable_by_key(at);
         }
+        // `used` is the filled length of `scratch`. `bytes[i]` is the range of `scratch` that contains `wanted[i]`.
         let (mut used, mut bytes) = (0, vec![0..0; wanted.len()]);
         let mut remaining = &order[..];
         while let Some(first) = remaining.first() {
@@ -113,6 +115,7 @@ impl Records {
             }
             let read = self.fill(wanted[*first], &mut scratch[used..used + len])?;
             for index in &remaining[..count] {
+                // After a short read, the range is cut off, so that the check of the record reports the error.
                 let start = usize_of(u64::from(wanted[*index].offset - from)).min(read);
                 let end = (start + wanted[*index].len as usize).min(read);
                 bytes[*index] = used + start..used + end;
@@ -126,7 +129,8 @@ impl Records {
         Ok(())
     }
 
-    /// Reads the bytes from `first` on. Returns the number of bytes read.
+    /// Fills `out` with the bytes from the record `first` on. Returns the number of bytes read, which is lower than the
+    /// length of `out` if the source ends earlier.
     fn fill(&self, first: Location, out: &mut [u8]) -> Result<usize> {
         let (offset, end) = (first.offset, u64::from(first.offset) + out.len() as u64);
         match &self.sources[first.segment as usize] {
@@ -149,7 +153,8 @@ impl Records {
     /// Returns how many of the first records in `order` are read together, and the size of that read.
     fn next_group(&self, wanted: &[Location], order: &[usize]) -> (usize, usize) {
         let first = wanted[order[0]];
-        // A frame in memory is not read from a file, so its records are not read together.
+        // Only records in the written part of a file are read together. Records in memory are copied one by one,
+        // because they need no system call.
         let written = match &self.sources[first.segment as usize] {
             Source::File(segment) => segment.frames_end(),
             Source::Frame(_) => 0,
@@ -167,6 +172,7 @@ impl Records {
             Source::Frame(_) => decode_trusted(bytes).expect(ENCODED_HERE).value,
             Source::File(segment) => {
                 let record = segment.check_record(at.offset, bytes, at.len as usize)?;
+                // The key of a put is a revision. The key of a deletion has one more byte.
                 if record.key.len() != PLAIN_BYTES {
                     let key = "a record with another key";
                     return Err(segment.corrupt(u64::from(at.offset), "a put", key));
@@ -276,6 +282,8 @@ mod tests {
                 store.flush();
             }
             let mut read = Vec::new();
+            // A record is 29 bytes longer than its value. `TestStore::put` takes the size of the record, and fills the
+            // user's value, which starts at byte 5, with the revision.
             records.read(0..4, |value| read.push((value.len() + 29, value[5]))).unwrap();
             assert_eq!(read, [(100, 1), (110, 2), (120, 3), (130, 4)], "{is_flushed}");
         }
@@ -287,10 +295,11 @@ mod tests {
         let location = store.put(100);
         store.flush();
         let records = store.opened.reader.find(vec![location]).unwrap();
-        // This is the end that a reader sees if the frame is written after the reader has checked it.
+        // Simulates a race: the reader sees an old `frames_end`, but the frame has already left the overlay.
         records.shared.snapshot().files().for_each(|segment| segment.set_frames_end(0));
         let mut read = 0;
         records.read(0..1, |value| read = value.len()).unwrap();
+        // The head and the key of a record have 29 bytes.
         assert_eq!(read, 100 - 29);
     }
 

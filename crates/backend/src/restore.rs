@@ -1,5 +1,5 @@
-//! Merges the sorted footers of all segments. `mvcc::restore` builds the index from the result, without reading any
-//! record.
+//! Merges the footers of all segments (files) of the store. A footer lists the revisions in its segment, sorted by key.
+//! `mvcc::restore` builds the index from the result, without reading any record.
 
 use crate::footer::Cursor;
 use crate::{Location, Result, Revision};
@@ -85,6 +85,7 @@ impl Restored {
         }))
     }
 
+    /// Moves the cursor at `index` down the heap until no child has a lower entry.
     fn sift_down(&mut self, mut index: usize) {
         loop {
             let children = [2 * index + 1, 2 * index + 2];

@@ -11,10 +11,10 @@ const LIST: Method = Method::repeatable("/etcdserverpb.Cluster/MemberList");
 const PROMOTE: Method = Method::not_repeatable("/etcdserverpb.Cluster/MemberPromote");
 
 impl Client {
-    /// Returns the member list, after a check with the majority that it is current.
+    /// Returns the member list. The read is linearizable, so it needs a quorum.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Only the errors that any call can return, such as [`Error::TimedOut`](crate::Error::TimedOut).
     pub async fn members(&self) -> Result<pb::MemberListResponse> {
         self.member_list(true).await
     }
@@ -23,7 +23,7 @@ impl Client {
     /// date.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Only the errors that any call can return, such as [`Error::TimedOut`](crate::Error::TimedOut).
     pub async fn member_list(&self, linearizable: bool) -> Result<pb::MemberListResponse> {
         self.caller().unary(LIST, &pb::MemberListRequest { linearizable }).await
     }

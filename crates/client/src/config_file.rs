@@ -1,6 +1,7 @@
-//! Reads the settings of a client from a file with the keys of etcd's clients.
+//! Reads the settings of a client from a YAML file with the same keys as for etcd's Go client.
 //!
-//! Keys are case-insensitive. Settings that have no effect in this client are accepted, with a line in the log.
+//! Keys are case-insensitive. Settings that have no effect in this client are accepted, with a line in the log. Unknown
+//! keys are ignored with a warning.
 //!
 //! Source: etcd `client/v3/yaml/config.go`, `client/v3/config.go`.
 
@@ -32,7 +33,8 @@ impl Config {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Invalid`], with the file and the wrong key.
+    /// [`Error::Invalid`], if the file cannot be read or is invalid. The text contains the path, and the key of an
+    /// invalid value.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Config> {
         let path = path.as_ref();
         let invalid = |reason: String| Error::Invalid(format!("{}: {reason}", path.display()));
@@ -105,11 +107,13 @@ fn read(text: &str) -> std::result::Result<Config, String> {
     if !user.is_empty() {
         config = config.user(user, password);
     }
+    // `ca-file` is the older name of `trusted-ca-file`, which takes precedence.
     tls = with_files(tls, ca_file.or(old_ca_file), cert_file, key_file)?;
     Ok(if is_secure { config.tls(tls) } else { config })
 }
 
-/// Sets the files that the configuration names.
+/// Adds the given files to `tls`. Returns an error if there is a certificate without a key, or a key without a
+/// certificate.
 fn with_files(
     mut tls: Tls,
     ca_file: Option<String>,
@@ -127,7 +131,7 @@ fn with_files(
     }
 }
 
-/// Returns the limit in bytes; 0 means no limit.
+/// Converts a size limit in bytes from the file, where 0 means no limit.
 fn limit(bytes: usize) -> usize {
     if bytes == 0 { usize::MAX } else { bytes }
 }
@@ -141,8 +145,8 @@ fn as_boolean(value: &Yaml<'_>) -> Option<bool> {
     })
 }
 
-/// Parses a number of nanoseconds, as in etcd's clients, or a duration in Go's format, such as `1m30s`. The inner `None`
-/// means 0, which selects the default.
+/// Parses a number of nanoseconds, as in etcd's clients, or a duration in Go's format, such as `1m30s`. Returns `None`
+/// if the value is invalid or negative, and `Some(None)` for 0, which selects the default.
 fn parse_duration(value: &Yaml<'_>) -> Option<Option<Duration>> {
     let nanos = match value.as_integer() {
         Some(nanos) => nanos,
@@ -237,6 +241,7 @@ mod tests {
 
     #[test]
     fn durations() {
+        // `want` is the interval in seconds, or `None` if the text must be rejected.
         let check = |text: &str, want: Option<u64>| {
             let config = read(&format!("auto-sync-interval: {text}")).ok();
             let interval = config.map(|config| config.sync_interval);

@@ -20,7 +20,7 @@ pub(crate) fn connect(server: &FakeServer) -> Client {
     config(server).connect().expect("the settings are valid")
 }
 
-/// Returns the milliseconds from `start` to the arrival of each message of a method.
+/// Returns the milliseconds from `start` to the time at which `server` received each message of `method`.
 pub(crate) fn times(server: &FakeServer, method: &str, start: Instant) -> Vec<u128> {
     server.times(method).iter().map(|time| (*time - start).as_millis()).collect()
 }

@@ -1,5 +1,5 @@
-//! Generates the sample configuration file that the command `quorate files` writes. It contains each key with its
-//! description and its default, commented out.
+//! Generates the sample configuration file that the command `quorate files` writes. For each setting that has an effect
+//! and a key in the file, the sample contains the description and the default, commented out.
 
 use super::kind::Kind;
 use super::table::{Effect, FLAGS, Flag};
@@ -18,8 +18,8 @@ const HEAD: &str = "\
 #[must_use]
 pub fn sample(set: &[(Flag, &str)]) -> String {
     let mut text = HEAD.to_owned();
-    // Keys of the same map must be adjacent in the file. So they are collected, and written at the
-    // end.
+    // A key with a dot, such as `discovery-config.client.endpoints`, is in a nested YAML map. Keys of the same map must
+    // be adjacent in the file. So they are collected by their outermost map, and written at the end.
     let mut nested: Vec<(&str, Vec<Flag>)> = Vec::new();
     // Writing to a string cannot fail, here and below.
     for flags in FLAGS.chunk_by(|one, next| one.row().group == next.row().group) {
@@ -58,6 +58,7 @@ fn write_maps(text: &mut String, flags: &[Flag], set: &[(Flag, &str)]) {
     for flag in flags {
         let mut maps: Vec<&str> = flag.row().key.split('.').collect();
         let name = maps.pop().expect("`split` returns at least one part");
+        // The outer maps that this key shares with the previous key already have their lines.
         let written = maps.iter().zip(&previous_maps).take_while(|(map, other)| map == other);
         for depth in written.count()..maps.len() {
             let prefix = format!("{}.", maps[..=depth].join("."));
@@ -108,7 +109,7 @@ mod tests {
     use super::super::file::parse;
     use super::*;
 
-    /// Returns the flags that have a key in the file.
+    /// Returns the flags that the sample contains: those with a key and an effect.
     fn flags_in_file() -> impl Iterator<Item = Flag> {
         let has_key = |flag: &Flag| !flag.row().key.is_empty();
         FLAGS.iter().copied().filter(has_key).filter(|flag| flag.row().effect == Effect::Applied)
@@ -137,6 +138,7 @@ mod tests {
         assert!(missing.is_empty(), "{missing:?}");
     }
 
+    /// Returns true if the text of a comment starts with `name:`, and so is a setting and not a description.
     fn is_setting(line: &str) -> bool {
         let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         line.split_once(':').is_some_and(|(name, _)| is_name(name))
@@ -144,6 +146,7 @@ mod tests {
 
     #[test]
     fn the_given_values_are_set() {
+        // Characters that YAML and JSON could treat differently, and characters that need escapes.
         let unusual = "/srv/\u{301}\u{7f}\u{a0}\u{2028} \"a\" \\ \t<b>";
         let set = [
             (Flag::DataDir, unusual),

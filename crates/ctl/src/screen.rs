@@ -1,7 +1,7 @@
 //! A view that fills the terminal, and is updated in place. Keys arrive as they are pressed, without Enter.
 //!
 //! The earlier content and settings of the terminal are restored when the [`Screen`] is dropped. The caller must handle
-//! the signals of [`Stop`](crate::stop::Stop), which would end the process before that.
+//! SIGINT and SIGTERM with [`Stop`](crate::stop::Stop), because they would otherwise end the process without this drop.
 
 use crate::exit::Exit;
 use crate::io::Io;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 /// Opens the alternate screen, hides the cursor, and cuts long lines instead of wrapping them.
 const OPEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
+/// Reverts [`OPEN`].
 const CLOSE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
 /// The size of a terminal that does not report one.
@@ -66,7 +67,8 @@ impl Screen {
 
     /// Replaces the content with these lines.
     pub(crate) fn show(&mut self, lines: &[String]) -> Result<(), Exit> {
-        // Each line deletes the rest of the earlier one, which causes less flicker than an empty screen in between.
+        // `ESC [ H` moves to the top left, `ESC [ K` erases the rest of a line, and `ESC [ J` the rest of the screen.
+        // Overwriting the old content causes less flicker than clearing the screen first.
         let lines = lines.join("\x1b[K\r\n");
         self.write(&format!("\x1b[H{lines}\x1b[J"))
     }
@@ -168,7 +170,8 @@ enum Parser {
     Start,
     /// After an escape character.
     Escape,
-    /// Within a sequence such as `ESC [ 1 ; 5 C`, which ends with a letter or `~`.
+    /// Within a sequence such as `ESC [ 1 ; 5 C`, which ends with a byte from `@` to `~`. A final `C` is the right
+    /// arrow, and a final `D` the left one.
     Sequence,
 }
 
@@ -212,7 +215,8 @@ mod tests {
         assert!(error.text.starts_with("could not write to the terminal: "), "{error:?}");
     }
 
-    /// Otherwise, the program could not exit: the runtime waits for the thread that reads the keys.
+    /// The input never ends, so the reading thread must exit when `Keys` is dropped. Otherwise, this test would hang,
+    /// because its runtime waits for that thread.
     #[tokio::test]
     async fn no_more_keys_are_read_after_the_view_has_ended() {
         let mut keys = Keys::read(Box::new(BufReader::new(std::io::repeat(b'a'))));
@@ -221,6 +225,8 @@ mod tests {
 
     #[tokio::test]
     async fn keys_are_recognized() {
+        // `a`, right, `<`, Ctrl-left, left in the form `ESC O D`, then Delete, a letter that is not ASCII and Ctrl-A
+        // (all three are ignored), and `q` after an escape character.
         let input = b"a\x1b[C<\x1b[1;5D\x1bOD\x1b[3~\xc3\xa4\x01\x1bq";
         let mut keys = Keys::read(Box::new(Cursor::new(input)));
         let mut received = Vec::new();

@@ -1,5 +1,6 @@
-//! [`LocatedRange`], a range whose records are located at once and then read in parts. The server uses it for large
-//! responses, which clients can receive slowly.
+//! [`LocatedRange`], the result of a range request in two steps: the positions of all records are looked up in the
+//! index first, and the records are read later, in parts. The server uses it for large responses, which clients can
+//! receive slowly.
 //!
 //! Located records stay readable during later writes and compactions ([`backend::Records`]). So a compaction can cause
 //! an error only in [`View::locate_range`].
@@ -49,7 +50,7 @@ impl LocatedRange {
         self.records.is_empty()
     }
 
-    /// Returns the size of a record, which is an encoded `mvccpb.KeyValue`.
+    /// Returns the size in bytes of a record, which is an encoded `mvccpb.KeyValue`.
     #[must_use]
     pub fn record_len(&self, index: usize) -> usize {
         self.records.value_len(index)

@@ -30,12 +30,12 @@ pub struct PastChange {
     pub previous: Option<Location>,
 }
 
-/// The first of the requested changes.
+/// The result of [`View::history`]: the requested changes, or only the earliest ones if they exceed the limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PastChanges {
     /// The changes in the order of their revisions. Either all changes of a transaction are included, or none.
     pub changes: Vec<PastChange>,
-    /// The revision from which to continue if there are more changes.
+    /// The revision from which to continue if the limit has cut the result, or `None` if the result is complete.
     pub next: Option<i64>,
 }
 
@@ -49,9 +49,9 @@ pub struct PastHash {
 }
 
 impl View {
-    /// Returns the hash of the changes from revision `from` to `to`. If there are more than about `limit` changes, the
-    /// hash covers only the first transactions ([`PastHash::to`]). It is the same on all members, regardless of earlier
-    /// compactions.
+    /// Returns the hash of the changes from revision `from` to `to`, both inclusive. If there are more than about
+    /// `limit` changes, the hash covers only the first transactions ([`PastHash::to`]). A `limit` of 0 means no limit.
+    /// The hash is the same on all members, regardless of earlier compactions.
     ///
     /// # Errors
     /// [`Error::Compacted`] if some of the changes are no longer readable, [`Error::FutureRev`] if some do not exist
@@ -80,8 +80,9 @@ impl View {
     /// about `limit` changes, returns only those of the first transactions ([`PastChanges::next`]). A `limit` of 0
     /// means no limit.
     ///
-    /// This visits all keys that changed since `from`, regardless of the limit, but only about `limit` changes of each.
-    /// It needs memory for three times the limit.
+    /// The limit does not reduce the number of visited keys: all keys in `range` that changed since `from` are visited,
+    /// but only about `limit` changes of each are read. At most about three times `limit` changes are in memory, unless
+    /// a single transaction has more.
     ///
     /// # Errors
     /// [`Error::Compacted`] if `from` is below the compact revision.
@@ -108,6 +109,7 @@ impl View {
             first.shrink();
             ControlFlow::Continue(())
         });
+        // During the visit, the list could have twice the limit. Now cut it to the limit itself.
         first.shrink_above = first.limit;
         first.shrink();
         first.changes.sort_unstable_by_key(|change| change.revision);
@@ -121,14 +123,16 @@ struct FirstChanges {
     changes: Vec<PastChange>,
     /// Changes after this revision are not needed, because there are enough earlier ones.
     to: i64,
+    /// The number of changes to keep, rounded up to a whole transaction. 0 means no limit.
     limit: usize,
     /// If `changes` is longer than this, [`FirstChanges::shrink`] removes the latest ones.
     shrink_above: usize,
 }
 
 impl FirstChanges {
-    /// Adds the changes of a key from revision `from` on. Stops after `limit` changes, but never within a transaction: a
-    /// key can have a million revisions, and a watcher that lags behind reads them in many parts.
+    /// Adds the changes of a key from revision `from` on. Stops at the first end of a transaction after `limit` changes
+    /// of this key, and lowers `to` to that revision. Without this stop, a watcher that reads a million revisions of a
+    /// key in many parts would read all remaining ones for each part.
     fn add(&mut self, key: &[u8], history: History<'_>, from: i64, compact_revision: i64) {
         // Of the revisions up to the compact revision, include only those that a compaction keeps.
         // Otherwise, the result would depend on whether the compaction in progress has already
@@ -171,8 +175,8 @@ impl FirstChanges {
         let to = last.revision.main;
         self.to = to;
         self.changes.retain(|change| change.revision.main <= to);
-        // A single transaction can have more changes than the limit. Wait for twice as many before
-        // the next attempt, because removing them takes time.
+        // A single transaction can have more changes than the limit. The list then stays long, and each call would
+        // search it again. So shrink it again only when its length has doubled.
         self.shrink_above = self.shrink_above.max(self.changes.len().saturating_mul(2));
     }
 }
@@ -181,8 +185,8 @@ impl FirstChanges {
 mod tests {
     use super::*;
 
-    /// Returns the revisions that are read of a key with two changes in each transaction from 1 to 50, and the last
-    /// revision that is still needed.
+    /// Reads a key that has two changes in each revision from 1 to 50, and is not compacted. Returns the main revision
+    /// of each change that was read, and the resulting `FirstChanges::to`.
     fn read(from: i64, to: i64, limit: usize) -> (Vec<i64>, i64) {
         let change = |main, sub| Item::put(Revision { main, sub }, 1, 1, Location::default());
         let items: Vec<_> = (1..=50).flat_map(|main| [change(main, 0), change(main, 3)]).collect();

@@ -14,16 +14,16 @@ use std::path::{Path, PathBuf};
 /// The TLS settings of client ports or peer ports. By default, there is no TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// The certificate of a server, and of a client without a separate client certificate.
+    /// The certificate that this side presents as a server, and also as a client if `client_cert_file` is `None`.
     pub cert_file: Option<PathBuf>,
     /// The key of `cert_file`.
     pub key_file: Option<PathBuf>,
-    /// The certificate of a client.
+    /// The certificate that this side presents as a client, for example when it connects to a peer.
     pub client_cert_file: Option<PathBuf>,
     /// The key of `client_cert_file`.
     pub client_key_file: Option<PathBuf>,
     /// The certificate authorities that may sign the certificates of the other side; `None` means the system's list. If
-    /// it is set, a server requests certificates from its clients.
+    /// it is set, a server requests certificates from its clients, even without `client_cert_auth`.
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether a server requests certificates from its clients.
     pub client_cert_auth: bool,
@@ -31,7 +31,8 @@ pub struct TlsOptions {
     pub crl_file: Option<PathBuf>,
     /// The common names that the other side may have; empty if any is permitted.
     pub allowed_cns: Vec<String>,
-    /// The host names of which the other side's certificate must contain one; empty if any is permitted.
+    /// The other side's certificate must be valid for one of these host names; empty if any is permitted. Cannot be
+    /// combined with `allowed_cns`.
     pub allowed_hostnames: Vec<String>,
     /// Whether to accept clients from an address that their certificate does not contain. Only peer ports check this.
     pub skip_client_san_verify: bool,
@@ -65,7 +66,7 @@ pub enum Version {
 }
 
 impl Version {
-    /// Parses a version in the format of the flags. An empty text means the default.
+    /// Parses a version in the format of the flags. Returns `None` for an empty text, which selects the default.
     ///
     /// # Errors
     /// If the text is not a version, with etcd's error text.
@@ -104,7 +105,7 @@ impl TlsOptions {
         }
     }
 
-    /// Returns the certificate and the key of a client.
+    /// Returns the certificate and the key of a client. Without separate files for the client, these are the server's.
     pub(crate) fn client_pair(&self) -> Result<(&Path, &Path), Error> {
         match (&self.client_cert_file, &self.client_key_file) {
             (Some(cert), Some(key)) => Ok((cert, key)),
@@ -117,7 +118,8 @@ impl TlsOptions {
         }
     }
 
-    /// Performs the checks that need no files.
+    /// Checks the options without reading files: each certificate has a key, the options do not exclude each other, and
+    /// the cipher suites are usable.
     ///
     /// # Errors
     /// [`Error::Options`].
@@ -182,6 +184,7 @@ fn shown(path: Option<&Path>) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }
 
+/// The meaning of a name in [`TlsOptions::cipher_suites`].
 enum Suite {
     /// A supported suite of TLS 1.2.
     Tls12(SupportedCipherSuite),
@@ -208,7 +211,8 @@ pub fn supported_suites() -> Vec<&'static str> {
     TLS12_SUITES.iter().map(|(name, _)| *name).collect()
 }
 
-/// Compat: etcd also accepts the two names that end in `POLY1305`, as aliases of those with `_SHA256`.
+/// The supported suites of TLS 1.2, by their names in Go. Compat: etcd also accepts the two names that end in
+/// `POLY1305`, as aliases of those with `_SHA256`.
 const TLS12_SUITES: [(&str, SupportedCipherSuite); 8] = {
     use cipher_suite as has;
     [
@@ -300,6 +304,7 @@ mod tests {
 
     #[test]
     fn suites_of_tls_1_3_are_always_permitted() {
+        // Returns the numbers of permitted suites of TLS 1.3 and of TLS 1.2.
         let permitted = |names: &[&str]| {
             let cipher_suites = names.iter().map(|&name| name.to_owned()).collect();
             let options = TlsOptions { cipher_suites, ..TlsOptions::default() };

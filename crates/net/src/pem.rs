@@ -4,7 +4,8 @@
 //! line break, missing or escaped line breaks (`\n`), indentation, and any text around the blocks. A DER
 //! file is treated as one block.
 //!
-//! Invariant: no error and no debug output contains text of the file, because it may be a private key.
+//! Invariant: no error and no debug output contains text of the file other than the types of its blocks, because the
+//! file may be a private key.
 
 use crate::der::element;
 use crate::text::decode_bom;
@@ -16,7 +17,8 @@ use std::fmt;
 pub struct PemBlock {
     /// Its type, such as `CERTIFICATE`; empty if the file is in DER.
     pub label: String,
-    /// Its content in DER. Empty if it is encrypted.
+    /// Its content in DER. Empty if it is encrypted, or if the block is not valid base64 and is not a certificate, key
+    /// or CRL.
     pub der: Vec<u8>,
     /// Whether the content is encrypted with a password.
     pub is_encrypted: bool,
@@ -72,7 +74,8 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
     Ok(blocks)
 }
 
-/// Describes what a file contains instead of the expected block.
+/// Describes what a file contains instead of the expected block, for an error message. `blocks` are the blocks of
+/// `file`.
 pub(crate) fn content(file: &[u8], blocks: &[PemBlock]) -> String {
     let text = String::from_utf8_lossy(file);
     let has_other_hyphens =
@@ -106,8 +109,9 @@ pub(crate) fn is_pkcs12(der: &[u8]) -> bool {
     element(der).is_some_and(|(inside, _)| inside.starts_with(&[2, 1, 3]))
 }
 
-/// Returns true if a block that follows `before` starts a line. Compat: Go ignores all other blocks, so
-/// that `#` before a certificate disables it.
+/// Returns true if a block that follows `before` starts a line, apart from indentation. An escaped line break (`\n`)
+/// also starts a line. Compat: Go ignores a block that does not start a line, so that `#` before a certificate disables
+/// it.
 fn starts_line(before: &str) -> bool {
     let line = before.rsplit('\n').next().unwrap_or_default();
     let line = line.rsplit("\\n").next().unwrap_or_default();
@@ -124,7 +128,7 @@ fn lines(text: &str) -> usize {
     text.bytes().filter(|byte| *byte == b'\n').count()
 }
 
-/// Decodes the lines of a block without its headers.
+/// Decodes the base64 of a block, and skips header lines (`Name: value`). Returns `None` if it is invalid or empty.
 fn decode(body: &str) -> Option<Vec<u8>> {
     let body = body.replace("\\r", "").replace("\\n", "\n");
     let data = body.lines().filter(|line| !line.contains(':')).flat_map(str::chars);
@@ -201,7 +205,7 @@ mod tests {
             let error = pem_blocks(format!("a\nb\n{file}{key}").as_bytes()).expect_err(want);
             assert!(error.starts_with(want) && !error.contains(secret), "{error}");
         }
-        // The text up to the next dashes is as short as the name of a type.
+        // The text up to the next five dashes is short enough for a type, so only its characters show that it is none.
         let short = "-----BEGIN PRIVATE KEY---\nMIIBsecret\n-----END PRIVATE KEY-----\n";
         let error = pem_blocks(short.as_bytes()).expect_err("the first line is damaged");
         assert_eq!(error, "line 1 is damaged: it must be -----BEGIN <type>-----");

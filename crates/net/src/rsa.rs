@@ -17,14 +17,17 @@ pub(crate) fn check_private(key: &PrivateKeyDer<'_>) -> Result<(), String> {
     check(private_modulus(key))
 }
 
-/// Rejects a certificate with an RSA key of an unsupported size. The arguments are the content of the key algorithm's
-/// identifier, and the bits of the key.
+/// Rejects a certificate with an RSA key of an unsupported size. `algorithm` is the content of the certificate's
+/// `AlgorithmIdentifier` for the key, and `key` is the content of its `subjectPublicKey`.
 pub(crate) fn check_public(algorithm: &[u8], key: &[u8]) -> Result<(), String> {
     let is_rsa = algorithm.starts_with(&RSA_ENCRYPTION);
+    // `element` returns the content of the first DER element, and the bytes after it. The key is a sequence that starts
+    // with the modulus.
     let modulus = || element(element(key)?.0).map(|(modulus, _)| modulus);
     check(is_rsa.then(modulus).flatten())
 }
 
+/// Checks the size of a modulus. Accepts `None`, which stands for a key that is not RSA or cannot be parsed.
 fn check(modulus: Option<&[u8]>) -> Result<(), String> {
     let bits = modulus
         .map(without_zeros)
@@ -44,6 +47,8 @@ fn check(modulus: Option<&[u8]>) -> Result<(), String> {
 fn private_modulus<'k>(key: &'k PrivateKeyDer<'_>) -> Option<&'k [u8]> {
     let (inside, _) = element(key.secret_der())?;
     let (_version, rest) = element(inside)?;
+    // In PKCS #1, the modulus follows the version. In PKCS #8, the algorithm follows, and then an octet string that
+    // contains a key in PKCS #1.
     let modulus = match key {
         PrivateKeyDer::Pkcs1(_) => element(rest)?,
         PrivateKeyDer::Pkcs8(_) => {
@@ -64,7 +69,7 @@ fn private_modulus<'k>(key: &'k PrivateKeyDer<'_>) -> Option<&'k [u8]> {
 mod tests {
     use super::*;
 
-    /// Returns a DER element.
+    /// Returns a DER element with a length of two bytes. Tags: 2 is an integer, 4 an octet string, and 0x30 a sequence.
     fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();
         let [high, low] = u16::try_from(content.len()).expect("a short one").to_be_bytes();
@@ -78,12 +83,12 @@ mod tests {
         {
             let modulus = element(2, &[&[0], &vec![0x80; bytes]]);
             let public = element(0x30, &[&modulus, &element(2, &[&[1, 0, 1]])]);
-            let one = element(0x30, &[&version, &modulus]);
+            let pkcs1 = element(0x30, &[&version, &modulus]);
             let algorithm = element(0x30, &[&RSA_ENCRYPTION, &[5, 0]]);
-            let eight = element(0x30, &[&version, &algorithm, &element(4, &[&one])]);
+            let pkcs8 = element(0x30, &[&version, &algorithm, &element(4, &[&pkcs1])]);
             for checked in [
-                check_private(&PrivateKeyDer::Pkcs1(one.into())),
-                check_private(&PrivateKeyDer::Pkcs8(eight.into())),
+                check_private(&PrivateKeyDer::Pkcs1(pkcs1.into())),
+                check_private(&PrivateKeyDer::Pkcs8(pkcs8.into())),
                 check_public(&RSA_ENCRYPTION, &public),
             ] {
                 assert_eq!(checked.is_ok(), fine, "{checked:?}");

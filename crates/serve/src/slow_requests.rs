@@ -1,5 +1,5 @@
-//! Measures reads and requests, and logs the slow ones. It is used by the functions in `grpc/` that
-//! execute requests for keys, and by `metrics/counted_call.rs` for all other requests.
+//! Records the durations of reads, and logs slow reads and other slow requests. This module is used by the functions in
+//! `grpc/` that execute requests for keys, and by `metrics/counted_call.rs` for all other requests.
 //!
 //! Invariant: a fast request only costs one or two reads of the clock. The text of a log entry is
 //! created only for slow requests.
@@ -14,11 +14,11 @@ use server::describe;
 use server::metrics::StageTimes;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The timer of a read that does not go through the log.
+/// The timer of a read that does not go through the raft log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReadTimer {
     started: Instant,
-    /// The time at which the applied state was recent enough for the read. `None` before.
+    /// The time at which the applied state was recent enough for the read. `None` until then.
     read_index_time: Option<Instant>,
 }
 
@@ -73,8 +73,8 @@ pub(crate) fn read_only_txn(
     metrics.read_only_txns.record(succeeded, elapsed);
 }
 
-/// Logs a read if it was slow. `texts` returns the texts of the request and the response; it is
-/// called only for slow reads.
+/// Logs a read if it took longer than `--warning-apply-duration`. `prefix` is the kind of read in the log line, such as
+/// `read-only range `. `texts` returns the texts of the request and the response; it is called only for slow reads.
 pub(crate) fn log_read(
     server: &Server,
     elapsed: Duration,
@@ -90,7 +90,8 @@ pub(crate) fn log_read(
     }
 }
 
-/// The details of a slow request in its log entry.
+/// The details of a slow request in its log entry. Sizes are in bytes. Counts are numbers of operations or keys, as in
+/// etcd; `grpc/stats.rs` sets them for each kind of request.
 #[derive(Debug, Default)]
 pub(crate) struct RequestDetails {
     pub request_count: i64,
@@ -101,7 +102,7 @@ pub(crate) struct RequestDetails {
 }
 
 impl RequestDetails {
-    /// Compat: the details of all requests other than those for keys.
+    /// The details of all requests other than those for keys. Compat: etcd logs -1 for their counts and sizes.
     pub(crate) const UNKNOWN: RequestDetails = RequestDetails {
         request_count: -1,
         request_size: -1,
@@ -111,10 +112,10 @@ impl RequestDetails {
     };
 }
 
-/// The properties of a request for its log entry, if it is slow.
+/// The data that is kept while a request runs, so that the request can be logged if it turns out to be slow.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlowRequestLog {
-    /// The path without the leading slash.
+    /// The path of the gRPC method, without the leading slash.
     method: &'static str,
     /// Requests that take longer are logged.
     threshold: Duration,
@@ -135,7 +136,8 @@ impl SlowRequestLog {
         self.log_write(elapsed, None, details);
     }
 
-    /// Logs a write if it was slow, with the time that it has spent in each stage of the member.
+    /// Logs a write if it was slow, with the time that it has spent in each stage of the member. If `stages` is `None`,
+    /// these fields are omitted.
     pub(crate) fn log_write(
         self,
         elapsed: Duration,

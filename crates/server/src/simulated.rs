@@ -1,7 +1,7 @@
 //! A member on a single thread, for the simulator in `tests/sim` and for unit tests.
 //!
-//! Its caller selects the next stage, provides the time, and delivers the messages. The code that connects the stages
-//! is that of [`crate::Server`] (`assemble.rs`). This module is not part of the API, and changes with the stages.
+//! The caller selects the next [`Stage`] to run, provides the time, and delivers the messages. The stages are connected
+//! as in [`crate::Server`] (`assemble.rs`). This module is not part of the API, and changes with the stages.
 
 use crate::assemble::{Parts, assemble};
 use crate::boot::bootstrap::boot;
@@ -75,7 +75,7 @@ pub enum Stage {
     CatchUp,
     /// A step of a snapshot of the log.
     Snapshot,
-    /// The start of a leader's term, for its leases.
+    /// The start of a leader's term: a new leader starts the timers of the leases.
     Term,
     /// The files of the store; runs at intervals.
     Store,
@@ -109,9 +109,9 @@ pub struct StepEffects {
     pub snapshot_logged: bool,
     pub snapshot_installed: bool,
     pub rewrote_segment: bool,
-    /// Leases whose revocation was proposed, with the requests' ids.
+    /// The lease id and the request id of each revocation that was proposed.
     pub revocations: Vec<(i64, u64)>,
-    /// Number of leases whose remaining time was proposed.
+    /// Number of leases for which a checkpoint (a log entry with the remaining time) was proposed.
     pub checkpoints: usize,
 }
 
@@ -134,10 +134,10 @@ pub struct Member {
     snapshot_progress: SnapshotProgress,
     /// Messages with a snapshot for a peer that wait for the image of the store.
     pending_images: Vec<(Message, oneshot::Receiver<(Image, SnapshotState)>)>,
-    /// Such messages with their image, which can be sent.
+    /// Messages with a snapshot whose image is available, so that they can be sent.
     ready_images: Vec<(Message, Image)>,
-    /// Whether the driver must run even if its queues are empty: after the start, a tick, or a stage that it has run
-    /// itself.
+    /// Whether the driver must run even if its queues are empty: after the start, after a tick, and after a turn in
+    /// which the driver ran another stage directly.
     driver_must_run: bool,
     /// Whether a snapshot from the leader is in the log and not installed yet.
     installing: bool,
@@ -155,13 +155,13 @@ impl std::fmt::Debug for Member {
 
 /// The step that a snapshot of the log waits for.
 enum SnapshotProgress {
-    /// There is no snapshot.
+    /// No snapshot is in progress.
     Idle,
-    /// The apply stage returns the state.
+    /// Waits until the apply stage returns the state.
     Requested(oneshot::Receiver<SnapshotState>),
-    /// The store is synced up to the state.
+    /// Waits until the store is synced up to the index of the state.
     Syncing(SnapshotState),
-    /// The log records the snapshot.
+    /// The snapshot file is written. Waits until the log has recorded the snapshot.
     Recording(SavedSnapshot, oneshot::Receiver<()>),
 }
 
@@ -186,8 +186,8 @@ impl StoreHandle for StoreCell {
 }
 
 impl Member {
-    /// Opens the files of a member, or creates them. `millis` is the member's clock. `join_response` is the response
-    /// of an existing member to a member that joins its cluster.
+    /// Opens the files of a member, or creates them. `millis` is the member's clock in milliseconds. `join_response` is
+    /// the response of an existing member to a member that joins its cluster.
     ///
     /// # Errors
     /// [`Fatal`].
@@ -203,8 +203,8 @@ impl Member {
         let booted = boot(&config, dirs, joining)?;
         let now = millis.load(Ordering::Relaxed);
         let mailbox = Mailbox::default();
-        // All stages run on one thread, which cannot wait for space in a queue. So the queues are larger than the input
-        // of a simulation.
+        // All stages run on one thread, which cannot wait for space in a queue. So the queues get more capacity than a
+        // simulation can fill.
         #[cfg(debug_assertions)]
         let _watch_inputs = crate::watches::inbox::WATCH_INPUTS_MAX.set(1 << 16);
         // Unit tests set these limits themselves.
@@ -320,8 +320,8 @@ impl Member {
             Stage::Watch => {
                 self.parts.hub.take(None);
             }
-            // The hub, which is the stage of the watches, reads the latest view, which can include changes that it has
-            // not received yet.
+            // The hub is the stage that serves the watches. To catch up, it reads the latest view of the keys, which
+            // can include changes that are still in the hub's input queue.
             Stage::CatchUp => {
                 self.parts.hub.catch_up();
             }
@@ -451,7 +451,7 @@ impl Member {
         self.driver_must_run = true;
     }
 
-    /// Receives the database of a snapshot. The message with the snapshot must follow afterwards.
+    /// Receives the database of a snapshot. The caller must deliver the `MsgSnap` message afterwards.
     ///
     /// # Errors
     /// The database is incomplete or invalid.
@@ -587,7 +587,7 @@ impl Member {
     }
 }
 
-/// Returns the index of the snapshot in a message.
+/// Returns the index of the snapshot in a message, or 0 if the message has none.
 #[must_use]
 pub fn snapshot_index(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, Snapshot::index)

@@ -78,8 +78,9 @@ pub(crate) fn iterate(call: &mut Call) -> Result<(), Exit> {
 }
 
 limits::limit! {
-    /// Bytes of the items that `dump-db iterate-bucket` keeps in memory. It reads a bucket in parts of this size,
-    /// because it prints the last item first. With less, it reads a data directory of Quorate more often.
+    /// Bytes of the items that `dump-db iterate-bucket` keeps in memory. The command prints the last item first, but
+    /// can only read forwards, so it reads a bucket in parts of this size. A lower limit would be slower for a data
+    /// directory of Quorate, where the bucket is read again from its start for each part.
     const DUMPED_PART_BYTES: usize = 128 << 20, least 1;
 }
 
@@ -90,7 +91,8 @@ fn visit_descending(
     mut take: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
 ) -> bolt::Result<()> {
     type Item = (Vec<u8>, Vec<u8>);
-    // The first key of each part.
+    // A source can only be read in ascending order. So a first pass finds the first key of each part. Then the parts
+    // are read from the last to the first, and each is reversed in memory.
     let (mut starts, mut part_bytes) = (Vec::new(), 0);
     source.visit(bucket, &mut |key, value| {
         if starts.is_empty() || part_bytes >= DUMPED_PART_BYTES.get() {
@@ -142,10 +144,12 @@ pub(crate) fn scan(call: &mut Call) -> Result<(), Exit> {
     visited.map_err(|error| database.error_exit(&error))
 }
 
+/// Formats an item without decoding it.
 fn plain(key: &[u8], value: &[u8]) -> String {
     format!("key={}, value={}", go::quote(key), go::quote(value))
 }
 
+/// Formats an item of the bucket `key`: a revision and its `KeyValue`.
 fn record(key: &[u8], value: &[u8]) -> Result<String, Exit> {
     let (revision, is_deletion) = revision(key).map_err(|error| error_exit(&error))?;
     let record = KeyValue::parse(value);
@@ -203,7 +207,7 @@ fn decoded(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<String, Exit> {
     })
 }
 
-/// Returns a message in Go's text format.
+/// Returns a protobuf message in Go's text format. `name` is the full name of its type.
 fn text(name: &str, message: &impl prost::Message) -> String {
     let kind = api::schema::Message::by_name(name).expect("the message has a table");
     transcode::to_text(kind, &message.encode_to_vec()).expect("an encoded message can be decoded")

@@ -5,7 +5,8 @@
 
 use std::sync::LazyLock;
 
-/// The length of each symbol's code word minus [`SHORTEST`], as a letter: `a` is 0, `b` is 1, and so on.
+/// For each byte value (symbol), the length of its code word in bits, as a letter: `a` is [`SHORTEST`], `b` is one bit
+/// more, and so on.
 const LENGTHS: &[u8; 256] = b"isxxxxxxxtzxxzxxxxxxxxzxxxxxxxxxbffhibdgffdgdbbbaaabbbbbbbcdkbhf\
 ibccccccccccccccccccccccdcdioijbkabababbbaccbbbabcbaabccccckgjix\
 prpprrrsrssssststtrstssssqrsrsstrqprrssqsrrtqrssqqrqsrssprrrsrrs\
@@ -15,8 +16,8 @@ const SHORTEST: usize = 5;
 const LONGEST: usize = 30;
 
 struct Code {
-    /// For each length, the first code word, and the position of its symbol in `symbols`. The last element only marks
-    /// the end of the longest code words.
+    /// Indexed by a length in bits: the first code word of that length, and the position of its symbol in `symbols`.
+    /// The last element only provides the end position for the symbols of length [`LONGEST`].
     first: [(u32, usize); LONGEST + 2],
     /// The symbols in the order of their code words.
     symbols: Vec<u8>,
@@ -59,7 +60,8 @@ pub(super) fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
             }
         }
     }
-    // The padding is a prefix of the end-of-string symbol, which consists of 30 ones.
+    // The remaining bits are padding. It must be shorter than a byte, and be a prefix of the end-of-string symbol,
+    // which consists of 30 ones.
     (bits < 8 && code == (1 << bits) - 1).then_some(text)
 }
 
@@ -77,6 +79,7 @@ mod tests {
 
     #[test]
     fn padding_must_be_ones_and_shorter_than_a_byte() {
+        // The code word of `0` is five zeros, so the last three bits of the first byte are padding.
         assert_eq!(decode(&[0x07]).unwrap(), b"0");
         assert_eq!(decode(&[0x00]), None);
         assert_eq!(decode(&[0x07, 0xff]), None);

@@ -1,4 +1,5 @@
-//! Queues and barriers in the format of etcd's recipes, so that programs with these recipes can use them too.
+//! Queues and barriers. They use the same keys as the recipes of etcd's Go client, so a Go program and a Rust program
+//! can share a queue or a barrier.
 
 mod barrier;
 mod double_barrier;
@@ -18,8 +19,8 @@ use bytes::Bytes;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 limits::limit! {
-    /// Items at the front of a queue that a client reads at once. It tries to remove the first one. If another client
-    /// is faster, it tries the next one without another read.
+    /// Number of items at the front of a queue that a client reads at once. The client tries to remove the first item.
+    /// If another client has already removed that item, it tries the next one without another read.
     const QUEUE_CANDIDATES: i64 = 8, least 1;
 }
 
@@ -27,14 +28,14 @@ fn revision_of(response: &RangeResponse) -> i64 {
     response.header.unwrap_or_default().revision
 }
 
-/// Creates a key, attached to a lease unless that is 0. Returns the revision, or `None` if the key exists.
+/// Creates a key, attached to `lease` (0 for no lease). Returns the revision of the put, or `None` if the key exists.
 async fn create<K: Kv>(store: &K, key: &[u8], value: &[u8], lease: i64) -> Result<Option<i64>> {
     let absent = Compare::version(key).equal(0);
     let response = store.txn().when(absent).then(Put::new(key, value).lease(lease)).await?;
     Ok(response.succeeded.then(|| response.header.unwrap_or_default().revision))
 }
 
-/// Returns a key with a prefix, which very probably does not exist.
+/// Returns `prefix` followed by the current time in nanoseconds. Such a key very probably does not exist yet.
 fn unique_key(prefix: &[u8]) -> Vec<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     [prefix, now.as_nanos().to_string().as_bytes()].concat()
@@ -55,7 +56,8 @@ async fn create_unique<K: Kv>(
     }
 }
 
-/// Deletes the first of these keys that no other client has changed or deleted since they were read. Returns its value.
+/// Deletes the first of these keys that no other client has changed or deleted since they were read. Returns its value,
+/// or `None` if all of them were changed or deleted.
 async fn claim<K: Kv>(store: &K, found: &[KeyValue]) -> Result<Option<Bytes>> {
     for kv in found {
         let same = Compare::mod_revision(&*kv.key).equal(kv.mod_revision);
@@ -66,8 +68,8 @@ async fn claim<K: Kv>(store: &K, found: &[KeyValue]) -> Result<Option<Bytes>> {
     Ok(None)
 }
 
-/// Removes the first item with a prefix, in ascending order of `target`. Without an item, the returned revision is the
-/// one at which the queue was empty.
+/// Removes the first item with a prefix, in ascending order of `target`. Returns its value and the revision of the last
+/// read. The value is `None` if the queue was empty at that revision.
 async fn take_first<K: Kv>(
     store: &K,
     prefix: &[u8],

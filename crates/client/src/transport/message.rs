@@ -14,7 +14,7 @@ pub(crate) fn encode(message: &impl Message) -> Result<Bytes, Error> {
     Ok(frame.freeze())
 }
 
-/// Returns a buffer for a message of this length, with its prefix.
+/// Returns a buffer that contains the prefix for a message of `length` bytes, and has capacity for that message.
 fn with_prefix(length: usize) -> Result<BytesMut, Error> {
     let prefix = grpc::prefix(length)
         .ok_or_else(|| Error::Invalid(format!("a request of {length} bytes is too long")))?;

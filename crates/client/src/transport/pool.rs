@@ -1,7 +1,7 @@
 //! The endpoints of a cluster, with a connection to each reachable one.
 //!
-//! Calls use the connected endpoints in turn. The pool connects when the first call arrives. It retries a failed
-//! endpoint while there are calls, after increasing pauses.
+//! Calls use the connected endpoints in turn. The pool connects when the first call arrives. A failed endpoint is
+//! retried after increasing pauses. Only calls start these attempts, so an idle pool does not reconnect.
 
 use super::{Connection, PingSettings};
 use net::{Address, Dialer, boxed};
@@ -16,7 +16,8 @@ limits::limit! {
     /// restarts is back after milliseconds.
     const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25), least Duration::from_millis(1);
 
-    /// Longest pause between two attempts to connect to an endpoint. Clients notice within this time that it is back.
+    /// Longest pause between two attempts to connect to an endpoint. A client that makes calls notices within about
+    /// this time that the endpoint is back.
     const CONNECT_RETRY_DELAY_MAX: Duration = Duration::from_secs(2), least Duration::from_millis(1);
 }
 
@@ -36,7 +37,7 @@ struct Shared {
     changed: watch::Sender<()>,
 }
 
-/// An endpoint.
+/// The address of a member, and the state of the connection to it.
 #[derive(Debug)]
 struct Endpoint {
     url: Arc<str>,
@@ -47,7 +48,8 @@ struct Endpoint {
 #[derive(Debug, Default)]
 struct State {
     connection: Option<Connection>,
-    /// Increases with each connection of this endpoint, to identify the latest one.
+    /// Increases with each connection of this endpoint. The task of a closed connection compares it, so that it does
+    /// not remove a newer connection.
     serial: u64,
     connecting: bool,
     /// Number of failed attempts to connect since the last connection.
@@ -97,7 +99,8 @@ impl Pool {
         self.endpoints().iter().map(|endpoint| Arc::clone(&endpoint.url)).collect()
     }
 
-    /// Replaces the endpoints. Those in both lists keep their connections. Active calls at the others continue.
+    /// Replaces the endpoints. An endpoint that is in both the old and the new list keeps its connection. Active calls
+    /// at removed endpoints continue.
     pub(crate) fn set_endpoints(&self, addresses: Vec<Address>) {
         let present = self.endpoints();
         let reused = |address| match present.iter().find(|endpoint| endpoint.address == address) {
@@ -129,8 +132,9 @@ impl Pool {
         }
     }
 
-    /// Returns the next connection (round robin), or the earliest time to retry a failed endpoint. Starts to connect to
-    /// the endpoints without a connection whose pause is over.
+    /// Searches the endpoints for a connection (round robin). Returns the first one, if any, and the earliest time to
+    /// retry one of the failed endpoints that the search has passed. Starts to connect to each passed endpoint that is
+    /// neither connecting nor pausing.
     fn next_ready(&self) -> (Option<Connection>, Option<Instant>) {
         let endpoints = self.endpoints();
         let next = self.0.next.fetch_add(1, Ordering::Relaxed);
@@ -168,7 +172,8 @@ impl Pool {
         }
     }
 
-    /// Returns the latest errors of the endpoints without a connection.
+    /// Returns one text with the error of each endpoint whose latest attempt to connect has failed, or `None` if there
+    /// is no such endpoint.
     pub(crate) fn last_errors(&self) -> Option<Arc<str>> {
         let describe = |endpoint: &Arc<Endpoint>| {
             endpoint.state().last_error.as_ref().map(|error| format!("{}: {error}", endpoint.url))
@@ -185,7 +190,8 @@ async fn sleep_until_retry(retry_at: Option<Instant>) {
     }
 }
 
-/// Connects to an endpoint, and runs the connection until it ends.
+/// Connects to an endpoint, and runs the connection until it ends. If the attempt fails, records the error and the time
+/// for the next attempt.
 async fn connect(shared: Arc<Shared>, endpoint: Arc<Endpoint>) {
     let connected = async {
         let stream = shared.dialer.connect(&endpoint.address, shared.connect_timeout).await;

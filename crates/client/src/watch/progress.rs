@@ -1,12 +1,12 @@
 //! Decides for which watches a progress response is valid.
 //!
 //! A server sends one progress response for all watches of a stream. Its revision is valid only for watches that had
-//! started when the server created the response. etcd sends it through another queue than the notification that a watch
-//! has started, so an older progress response can arrive after this notification.
+//! started when the server created the response. etcd uses different queues for progress responses and for the
+//! notification that a watch has started, so an older progress response can arrive after this notification.
 //!
-//! When the client requests a watch, it therefore counts the progress requests without a response, and ignores as many
-//! progress responses for this watch ([`ProgressFilter`]). etcd can drop a response, so the client expects it only for a
-//! limited time ([`PROGRESS_RESPONSE_TIMEOUT`]).
+//! When the client requests a watch, it therefore counts the progress requests that have no response yet. If there are
+//! n of them, the next n progress responses are ignored for this watch ([`ProgressFilter`]). etcd can drop a response,
+//! so the client expects responses only for a limited time ([`PROGRESS_RESPONSE_TIMEOUT`]).
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const PENDING_MAX: u32 = 128;
 
 limits::limit! {
-    /// Time after which the client expects no more responses to its progress requests, because etcd has dropped them.
+    /// Time after its last progress request at which the client assumes that etcd has dropped all missing responses.
     const PROGRESS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_secs(1);
 }
 
@@ -36,6 +36,7 @@ impl ProgressRequests {
         self.pending = self.pending.saturating_sub(1);
     }
 
+    /// Returns the number of requests without a response, or 0 if the last request is older than the timeout.
     pub(super) fn pending(&self) -> u32 {
         let is_recent =
             self.last_sent.is_some_and(|last| last.elapsed() < PROGRESS_RESPONSE_TIMEOUT.get());
@@ -70,6 +71,7 @@ impl ProgressFilter {
     /// Called for each progress response, in order. Returns true if the response with this revision is valid for the
     /// watch.
     pub(super) fn allows(&mut self, revision: i64) -> bool {
+        // A response with a revision after the start of the watch was created after that start.
         if revision > self.start_revision {
             self.clear();
         }

@@ -40,6 +40,7 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
 
 /// Returns the request of `get`.
 pub(super) fn range(call: &Call) -> Result<pb::RangeRequest, Exit> {
+    // Further arguments are an error, except `true` and `false`, which scripts write after boolean flags.
     let has_surplus = call.args.iter().skip(2).any(|word| !super::is_switch_value(word));
     let Some(key) = call.args.first().filter(|_| !has_surplus) else {
         let text = "get command needs one argument as key and an optional argument as range_end";
@@ -71,6 +72,7 @@ pub(super) fn range(call: &Call) -> Result<pb::RangeRequest, Exit> {
     if call.switch("count-only") {
         get = get.count_only();
     }
+    // Returns the lower and upper bound of a revision filter. 0 means no bound.
     let bounds = |min_flag: &str, max_flag: &str, name: &str| {
         let (from, to) = (call.number(min_flag), call.number(max_flag));
         if to > 0 && from > to {
@@ -90,7 +92,8 @@ pub(super) fn is_serializable(call: &Call) -> Result<bool, Exit> {
         "s" => Ok(true),
         "l" => Ok(false),
         wrong => {
-            // Compat: `member list` reports the default of `get` instead of the invalid value.
+            // Compat: etcdctl's `member list` reports `l`, the default of `get`, instead of the invalid value.
+            // `call.path` starts with the root command, so its length is 2 for `get`, and 3 for `member list`.
             let is_member_list = call.path.len() > 2;
             let wrong = if is_member_list { "l" } else { wrong };
             let wrong = quote(wrong);
@@ -150,7 +153,7 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
     if let [key, words @ ..] = &call.args[..]
         && !words.iter().skip(1).all(|word| super::is_switch_value(word))
     {
-        // etcdctl would store the first word as the value, and ignore the others.
+        // There are more words after the value. etcdctl would store only the first word, and ignore the others.
         let (key, value) = (String::from_utf8_lossy(key), in_quotes(words));
         return Err(Exit::error(format!(
             "put accepts one value: quote a value with spaces, as in put {key} {value}"
@@ -180,7 +183,8 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
     Ok(request)
 }
 
-/// Quotes a value as one word for a shell or for `txn`.
+/// Joins the words with spaces, and quotes them as one word for a shell or for `txn`. The result is only an example in
+/// an error message, so quotes inside the value are not escaped.
 fn in_quotes(words: &[Word]) -> String {
     let value = words.join(&b' ');
     let text = String::from_utf8_lossy(&value);
@@ -202,7 +206,7 @@ pub(crate) async fn del(call: &mut Call) -> Result<(), Exit> {
     call.show(&response)
 }
 
-/// Returns the request of `del`, and a warning if the range may be a mistake.
+/// Returns the request of `del`, and a warning if a second argument makes it delete a range without `--range`.
 pub(super) fn deletion(call: &Call) -> Result<(pb::DeleteRangeRequest, Option<String>), Exit> {
     let (key, end): (&Word, Option<&Word>) = match &call.args[..] {
         [key] => (key, None),
@@ -280,7 +284,8 @@ mod tests {
         assert!(fields.ends_with("\"More\" : true\n\"Count\" : 9\n"), "{fields}");
     }
 
-    /// Without a quorum, only serializable reads succeed.
+    /// `--consistency s` must reach the server for both commands, because only serializable reads succeed without a
+    /// quorum.
     #[test]
     fn only_serializable_reads_are_served_by_one_member() {
         let test_server = TestServer::start();

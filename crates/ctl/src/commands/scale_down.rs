@@ -1,12 +1,12 @@
 //! `member scale-down`: removes the members whose pods no longer exist because the StatefulSet has fewer replicas.
 //!
-//! Kubernetes stops the pods with the highest numbers. Stopping a member does not remove it from the cluster, so it
-//! still counts for the quorum.
+//! Kubernetes stops the pods with the highest numbers. Their members are called surplus members here. Stopping a member
+//! does not remove it from the cluster, so it still counts for the quorum.
 //!
 //! A running member must not be removed, because its pod may only be slow to stop. A failed connection does not prove
-//! that a member has stopped, because this computer may be unable to reach any member, or the pod may restart. So
-//! members are removed only if none of the surplus ones accepts a connection for some time, while another pod of the set
-//! does.
+//! that a member has stopped, because this computer may be unable to reach any member, or the pod may restart. So the
+//! surplus members are removed only if none of them accepts a connection for some time, while a remaining member of the
+//! set does accept one.
 //!
 //! A member on a lost node does not respond at all. It cannot be distinguished from one behind a broken network, but its
 //! removal is safe: the servers reject a removal that would cost the cluster its quorum.
@@ -88,7 +88,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Adds the remedy to an error that can mean that too few pods remain for a quorum.
+/// Adds advice for the user to an error that can mean that too few pods remain for a quorum.
 fn with_remedy(error: client::Error) -> Exit {
     let may_lack_quorum = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
     let exit = Exit::from(error);
@@ -114,13 +114,15 @@ fn pod_name(member: &Member) -> &str {
     }
 }
 
-/// Returns the number in the name of a pod, or `None` if the pod belongs to another set.
+/// Returns the number in the pod name `<set>-<number>`, or `None` for any other name. Kubernetes writes no leading
+/// zeros, so `db-03` does not belong to the set `db`.
 fn pod_number(set: &str, pod: &str) -> Option<u32> {
     let number = pod.strip_prefix(set)?.strip_prefix('-')?;
     number.parse().ok().filter(|parsed: &u32| parsed.to_string() == number)
 }
 
-/// Waits until all surplus members have stopped. `remaining` are the members of the set that are not removed.
+/// Waits until all surplus members have stopped. `remaining` are the members of the set that are not removed. The first
+/// failed check after `deadline` returns its error. While the checks succeed, the wait can continue beyond `deadline`.
 async fn wait_until_stopped(
     surplus: &[&Member],
     remaining: &[&Member],
@@ -142,8 +144,8 @@ async fn wait_until_stopped(
     }
 }
 
-/// Checks that no surplus member accepts connections. Returns the time for which this must be the case before they count
-/// as stopped.
+/// Checks that no surplus member accepts connections, and that at least one remaining member does. Returns the time for
+/// which this must be the case before the surplus members count as stopped.
 async fn check_stopped(surplus: &[&Member], remaining: &[&Member]) -> Result<Duration, String> {
     let mut required_time = POD_STOPPED_TIME.get();
     for member in surplus {
@@ -193,6 +195,7 @@ async fn is_any_open(members: &[&Member]) -> bool {
 }
 
 /// Connects to the peer URLs of a member. The result is `Open` if one port is open, and `Closed` if all are closed.
+/// Otherwise, `Unknown` takes precedence over `Unreachable`.
 async fn peer_port(member: &Member) -> PeerPort {
     let mut port = PeerPort::Closed;
     for url in &member.peer_urls {
@@ -233,7 +236,7 @@ mod tests {
     use tokio::runtime::{Builder, Runtime};
     use tokio::time::{Instant, sleep};
 
-    /// Sets the members of the next list.
+    /// Sets the members in the next `MemberList` response. Each has an id, a name and a peer URL.
     fn set_members(test_server: &TestServer, members: &[(u64, &str, &str)]) {
         let members = members.iter().map(|&(id, name, url)| Member {
             id,
@@ -338,7 +341,8 @@ mod tests {
         let open = format!("http://{}", other.local_addr().expect("a listener has an address"));
         let (socket, restarting) = closed_port();
         runtime.spawn(async move {
-            // The command connects to the other member after it has found the port closed.
+            // The command connects to db-0 (`other`) only after it has found the port of db-1 closed. Then db-1
+            // restarts.
             let _first = other.accept().await;
             let port = socket.listen(1024).expect("it is bound");
             loop {
@@ -362,6 +366,7 @@ mod tests {
         // The socket reserves the port before and after the pod listens on it.
         socket.set_reuseaddr(true).expect("the option exists");
         let (surplus, remaining) = (member(restarting), member(open));
+        // The pod listens again before its port was closed for 2 s, and stops for good one second later.
         let restart = async {
             sleep(millis(1100)).await;
             let address = socket.local_addr().expect("it is bound");
@@ -381,13 +386,14 @@ mod tests {
     async fn unresponsive_port() -> (TcpListener, TcpStream) {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port is free");
-        // The system ignores connections while another one waits to be accepted.
+        // With a backlog of 0, the system ignores further connections while one waits to be accepted.
         let listener = socket.listen(0).expect("it is bound");
         let address = listener.local_addr().expect("a listener has an address");
         (listener, TcpStream::connect(address).await.expect("the queue is empty"))
     }
 
-    /// Otherwise, a member that may still run would be removed.
+    /// The first URL has no port, so the state of the member is unknown. If the timeout of the second URL replaced this
+    /// result, a member that may still run would be removed.
     #[test]
     fn an_unreachable_url_does_not_hide_the_error_of_another_one() {
         let runtime = runtime();
@@ -398,7 +404,8 @@ mod tests {
         assert!(matches!(port, PeerPort::Unknown(text) if text == "db-1: invalid socket address"));
     }
 
-    /// Otherwise, a smaller StatefulSet would need manual steps after the loss of a node.
+    /// A member whose host does not respond counts as stopped. Otherwise, scaling down would need manual steps after
+    /// the loss of a node.
     #[test]
     fn a_member_on_a_lost_node_is_removed() {
         let _limits = (POD_STOPPED_TIME.set(millis(1)), POD_LOST_TIME.set(millis(1)));

@@ -13,8 +13,9 @@ pub(crate) async fn enable(call: &mut Call) -> Result<(), Exit> {
     call.io.print("Authentication Enabled\n")
 }
 
-/// Enables authentication. If the user `root` lacks the role `root`, creates and grants it first. Compat: if the role
-/// exists, etcdctl fails.
+/// Enables authentication. If the user `root` lacks the role `root`, creates and grants the role first. Compat: etcdctl
+/// fails if the role exists but is not granted. This function fails in the same way only if `is_etcd_program` is true,
+/// which means that the program runs under the name `etcdctl`.
 async fn enable_for_root(client: &Client, is_etcd_program: bool) -> Result<(), Exit> {
     let mut enabled = client.auth_enable().await;
     if matches!(enabled, Err(Error::Refused(EtcdError::RootRoleNotExist))) {
@@ -30,10 +31,11 @@ async fn enable_for_root(client: &Client, is_etcd_program: bool) -> Result<(), E
     Ok(())
 }
 
-/// `auth init`: scripts can repeat it, unlike `user add root` and `auth enable`.
+/// `auth init`: creates the user `root`, or sets its password if it exists, and enables authentication. Changes nothing
+/// if authentication is already enabled. So scripts can repeat this command, unlike `user add root`.
 pub(crate) async fn init(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "auth init command does not accept any arguments")?;
-    // This also reads the flags from their variables.
+    // This must come first, because it also sets the flags from environment variables such as `ETCDCTL_USER`.
     let config = call.prepare_config()?;
     let user = call.credentials("user", "password", "Password: ")?;
     let Some((name, password)) = user.filter(|(name, _)| name == "root") else {
@@ -110,7 +112,7 @@ fn check_password(password: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Prompts for a password twice, or reads it once from standard input.
+/// Prompts for a password twice. With `--interactive=false`, reads it once from standard input instead.
 fn new_password(call: &mut Call, user: &str) -> Result<String, Exit> {
     if !call.switch("interactive") {
         return call.io.read_piped_password();
@@ -170,7 +172,7 @@ pub(crate) async fn password(call: &mut Call) -> Result<(), Exit> {
     call.show(&Confirmation { text: "Password updated".to_owned(), response, header })
 }
 
-/// Returns the two arguments: a user and a role.
+/// Returns the two arguments: a user and a role. `text` is the error message for any other number of arguments.
 fn user_and_role(call: &Call, text: &str) -> Result<(String, String), Exit> {
     match &call.args[..] {
         [user, role] => Ok((utf8_name(user)?, utf8_name(role)?)),

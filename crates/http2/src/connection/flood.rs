@@ -1,12 +1,13 @@
-//! Counts the frames and cancellations of a client that cause work without a result.
+//! Counts the frames and cancellations of a client that cause work without a result. If a count exceeds its limit in
+//! [`Options`], the method that records the event returns a [`Violation`].
 //!
 //! - Idle frames are those that neither start nor continue a request: SETTINGS, PING, empty DATA, WINDOW_UPDATE, and
 //!   all other control frames. A frame of a request or a response resets this count.
-//! - Cancelled requests are those that the client cancels right after it sent them, before a part
-//!   of the response was sent, and invalid requests that the server resets. Each finished call
-//!   reduces this count by one. Requests that were cancelled later or timed out do not count,
-//!   because thousands of calls time out at once when a member has no quorum.
-//! - Both counts decrease with time.
+//! - Cancelled requests are those that the client cancels within [`RAPID_RESET_TIME`] and before any part of the
+//!   response was sent (rapid resets), and invalid requests that the server resets. Each finished call reduces this
+//!   count by one. Requests that were cancelled later or timed out do not count, because thousands of calls time out at
+//!   once when a member has no quorum.
+//! - Both counts decrease with time: idle frames by 100 per second, and cancelled requests by 1,000 per second.
 //! - A request can be cancelled only once. Further RST_STREAM frames count as idle frames.
 
 use crate::error::Violation;
@@ -22,7 +23,7 @@ pub(super) struct Flood {
     cancellable: u32,
 }
 
-/// A counter with a limit, which decreases with time.
+/// A counter that decreases with time, and has a limit.
 #[derive(Debug)]
 struct DecayingCounter {
     used: u32,
@@ -99,7 +100,8 @@ impl DecayingCounter {
 }
 
 limits::limit! {
-    /// Time in which a cancelled request counts as a rapid reset. Clients that wait for a response wait longer.
+    /// A request counts as a rapid reset if the client cancels it within this time after its start. A client that
+    /// really wants a response waits longer before it cancels.
     pub(super) const RAPID_RESET_TIME: Duration = Duration::from_millis(100), least Duration::from_millis(1);
 }
 
@@ -119,6 +121,7 @@ mod tests {
         flood.response_completed();
         assert!(flood.useless_request(start).is_ok());
         assert!(flood.useless_request(start).is_err());
+        // The count is 4. It decreases by 2 in 2 ms, which leaves space for one request.
         let later = start + Duration::from_millis(2);
         assert!(flood.useless_request(later).is_ok());
         assert!(flood.useless_request(later).is_err());
@@ -134,6 +137,7 @@ mod tests {
         let options = Options { idle_frames_max: 2, ..Options::default() };
         let mut flood = Flood::new(&options, start);
         (0..50).for_each(|_| flood.request_started());
+        // 50 resets for the requests, and 2 that count as idle frames.
         for _ in 0..52 {
             assert!(flood.reset_received(start).is_ok());
         }

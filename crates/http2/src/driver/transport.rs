@@ -29,13 +29,14 @@ where
         if count == 0 {
             self.input_closed = true;
         } else if count == free {
+            // The read has filled the buffer, so more input is probably waiting. Reserve more space next time.
             self.read_bytes = (self.read_bytes * 2).min(READ_BUFFER_BYTES_MAX.get());
         }
         Poll::Ready(Ok(()))
     }
 
-    /// Writes the whole output, and the queued data that fits into the output while it is written.
-    /// Ready when the transport has accepted and flushed everything.
+    /// Writes the connection's output buffer, and refills it with queued data of the streams after each write. Ready
+    /// when the transport has accepted and flushed everything.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, Error> {
         while !self.connection.out.is_empty() {
             let out = &self.connection.out;
@@ -86,8 +87,9 @@ where
 
     /// Sends the rest of the output and closes the transport.
     ///
-    /// Afterwards, it reads and drops further input for a short time: if a TCP connection is closed
-    /// with unread input, the client can lose the last output, which contains the reason.
+    /// Afterwards, this reads and drops input until the client closes its side: if a TCP connection is closed with
+    /// unread input, the client can lose the last output, which contains the reason for closing. All of this takes at
+    /// most [`HANG_UP_TIMEOUT`].
     pub(crate) async fn close(&mut self) {
         let closing = async {
             while !self.connection.out.is_empty() {
@@ -110,19 +112,19 @@ where
 }
 
 limits::limit! {
-    /// Minimum size in bytes of a connection's read buffer, which it has while the connection is idle. It is enough for
-    /// the requests that usually arrive together.
+    /// Minimum size in bytes of a connection's read buffer. The buffer has this size while the connection is idle. The
+    /// size is enough for the requests that usually arrive together.
     pub(super) const READ_BUFFER_BYTES_MIN: usize = 8 << 10, least 1;
 
-    /// Maximum size in bytes of a connection's read buffer, which it has if the connection receives much. Larger reads
-    /// are not faster.
+    /// Size in bytes up to which the read buffer of a busy connection grows, unless a single frame needs more. Larger
+    /// reads are not faster.
     pub(super) const READ_BUFFER_BYTES_MAX: usize = 256 << 10, least 1;
 
-    /// Minimum number of free bytes with which the read buffer is still used. With fewer, the requests that arrive
-    /// together would need more system calls.
+    /// If the read buffer has fewer free bytes than this, more space is reserved before a read. A lower limit would
+    /// allow short reads, so that requests that arrive together would need more system calls.
     pub(super) const READ_SPACE_BYTES_MIN: usize = 2 << 10, least 1;
 
-    /// Maximum number of pieces of the output that one system call writes.
+    /// Maximum number of slices of the output in one vectored write.
     pub(super) const WRITE_PIECES_MAX: usize = 64, least 1;
 
     /// Time in which a client must read the last output of its connection and close it.

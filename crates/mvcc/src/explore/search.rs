@@ -12,15 +12,16 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 
 limits::limit! {
-    /// Bytes of names that a step of a search reads. It takes about 10 ms, for which other large reads may have to wait.
+    /// The cost after which a step of a search ends, in bytes of key names. A step then takes about 10 ms, for which
+    /// other large reads may have to wait.
     const SEARCH_STEP_BYTES: usize = 4 << 20, least 1;
 }
 
-/// The time for a key in addition to that for the bytes of its name, expressed in bytes.
+/// The fixed cost of visiting a key, in addition to the length of its name. The unit is that of `SEARCH_STEP_BYTES`.
 const KEY_COST: usize = 32;
 
-/// A leaf of the index is skipped if its joined names cannot match. Its bytes then cost this many times less than those
-/// of names that are searched one by one.
+/// A leaf of the index stores its names concatenated. If the text does not occur in them, the whole leaf is skipped.
+/// That is faster than searching each name, so the cost of these bytes is divided by this number.
 const SKIP_DISCOUNT: usize = 4;
 
 /// The texts that a name must contain.
@@ -30,7 +31,7 @@ pub struct SearchText {
     match_case: bool,
 }
 
-/// A search.
+/// The parameters of a search.
 #[derive(Clone, Debug)]
 pub struct SearchQuery {
     /// Search only keys with this prefix.
@@ -55,7 +56,8 @@ pub struct SearchStep {
 }
 
 impl View {
-    /// Searches the keys in `ranges` from the key `from` on, until the limits are reached.
+    /// Searches the keys in `ranges` from the key `from` on, until the page reaches `limits`, or the step has used its
+    /// share of time (`SEARCH_STEP_BYTES`).
     ///
     /// # Errors
     /// [`crate::Error::Compacted`] and [`crate::Error::FutureRev`].
@@ -71,6 +73,9 @@ impl View {
         let (cost, skipped) = (Cell::new(0), Cell::new(0));
         let (mut folded, mut folded_names) = (Vec::new(), Vec::new());
         let (from, end) = (from.max(&query.prefix), prefix_end(&query.prefix));
+        // Returns true to skip a leaf. `names` are its concatenated names, and `live` is the number of its keys that
+        // are not deleted. After the cost has reached the limit, no leaf is skipped, so that the next key ends the
+        // step.
         let skip = |names: &[u8], live| {
             let is_skipped = cost.get() < SEARCH_STEP_BYTES.get()
                 && !query.text.can_match_any(names, &mut folded_names);
@@ -117,9 +122,11 @@ impl SearchText {
         Self { words: text.split_whitespace().map(word).collect(), match_case }
     }
 
-    /// Returns false if none of several names matches. The names follow each other without separators.
+    /// Returns false if certainly none of the `names` matches, and true if one may match. The names follow each other
+    /// without separators.
     fn can_match_any(&self, names: &[u8], folded: &mut Vec<u8>) -> bool {
-        // The bytes of two names could form a letter together, which `fold` would change.
+        // Names need not be valid UTF-8. The last bytes of one name and the first bytes of the next could form a
+        // letter, which `fold` would change. That could hide a match, so names that are not ASCII are not ruled out.
         (!self.match_case && !names.is_ascii()) || self.matches(names, folded)
     }
 
@@ -152,13 +159,14 @@ fn fold(name: &[u8], folded: &mut Vec<u8>) {
     }
 }
 
-/// Returns the same letter for all forms that differ only in case, such as the three forms of the Greek sigma. A letter
-/// whose other case has several letters, such as the German sharp s, is equal only to itself.
+/// Returns the same letter for all forms that differ only in case, such as the three forms of the Greek sigma.
+/// Conversions to several letters are not applied, so the German sharp s is not equal to `SS`.
 fn fold_letter(letter: char) -> char {
     let upper = single(letter.to_uppercase()).unwrap_or(letter);
     single(upper.to_lowercase()).unwrap_or(upper)
 }
 
+/// Returns the only letter, or `None` if there are several.
 fn single(mut letters: impl Iterator<Item = char>) -> Option<char> {
     letters.next().filter(|_| letters.next().is_none())
 }

@@ -1,15 +1,16 @@
-//! The requests of a watch or renewal stream that wait for an earlier request of the same stream.
+//! The requests of a `Watch` or `LeaseKeepAlive` stream that wait for an earlier request of the same stream.
 //!
-//! As in etcd, a client may send as many requests as the flow-control window of its stream allows. While many requests
-//! wait, the window stays closed, so that their number is bounded.
+//! As in etcd, a client may send as many requests as the flow-control window of its stream allows. If more than
+//! `WAITING_REQUESTS_MAX` requests arrive before the earlier ones are taken, the server stops opening the window. This
+//! bounds the length of the queue.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 limits::limit! {
-    /// Maximum number of requests of a stream that wait for an earlier one, before the window of the stream stays
-    /// closed.
+    /// Number of requests of a stream that can wait without an effect on flow control. Each further request keeps the
+    /// window of the stream closed until it leaves the queue.
     pub(super) const WAITING_REQUESTS_MAX: usize = 1024, least 1;
 }
 
@@ -37,8 +38,8 @@ impl<T, G> RequestQueue<T, G> {
         (Self(Arc::clone(&shared)), RequestReceiver(shared))
     }
 
-    /// Adds a request. If many requests wait already, this calls `pause` to close the window, and keeps the returned
-    /// guard until the receiver takes the request.
+    /// Adds a request. If `WAITING_REQUESTS_MAX` or more requests wait already, this calls `pause` to close the window,
+    /// and keeps the returned guard until the receiver takes the request.
     pub(super) fn push(&self, request: T, pause: impl FnOnce() -> G) {
         let mut queue = self.0.lock();
         let guard = (queue.requests.len() >= WAITING_REQUESTS_MAX.get()).then(pause);
@@ -62,7 +63,8 @@ impl<T, G> Drop for RequestQueue<T, G> {
 }
 
 impl<T, G> RequestReceiver<T, G> {
-    /// Waits for the next request; `None` after the last one.
+    /// Waits for the next request, and drops its guard. Returns `None` if the queue is empty and the sender was
+    /// dropped.
     pub(super) async fn next(&mut self) -> Option<T> {
         loop {
             {
@@ -93,6 +95,7 @@ mod tests {
     #[test]
     fn the_window_is_closed_while_many_requests_wait() {
         let _limit = WAITING_REQUESTS_MAX.set(2);
+        // Each guard is a clone of `window`, so the reference count shows how many guards exist.
         let window = Arc::new(());
         let guards = || Arc::strong_count(&window) - 1;
         let (queue, mut receiver) = RequestQueue::new();

@@ -1,9 +1,10 @@
 //! Check of a store that may contain writes which other members rejected.
 //!
-//! The first version of Quorate did not support users. In a cluster with users, it also applied the writes that the
-//! other members rejected, so its keys can differ from theirs. The store does not show whether they do. So such a
-//! member serves no clients until a majority of the members, including itself, has the same keys. If its keys differ,
-//! it stops, and its files are not changed.
+//! The first version of Quorate did not support users. In a cluster with authentication, a member with that version
+//! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
+//! and the store does not show whether they do. A member that starts with such a store therefore serves no clients
+//! until a majority of the members, including itself, has the same keys. If its keys differ from those of any member
+//! that replies, it stops, and its files are not changed.
 //!
 //! Later versions mark stores that cannot contain such writes, and do not compare them
 //! (`apply::StateMachine::may_lack_permission_checks`).
@@ -66,9 +67,10 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Returns true if a majority has the same keys, false if another member has different ones, and `None` if too few
-/// members reply.
+/// Returns `Some(false)` if any other member has different keys. Otherwise, returns `Some(true)` if a majority,
+/// including this member, has the same keys, and `None` if too few members reply with a comparable hash.
 async fn compare(server: &Server) -> Result<Option<bool>, Error> {
+    // Revision 0 means the current revision.
     let own = own_hash(server, 0).await?;
     let (cluster, mut same) = (server.cluster(), 1);
     for peer_hash in request_hashes(server, own.hash_revision).await {
@@ -76,9 +78,10 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
             Some(true) => same += 1,
             Some(false) => return Ok(Some(false)),
             None if peer_hash.reply == Err(HashError::FutureRev) => {
-                // The other member lags behind, or this one has applied more writes. Up to the last
-                // revision of the other member, the keys must be the same. A request for revision 0 returns the hash at
-                // that revision.
+                // The other member lags behind, or this one has applied more writes. Up to the last revision of the
+                // other member, the keys must be the same. A request for revision 0 returns the hash at that revision.
+                // An equal hash does not count for the majority, because it does not cover this member's later
+                // revisions.
                 let Some(member) = cluster.member(peer_hash.id) else { continue };
                 let peer_hash = request_hash(server, member, 0).await;
                 let Ok(peer) = peer_hash.reply else { continue };
@@ -93,8 +96,8 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
     Ok((same > cluster.members().len() / 2).then_some(true))
 }
 
-/// Returns true if another member has the same keys at the revision of `own`, and `None` if the hashes cannot be
-/// compared.
+/// Returns whether another member has the same keys at the revision of `own`. Returns `None` if that member sent no
+/// hash, or if the compact revisions differ, because the hashes cannot be compared then.
 fn has_same_hash(own: KeyHash, peer_hash: &PeerHash) -> Option<bool> {
     let peer = peer_hash.reply.ok()?.keys;
     (peer.compact_revision == own.compact_revision).then_some(peer.hash == own.hash)
@@ -114,13 +117,15 @@ mod tests {
     use std::sync::mpsc::sync_channel;
     use std::sync::{Arc, Mutex};
 
+    /// The HTTP status and the body of a reply.
     type Reply = (u16, Vec<u8>);
 
     fn hash(hash: KeyHash) -> Reply {
         (200, HashKvResponse { hash, revision: hash.hash_revision }.to_json().into_bytes())
     }
 
-    /// Starts a member with some keys. The other member of its cluster sends the replies in the list.
+    /// Starts a member with keys at the revisions 2 and 3. The other member of its cluster is a mock, which takes its
+    /// reply to each hash request from the returned list.
     async fn start() -> (tempfile::TempDir, Server, Arc<Mutex<VecDeque<Reply>>>) {
         let replies = Arc::<Mutex<VecDeque<Reply>>>::default();
         let next = Arc::clone(&replies);
@@ -180,6 +185,8 @@ mod tests {
         let future = hash(KeyHash { hash_revision: 99, ..own });
         for (last, is_same) in [(own, true), (other, false)] {
             server.shared.unchecked.send_replace(true);
+            // The first comparison gets no hash. The second fails, because this member has no revision 99. The third
+            // has a result.
             let list = [(500, Vec::new()), future_revision(), future.clone(), hash(last)];
             *replies.lock().expect("the lock is not poisoned") = list.into();
             let compared = compare_unchecked(server.clone()).await;
@@ -197,7 +204,7 @@ mod tests {
         let own = own_hash(&server, 0).await.expect("the store works");
         *replies.lock().expect("the lock is not poisoned") = [hash(own)].into();
         server.shared.unchecked.send_replace(true);
-        // These tasks would wait for the lock below.
+        // The member's background tasks would block on the lock of the lease expiry, which the thread below holds.
         lock(&server.running).as_mut().expect("the member runs").tasks.abort_all();
         tokio::task::yield_now().await;
         let (shared, (locked, is_locked)) = (Arc::clone(&server.shared), sync_channel(1));

@@ -1,9 +1,9 @@
-//! Forwards requests of clients that only the leader can process: renewals and times of leases, and promotions of
-//! learners.
+//! Forwards requests of clients that only the leader can process: `LeaseKeepAlive`, `LeaseTimeToLive` and
+//! `MemberPromote`.
 //!
 //! If there is no leader, a request waits for one. Until the request times out, it is repeated if the leader does not
-//! reply, or if the reply is not usable. Each attempt goes to the current leader. The paths and status codes are
-//! etcd's, because members can run either program.
+//! reply, or if the reply is not usable. Each attempt goes to the current leader. The HTTP paths and status codes are
+//! etcd's, because the leader can run etcd or Quorate.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`, `waitLeader`),
 //! `cluster_util.go` (`promoteMemberHTTP`), `server/lease/leasehttp/http.go`.
@@ -23,17 +23,18 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const PAUSE: Duration = Duration::from_millis(50);
 
 limits::limit! {
-    /// Time, in addition to an election timeout, after which a request is repeated because the leader does not reply. A
-    /// leader can wait for its own log for a second.
+    /// Time, in addition to an election timeout, after which a request is repeated because the leader does not reply.
+    /// Before the leader replies about an unknown lease, it can wait a second until its committed entries are applied.
     const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(2), least Duration::from_millis(200);
-    /// Maximum size in bytes of the leader's reply to the renewal of a lease. It contains two numbers or an error text.
+    /// Maximum size in bytes of the leader's reply to the renewal of a lease. The reply contains the id and the time to
+    /// live, or an error text.
     const RENEWAL_REPLY_BYTES_MAX: usize = 4096, least 128;
     /// Maximum size in bytes of the leader's reply with all keys of a lease, or with all members, as in etcd.
     const LEADER_REPLY_BYTES_MAX: usize = 100 << 20, least 1 << 20;
 }
 
 impl Server {
-    /// Renews a lease at the leader. Returns `None` if this member is the leader.
+    /// Renews a lease at the leader. Returns the new time to live in seconds, or `None` if this member is the leader.
     pub(crate) async fn renew_at_leader(
         &self,
         id: i64,
@@ -59,8 +60,8 @@ impl Server {
         .await
     }
 
-    /// Requests the times of a lease from the leader. Returns `None` if this member is the leader, and `Some(None)` if
-    /// there is no such lease.
+    /// Requests the granted and the remaining time to live of a lease from the leader, and its keys if `keys` is true.
+    /// Returns `None` if this member is the leader, and `Some(None)` if there is no such lease.
     pub(crate) async fn times_at_leader(
         &self,
         id: i64,
@@ -137,8 +138,8 @@ impl Server {
             loop {
                 let leader = self.wait_for_leader(deadline).await?;
                 if leader == self.shared.id {
-                    // The caller tries to process the request again. A new leader must first apply
-                    // all entries of earlier terms, so wait before that.
+                    // The caller now retries the request locally. A new leader cannot process it until it has applied
+                    // all entries of earlier terms, so pause to avoid a busy loop.
                     sleep(PAUSE).await;
                     return if Instant::now() < deadline { Ok(None) } else { Err(timed_out()) };
                 }
@@ -178,6 +179,7 @@ impl Server {
         }
     }
 
+    /// Returns the id of the leader, and waits until `deadline` if there is none (id 0).
     async fn wait_for_leader(&self, deadline: Instant) -> Result<u64, Error> {
         let mut lead = self.shared.lead.subscribe();
         match timeout_at(deadline, lead.wait_for(|lead| *lead != 0)).await {
@@ -201,7 +203,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::{Arc, Mutex};
 
-    /// Replies with the time to live 1 in one byte too many, and with 2 in as many bytes as the limit allows.
+    /// Returns the replies of a leader about lease 7 and learner 9, for size limits of 40 bytes (renewals) and 80 bytes
+    /// (other replies). The first reply on each path is one byte too long, and the second has exactly the limit. Each
+    /// reply contains its number (1 or 2) as the time to live or the member id.
     fn replies() -> impl FnMut(&str, &[u8]) -> (u16, Vec<u8>) {
         let mut counts = BTreeMap::new();
         move |path, _| {
@@ -260,8 +264,8 @@ mod tests {
         let leader = MockMember::start(move |path, _| {
             let count = counts.entry(path.to_owned()).or_insert(0);
             *count += 1;
-            // The first reply is about another lease, and the second one is an error. After the third one, the lease does
-            // not exist.
+            // The requests are about lease 7. On each path, the first reply is about lease 8, the second is an error,
+            // and the third is valid. After that, the lease does not exist.
             let (id, keys) = (if *count == 1 { 8 } else { 7 }, vec!["a".into(), "b".into()]);
             let (granted_ttl, ttl) = (60, 40 + id);
             let times = LeaseTimeToLiveResponse { header: None, id, ttl, granted_ttl, keys };
@@ -304,7 +308,7 @@ mod tests {
         server.stop().await;
     }
 
-    /// Starts a leader that does not respond to the promotion of the learner 9 until the sender is dropped.
+    /// Starts a leader that does not respond to the promotion of the learner 9 until the returned sender is dropped.
     fn silent_leader() -> (MockMember, std::sync::mpsc::SyncSender<()>) {
         let (silence, ended) = std::sync::mpsc::sync_channel(1);
         let leader = MockMember::start(move |path, _| {

@@ -2,17 +2,17 @@
 //!
 //! Clients that receive their responses together also send their next requests at about the same time, but not at the
 //! same instant. If the first of them got a sync of its own, the others would wait for that sync and then for their
-//! own, so that each request takes two syncs. So a slow sync first waits for the clients that have just received
-//! responses, for a small part of the time that a sync takes. A fast disk does not wait, because there the delay would
-//! cost more than a sync.
+//! own, so that each request takes two syncs. So on a slow disk, the next sync is delayed until these clients have sent
+//! their requests, but at most for a small part of the time that a sync takes. On a fast disk, there is no delay,
+//! because it would cost more than a sync.
 
 use crate::sync::Receiver;
 use std::time::{Duration, Instant};
 
-/// The delay is the duration of the last sync, divided by this number.
+/// The maximum delay is the duration of the last sync, divided by this number.
 const SYNC_TIME_DIVISOR: u32 = 8;
 
-/// A shorter delay costs more than it saves.
+/// If the calculated delay is shorter than this, there is no delay: it would cost more than it saves.
 const DELAY_MIN: Duration = Duration::from_micros(250);
 
 limits::limit! {
@@ -24,7 +24,7 @@ limits::limit! {
 /// The measurements of the last sync, which determine the next delay.
 #[derive(Debug, Default)]
 pub(crate) struct GroupCommitDelay {
-    /// Requests that were part of the last sync or arrived during it.
+    /// Number of requests that the next sync waits for: as many as were part of the last sync or arrived during it.
     expected: usize,
     sync_time: Duration,
 }
@@ -36,8 +36,9 @@ impl GroupCommitDelay {
         *self = Self { expected: completed + waiting, sync_time: began.elapsed() };
     }
 
-    /// Adds items to `group` until it has the expected number of requests, or the delay is over. `requests` returns the
-    /// number of requests in an item.
+    /// Moves items from the channel `from` to `group` until `group` has the expected number of requests, or the delay
+    /// is over. `requests` returns the number of client requests in an item. Does nothing if the disk is fast, or if
+    /// `group` contains no request.
     pub(crate) fn gather<T>(
         &self,
         group: &mut Vec<T>,
@@ -66,6 +67,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(1);
 
+    /// Returns the state after a sync that took `sync_time`. The other arguments are those of `record_sync`.
     fn after(sync_time: Duration, completed: usize, waiting: usize) -> GroupCommitDelay {
         let mut group_commit = GroupCommitDelay::default();
         group_commit.record_sync(
@@ -80,7 +82,8 @@ mod tests {
     fn a_sync_waits_for_the_expected_requests() {
         let group_commit = after(LONG, 2, 1);
         let (sender, receiver) = bounded(9);
-        // Two expected requests with another item between them, and one request too many.
+        // Each item is its number of requests. Three requests are expected, and `group` starts with one. So the last
+        // item must stay in the channel.
         [1, 0, 1, 1].iter().for_each(|item| sender.send(*item).unwrap());
         let mut group = vec![1];
         group_commit.gather(&mut group, &receiver, |item| *item);
@@ -93,7 +96,7 @@ mod tests {
         let began = Instant::now();
         after(LONG, 5, 0).gather(&mut vec![1], &receiver, |_| 1);
         assert!(began.elapsed() >= GROUP_COMMIT_DELAY_MAX.get());
-        // Without a delay, a sync does not even include the requests that have arrived.
+        // With a limit of 0 ms, `gather` does not even take the request that is already in the channel.
         for (limit, gathered) in [(0, 1), (1, 2)] {
             let _limit = GROUP_COMMIT_DELAY_MAX.set(Duration::from_millis(limit));
             let ((sender, receiver), mut group) = (bounded(9), vec![1]);

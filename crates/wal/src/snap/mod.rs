@@ -7,9 +7,9 @@
 //! tmp*, db.tmp*                leftovers of interrupted work
 //! db                           etcd's database; not used by this crate
 //! ```
-//! Numbers have 16 hex digits. A `.snap` file and its name are synced before its record is written to the log. So each
-//! record has a file, but a file can exist without a record. This is why [`Snapshotter::load_newest_available`] needs
-//! the records of the log.
+//! Numbers have 16 hex digits. The write-ahead log has a record with the term and index of each snapshot. A `.snap`
+//! file and its directory entry are synced before this record is written. So each record has a file, but a file can
+//! exist without a record. This is why [`Snapshotter::load_newest_available`] needs the records of the log.
 //!
 //! Some rules are stricter than etcd's: files with other names are ignored, a file must contain the snapshot that its
 //! name describes, the envelope is decoded strictly, and a disk error is reported and not treated as a corrupt file.
@@ -114,7 +114,7 @@ impl Snapshotter {
         written
     }
 
-    /// Returns the newest readable snapshot. Unreadable files are renamed to `.broken`.
+    /// Returns the newest snapshot that is not corrupt. Newer files that are corrupt are renamed to `.broken`.
     ///
     /// # Errors
     /// [`Error::NoSnapshot`] or [`Error::Disk`].
@@ -122,7 +122,8 @@ impl Snapshotter {
         self.load_matching(|_, _| true)
     }
 
-    /// Returns the newest readable snapshot that has a record in the log. `records` are the log's records.
+    /// Returns the newest readable snapshot that has a record in the log. `records` are the snapshot records of the
+    /// write-ahead log.
     ///
     /// # Errors
     /// The same as [`Snapshotter::load`].
@@ -150,7 +151,7 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Deletes the remains of interrupted operations. Call this before using the directory.
+    /// Deletes the temporary files (`tmp*`, `db.tmp*`) of interrupted operations. Call this before using the directory.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -176,6 +177,7 @@ impl Snapshotter {
         Ok(())
     }
 
+    /// Like [`Snapshotter::load`], but skips the snapshots for which `matches(term, index)` is false.
     fn load_matching(&self, matches: impl Fn(u64, u64) -> bool) -> Result<raftpb::Snapshot> {
         let names = self.fs.read_dir(&self.dir)?;
         let mut snaps: Vec<_> =
@@ -198,7 +200,8 @@ impl Snapshotter {
     }
 }
 
-/// Reads a `.snap` file without changing anything.
+/// Reads a `.snap` file. Unlike [`Snapshotter::load`], this does not rename a corrupt file. If the file name contains a
+/// term and an index, the snapshot must have the same ones.
 ///
 /// # Errors
 /// [`Error::Corrupt`] or [`Error::Disk`].

@@ -1,4 +1,7 @@
-//! The watch of a client, and the messages that it receives.
+//! The watch of a client of the proxy, and the messages that the client receives for it.
+//!
+//! Watches of the same range form a group (`group.rs`), which shares one watch at the members. A watch that lags behind
+//! its group gets a separate watch at the members until it has caught up.
 
 use super::super::messages::frame;
 use bytes::Bytes;
@@ -21,7 +24,8 @@ pub(super) struct ClientWatch {
     pub(super) number: u64,
     /// The id that the client uses.
     pub(super) id: i64,
-    /// The first revision that the watcher has not received; 0 until it is known, for a watch of future changes.
+    /// The first revision that the client has not received. For a watch without a start revision, this is 0 until the
+    /// current revision is known.
     pub(super) next_revision: i64,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
@@ -38,9 +42,10 @@ pub(super) struct ClientWatch {
     pub(super) space: Option<OwnedPermit<Bytes>>,
 }
 
-/// Counts the watches that a client has started, and those that have become slower than their group. If the number
-/// changes before the response to a progress request, there is no response: it would confirm events that such a watch has
-/// yet to report. Clones share the number.
+/// A counter for the stream of one client. It increases whenever the client starts a watch, and whenever one of its
+/// watches falls behind its group. It never decreases. If it changes while a progress request is pending, the client
+/// gets no response: the response could confirm a revision whose events that watch has not sent yet. Clones share the
+/// counter.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LaggingWatches(Arc<Mutex<u64>>);
 
@@ -56,14 +61,14 @@ impl LaggingWatches {
 }
 
 /// A progress request of a client. All groups with a watch of the client share it. The response is sent when the last
-/// of them has dropped the request.
+/// group has dropped the request.
 #[derive(Debug)]
 pub(super) struct ProgressRequest {
     lagging_watches: LaggingWatches,
     /// The value of the counter `lagging_watches` at the time of the request.
     lagging_before: u64,
-    /// The lowest revision that a group has reported, or `i64::MAX` before the first report. If it is 0, the client
-    /// gets no response.
+    /// The lowest revision that a group has reported, or `i64::MAX` before the first report. A group that cannot
+    /// confirm a revision sets it to 0. The client then gets no response.
     pub(super) min_revision: AtomicI64,
     pub(super) sender: Sender<Bytes>,
 }
@@ -83,14 +88,15 @@ impl Drop for ProgressRequest {
         if revision > 0 && revision < i64::MAX && *lagging == self.lagging_before {
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
             let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
-            // If the queue is full, the client repeats its request.
+            // If the queue is full, the response is dropped. The client has to repeat its request.
             drop(self.sender.try_send(frame(&response)));
         }
     }
 }
 
 impl ClientWatch {
-    /// Sends a response, whose encoded bytes do not include the watch id. Returns false if the queue is full.
+    /// Sends a response with the id of this watch. `bytes` is the encoded `response`, whose `watch_id` must be 0.
+    /// Returns false if the queue is full.
     pub(super) fn send(&mut self, response: &WatchResponse, bytes: &[u8]) -> bool {
         debug_assert_eq!(response.watch_id, 0, "this function adds the client's id");
         // A decoder merges the fields of concatenated messages. So all clients can share `bytes`.
@@ -102,7 +108,7 @@ impl ClientWatch {
         }
         match self.sender.try_send(message) {
             Ok(()) => true,
-            // A client that has disconnected needs no separate watch.
+            // The client has disconnected. Report success, because false would make the group start a separate watch.
             Err(TrySendError::Closed(_)) => true,
             Err(TrySendError::Full(_)) => false,
         }
@@ -125,13 +131,14 @@ impl ClientWatch {
         }
     }
 
-    /// Waits until the client has read a message or has disconnected. The space is reserved for the next message, which
-    /// must follow.
+    /// Waits until the client has read a message or has disconnected. The free slot in the queue stays reserved until
+    /// the next `send`, so the caller must send a message afterwards.
     pub(super) async fn wait_for_space(&mut self) {
         self.space = self.sender.clone().reserve_owned().await.ok();
     }
 
-    /// Sends the events that the watcher has requested and not yet received. `bytes` is the encoded `response`. Returns
+    /// Sends the events of `response` that pass the filters of the watch, and that the client has not received yet.
+    /// `bytes` is the encoded `response`, if the caller has it; it saves the encoding if all events are sent. Returns
     /// false if the queue is full.
     pub(super) fn send_events(&mut self, response: &WatchResponse, bytes: Option<&[u8]>) -> bool {
         let is_new = |event: &Event| revision_of(event).is_some_and(|at| at >= self.next_revision);

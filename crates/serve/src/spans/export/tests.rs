@@ -14,7 +14,8 @@ use std::future::pending;
 use std::sync::Mutex;
 use tokio::io::duplex;
 
-/// The requests to a collector: the time since its start in milliseconds, and the number of spans.
+/// For each request that a collector has received: the milliseconds since the collector's start, and the number of
+/// spans.
 type Received = Arc<Mutex<Vec<(u128, usize)>>>;
 
 /// Returns the configuration of a client for a collector that responds only if `responds` is true.
@@ -28,6 +29,8 @@ fn failing_collector(failures: usize, responds: bool) -> (Config, Received) {
     collector_with_response(ExportResponse { partial_success: None }, failures, responds)
 }
 
+/// Returns the configuration of a client for a collector that sends `response`, with an error status for the first
+/// `failures` requests. If `responds` is false, the collector records the requests, but never responds.
 fn collector_with_response(
     response: ExportResponse,
     failures: usize,
@@ -35,6 +38,7 @@ fn collector_with_response(
 ) -> (Config, Received) {
     let response = response.encode_to_vec();
     let len = u8::try_from(response.len()).expect("a short response");
+    // A gRPC message has a prefix of five bytes: the compression flag and the length.
     let response = Bytes::from([&[0, 0, 0, 0, len], &response[..]].concat());
     let (received, started) = (Received::default(), Instant::now());
     let requests = Arc::clone(&received);
@@ -81,6 +85,7 @@ fn start(collector: Config) -> (Tracer, Exporter) {
     Exporter::start_with(collector, tracing).expect("a valid configuration")
 }
 
+/// Starts and ends `count` calls, each of which adds one span to the queue of the exporter.
 fn end_calls(tracer: &Tracer, count: usize) {
     for _ in 0..count {
         tracer.start("a/B", None, None).expect("every call is sampled").end(Code::Ok);
@@ -101,6 +106,7 @@ async fn spans_are_sent_in_batches() {
     end_calls(&tracer, 1);
     sleep(millis(700)).await;
     exporter.end().await;
+    // Full batches are sent at once, and the remaining spans at the end of each interval.
     assert_eq!(*received.lock().expect("no panic"), [(0, 2), (0, 2), (700, 1), (1400, 1)]);
 }
 
@@ -113,6 +119,7 @@ async fn spans_are_sent_after_an_error_of_the_collector() {
     sleep(millis(800)).await;
     end_calls(&tracer, 1);
     exporter.end().await;
+    // The two spans of the failed request are not sent again.
     assert_eq!(*received.lock().expect("no panic"), [(700, 2), (800, 1)]);
 }
 
@@ -160,6 +167,7 @@ async fn the_collector_has_a_timeout() {
     sleep(millis(1000)).await;
     end_calls(&tracer, 2);
     sleep(millis(2000)).await;
+    // The first request times out at 700 + 1300 ms, and the next one follows an interval later.
     assert_eq!(*received.lock().expect("no panic"), [(700, 1), (2700, 2)]);
     let start = Instant::now();
     exporter.end().await;

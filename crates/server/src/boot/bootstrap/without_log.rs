@@ -1,7 +1,7 @@
 //! Start of a member whose data directory has no log.
 //!
-//! A new member starts with an empty directory. If there is any data, its log is missing: it was lost,
-//! was not copied, or is in a directory that `--wal-dir` does not specify. An empty cluster must
+//! A new member starts with an empty directory. If the directory contains any data, the log of this data is missing:
+//! the log was lost, was not copied, or is in a directory that `--wal-dir` does not specify. An empty cluster must
 //! never start in a directory with this data:
 //! - the only member of a cluster continues from its store, or from etcd's database, because no other
 //!   copy has more entries;
@@ -45,6 +45,7 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
         );
         return Err(Fatal::Config { field: "data-dir", reason });
     }
+    // These files belong in `<data-dir>/member`. If they are directly in `--data-dir`, the flag is one level too deep.
     let has_parts = wal::exists(&*dirs.fs, &data_dir.join("wal"))?
         || exists(dirs, &data_dir.join("snap").join("db"))?
         || exists(dirs, &data_dir.join("store").join("lock"))?;
@@ -63,7 +64,8 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
     Err(Fatal::Config { field: "data-dir", reason })
 }
 
-/// Opens the store. If etcd's database has more entries, its content first replaces the store.
+/// Opens the store. If the directory has a database of etcd with data, and the store is empty or has applied fewer
+/// entries, the content of the database first replaces the store.
 ///
 /// # Errors
 /// [`Fatal::Config`] if other members may have entries that the database lacks. No existing file has changed.
@@ -77,6 +79,8 @@ pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> 
         return Ok(opened);
     };
     drop(opened);
+    // Import into a separate directory first. The imported member list decides whether this member may continue without
+    // a log, and the existing store must stay unchanged if it may not.
     let new = etcd_directory::fill_new_store(dirs, &database)?;
     let cluster = Cluster::load(new.store.buckets()).map_err(Fatal::lost(&database.path))?;
     drop(new);
@@ -123,7 +127,8 @@ pub(super) fn check_no_data(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     Err(Fatal::Config { field: "data-dir", reason })
 }
 
-/// Returns a file that only a member with a log writes.
+/// Returns a file that shows that a member has run in this directory, or `None`: etcd's database with data, a segment
+/// of the store, a snapshot, or a database that was renamed after its import.
 pub(super) fn leftover_file(dirs: &Dirs) -> Result<Option<PathBuf>, Fatal> {
     if let Some(database) = etcd_directory::database_with_data(dirs)? {
         return Ok(Some(database.path));
