@@ -19,7 +19,7 @@ static ROOT: Command = Command::group(
     &[&export::EXPORT, &files::FILES, &restore::RESTORE],
 );
 
-/// Runs the sub-command that `args` start with, if there is one.
+/// Runs the sub-command that follows the program's name in `args`. Returns `None` if there is no such sub-command.
 pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let first = args.nth(1)?;
     let has = |program: Program| names(program).any(|name| first == name);
@@ -44,7 +44,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     Some(program.main())
 }
 
-/// Returns the help of a command, or that of the server.
+/// Returns the help of a sub-command. Returns the server's help if `command` is missing or unknown.
 fn help_for(command: Option<OsString>) -> String {
     let command = command.unwrap_or_default();
     let command = command.to_string_lossy();
@@ -59,7 +59,7 @@ fn names(program: Program) -> impl Iterator<Item = &'static str> {
     program.root.commands.iter().map(|command| command.name)
 }
 
-/// Returns a suggestion for a mistyped command.
+/// Returns a suggestion for a mistyped command, or `None` if no command has a similar name.
 pub fn hint(word: &str) -> Option<String> {
     let names = names(OFFLINE).chain(names(PROXY)).chain(["help", "version"]);
     config::nearest(word, names).map(|name| format!("did you mean quorate {name}?"))

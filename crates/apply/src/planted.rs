@@ -1,9 +1,10 @@
-//! Planted bugs, which the simulator (`tests/sim`) must find. In ordinary builds, `is` always returns false.
+//! Deliberate bugs that test the simulator (`tests/sim`), which must find each of them. The macro defines `is(bug)`,
+//! which returns true if the bug is enabled. Without the feature `planted-bugs`, it always returns false.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
-        /// The changes of an entry and its index are written in two frames of the store.
+        /// The changes of an entry and its index are written in two frames of the store, so a crash can separate them.
         IndexInSeparateFrame,
         /// A received database replaces the store before it is completely synced.
         ImportNotSynced,
@@ -11,13 +12,13 @@ failpoint::planted_bugs! {
         MembershipChangeRepeated,
         /// The index of a membership change is committed to the store before the change.
         IndexBeforeMembershipChange,
-        /// Images contain no members.
+        /// The database files for backups and snapshots (images) contain no members.
         ImageWithoutMembers,
         /// A new key is not attached to its lease.
         NewKeyNotAttached,
         /// The revision of a range in a transaction is only checked during execution (etcd issue 18667).
         RevisionInTxnUnchecked,
-        /// A running member keeps its users when it receives a database (etcd issue 14571).
+        /// A running member keeps its old users when it installs the leader's snapshot (etcd issue 14571).
         UsersKeptAfterSnapshot,
     }
 }

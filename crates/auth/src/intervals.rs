@@ -1,9 +1,10 @@
 //! The key ranges that a user may read or write, and the check whether they cover a request.
 //!
 //! Compat: a copy of etcd's red-black interval tree (`pkg/adt/interval_tree.go`; Cormen et al., Introduction to
-//! Algorithms, chapters 13 and 14), including its shape. The shape does not affect valid ranges, but it decides whether
-//! a range that ends before its first key is permitted. A transaction can contain such a range, and all members must
-//! come to the same result.
+//! Algorithms, chapters 13 and 14), including its shape. The shape does not affect the result for a valid range. But
+//! for a requested range that ends before its first key, the result depends on which nodes the search visits. A
+//! transaction can contain such a range, and all members, whether they run etcd or Quorate, must compute the same
+//! result.
 //!
 //! Invariants: the same insertions in the same order produce the same shape. An empty bound is greater than every key.
 
@@ -35,6 +36,7 @@ struct Node {
     red: bool,
 }
 
+/// The index for a missing child, parent or root. All other indexes refer to `Intervals::nodes`.
 const NONE: usize = usize::MAX;
 const LEFT: usize = 0;
 const RIGHT: usize = 1;
@@ -62,7 +64,8 @@ impl Interval {
         Self { begin: Bytes::copy_from_slice(key), end: end.into() }
     }
 
-    /// Returns the position relative to another interval; `Equal` if they overlap.
+    /// Returns `Less` if this interval is entirely before `other`, `Greater` if it is entirely after `other`, and
+    /// `Equal` if they overlap.
     fn position(&self, other: &Self) -> Ordering {
         let before = compare(&self.begin, &other.begin).is_lt();
         if before && compare(&self.end, &other.begin).is_le() {
@@ -144,18 +147,18 @@ impl Intervals {
         has_no_gap && union.is_some_and(covers_range)
     }
 
-    /// Returns the intervals that can contain keys, in any order: each with its first key, and its exclusive end or no
-    /// end.
+    /// Returns the first key and the exclusive end of each interval, in any order. `None` means that there is no end.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
         let intervals = self.nodes.iter().map(|node| &node.interval);
-        // An empty bound is greater than every key.
+        // An empty bound is greater than every key, so an interval with an empty `begin` contains no key.
         let intervals = intervals.filter(|interval| !interval.begin.is_empty());
         intervals.map(|Interval { begin, end }| {
             (begin.clone(), Some(end.clone()).filter(|end| !end.is_empty()))
         })
     }
 
-    /// Calls `callback` for the intervals that overlap the range, in order, until it returns `false`.
+    /// Calls `callback` for the intervals in the subtree `at` that overlap the range, in ascending order. As soon as
+    /// `callback` returns false, stops and returns false.
     fn visit(
         &self,
         at: usize,
@@ -215,7 +218,7 @@ impl Intervals {
         self.nodes[self.root].red = false;
     }
 
-    /// Returns the side of its parent on which a node is.
+    /// Returns `LEFT` if `child` is the left child of `parent`, and otherwise `RIGHT`.
     fn side(&self, parent: usize, child: usize) -> usize {
         if self.nodes[parent].children[LEFT] == child { LEFT } else { RIGHT }
     }
@@ -298,7 +301,8 @@ mod tests {
     fn ranges_that_end_before_their_first_key_are_permitted_like_in_etcd() {
         let key = |key: u8| Bytes::copy_from_slice(&[b'a' + key]);
         let mut granted = Intervals::default();
-        // FNV-1a hash of the results for all pairs of keys.
+        // Inserts 30 overlapping intervals in an irregular order. After each one, checks all ranges between 48 keys,
+        // including the reversed ones, and adds the results to an FNV-1a hash.
         let mut hash = 2_166_136_261_u32;
         let mut first = 0;
         for i in 0..30 {
@@ -310,7 +314,7 @@ mod tests {
                 hash = (hash ^ permitted).wrapping_mul(16_777_619);
             }
         }
-        // The result of `adt.IntervalTree` in etcd 3.7.4.
+        // The hash that the same steps produce with `adt.IntervalTree` of etcd 3.7.4.
         assert_eq!(hash, 0x87b7_997e);
     }
 

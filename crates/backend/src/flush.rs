@@ -1,8 +1,9 @@
 //! The [`Flusher`], which writes frames to segment files in the background. The store stage of `crates/server` owns it
-//! and calls [`Flusher::step`] regularly.
+//! and calls [`Flusher::step`] regularly. A frame contains the records of one commit. Until it is written, it is in the
+//! *overlay*, a queue in memory.
 //!
-//! A frame is written only after the write-ahead log has durably stored its index. So after a crash, the store is never
-//! ahead of the log.
+//! A frame is written only after the write-ahead log is durable up to the frame's raft index. So after a crash, the
+//! store is never ahead of the log.
 //!
 //! Frames are written together, after `STORE_WRITE_PERIOD` or `STORE_WRITE_BYTES`. The delay does not affect readers,
 //! which use the frames in memory. Files are synced after `STORE_SYNC_PERIOD`, `STORE_SYNC_RECORDS` or
@@ -20,17 +21,21 @@ use std::time::Duration;
 use vfs::{File, Fs, OpenMode};
 
 limits::limit! {
-    /// The longest time that a written frame waits for its sync. With more, a restart replays more of the log.
+    /// The longest time that a written frame waits for its sync, unless the caller sets another one. With a longer
+    /// time, a restart replays more of the log.
     const STORE_SYNC_PERIOD: Duration = Duration::from_millis(100), least Duration::from_millis(1);
-    /// Records written to the store after which it is synced. With more, a restart replays more of the log.
+    /// Number of written records after which the store is synced, unless the caller sets another one. With a higher
+    /// limit, a restart replays more of the log.
     const STORE_SYNC_RECORDS: u64 = 10_000, least 1;
-    /// Bytes written to the store after which it is synced. With more, a sync takes so long that the log waits.
+    /// Number of written bytes after which the store is synced. With a higher limit, a sync would occupy the disk for
+    /// so long that it delays the write-ahead log.
     const STORE_SYNC_BYTES: u64 = 16 << 20, least 1;
-    /// The longest time that a frame in memory waits for others, to be written with them.
+    /// The longest time that a frame in memory waits for later frames, to be written together with them.
     const STORE_WRITE_PERIOD: Duration = Duration::from_millis(50), least Duration::from_millis(1);
     /// Bytes of unwritten frames at which the store writes them without waiting for more.
     const STORE_WRITE_BYTES: u64 = 256 << 10, least 1;
-    /// Bytes of frames after which a single write of the store ends. More would keep them in memory for longer.
+    /// Size in bytes at which no further frame is added to a single write. Frames leave the overlay only after their
+    /// write, so a higher limit would keep them in memory for longer.
     const STORE_GROUP_BYTES: usize = 1 << 20, least 1;
 }
 
@@ -40,7 +45,7 @@ pub struct Flusher {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     shared: Arc<Shared>,
-    /// The last segment, to which frames are appended.
+    /// The last segment, to which frames are appended. If it is `None`, the next write creates a segment.
     tail: Option<Arc<Segment>>,
     /// Collects the content of the footer of `tail`.
     footer: FooterBuilder,
@@ -62,7 +67,7 @@ pub struct Flusher {
     sync_bytes: u64,
     write_period: Duration,
     write_bytes: u64,
-    /// The last written commit continues in the next segment.
+    /// Whether the last written commit is incomplete: it is very large, and continues in the next segment.
     within_commit: bool,
     /// Whether the last step found at least `write_bytes` of unwritten frames. Then the next step is due at once, so
     /// that the writes stay small.
@@ -73,15 +78,15 @@ pub struct Flusher {
     _lock: Arc<dyn File>,
 }
 
-/// The last segment, for syncing it from another thread. The import of a database uses this, so that reading the next
-/// part continues during a sync.
+/// A handle with which another thread can sync the last segment. The import of a database uses it, so that the import
+/// can read the next part of the database during a sync.
 #[derive(Debug)]
 pub struct Tail(Arc<Segment>);
 
 impl Tail {
     /// Syncs the data that is written so far. The flusher syncs the file again later, which then takes less time. The
-    /// system reports a failed sync only once, either to this call or to the flusher, so the caller must treat an error
-    /// as final.
+    /// operating system reports a failed sync only once, either to this call or to the flusher. So after an error, the
+    /// caller must stop using the store, even if the flusher's own sync succeeds.
     ///
     /// # Errors
     /// Disk errors.
@@ -147,8 +152,8 @@ impl Flusher {
     }
 
     /// Writes the frames that are due, and syncs the file if that is due. `durable_index` is the index up to which the
-    /// write-ahead log is durable. It can decrease before entries at the end of the log are replaced. `now` is a
-    /// monotonic time.
+    /// write-ahead log is durable. This index can decrease when a new leader's entries are about to replace the end of
+    /// the log. `now` is a monotonic time.
     ///
     /// # Errors
     /// Disk errors. They are final, and the process should exit.
@@ -171,7 +176,7 @@ impl Flusher {
         })
     }
 
-    /// Writes and syncs all frames that may be written, without waiting for more.
+    /// Writes and syncs all frames up to the `durable_index` of the last step, even if they are not due yet.
     ///
     /// # Errors
     /// The same as [`Flusher::step`].
@@ -182,7 +187,8 @@ impl Flusher {
         })
     }
 
-    /// Returns the time at which the next step has work, even without further commits.
+    /// Returns the time at which the next step has work, even without further commits. Zero means at once. `None` means
+    /// that the last step has left no work.
     #[must_use]
     pub fn wake_at(&self) -> Option<Duration> {
         let write = self.waiting_since.map(|since| since + self.write_period);
@@ -204,7 +210,8 @@ impl Flusher {
         self.synced.index
     }
 
-    /// Writes all frames that may be written, in groups of limited size. Starts new segments if necessary.
+    /// Writes all frames up to `durable_index`, in groups of about `STORE_GROUP_BYTES`. Starts new segments if
+    /// necessary, and syncs when the limit of unsynced records or bytes is reached.
     fn write_all(&mut self, now: Duration) -> Result<()> {
         self.waiting_since = None;
         loop {
@@ -274,6 +281,7 @@ impl Flusher {
         Ok(())
     }
 
+    /// Records that all written frames are synced.
     fn set_synced(&mut self) {
         self.synced = self.written;
         self.shared.set_synced_index(self.synced.index);
@@ -341,7 +349,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Returns a store that writes each frame at once.
+    /// Returns a store that writes each frame in the next step, as long as the returned guard exists.
     fn eager() -> (limits::LimitGuard, TestStore) {
         let limit = STORE_WRITE_BYTES.set(1);
         (limit, TestStore::new(crate::Options::default()))
@@ -350,7 +358,8 @@ mod tests {
     #[test]
     fn frames_are_written_after_a_time_or_a_number_of_bytes() {
         let _limits = (STORE_WRITE_BYTES.set(200), STORE_WRITE_PERIOD.set(at(10)));
-        // The first commit also writes a checkpoint.
+        // The first commit also adds an empty checkpoint of `FRAME` bytes, so the overlay has `bytes` in total.
+        // `written_at` is in milliseconds.
         for (bytes, written_at) in [(199, 10), (200, 0)] {
             let mut store = TestStore::new(crate::Options::default());
             store.frame(bytes - FRAME);
@@ -390,6 +399,7 @@ mod tests {
         let _limit = STORE_SYNC_BYTES.set(400);
         for (bytes, synced) in [(399, 0), (400, 2)] {
             let (_eager, mut store) = eager();
+            // Two commits that write `bytes` in total. The first one includes an empty checkpoint of `FRAME` bytes.
             for bytes in [150, bytes - 150] {
                 store.frame(bytes - if bytes == 150 { FRAME } else { 0 });
                 store.opened.flusher.step(at(0), u64::MAX).unwrap();
@@ -403,12 +413,14 @@ mod tests {
         let _limit = STORE_GROUP_BYTES.set(300);
         for (second, writes) in [(101, vec![300, 90]), (100, vec![299 + 90])] {
             let mut store = TestStore::new(crate::Options::default());
-            // A checkpoint and three commits.
+            // An empty checkpoint of 44 bytes, and three commits. If the first three frames reach the limit of 300
+            // bytes, the last one needs its own write.
             for bytes in [155, second, 90] {
                 store.frame(bytes);
             }
             store.fs.record();
             store.flush();
+            // The first write is the segment's head. Each expected write is an offset and a length.
             let offset = FIRST_FRAME - FRAME;
             let mut expected = vec![(0, offset)];
             for bytes in writes {
@@ -423,6 +435,7 @@ mod tests {
     fn the_caller_can_set_the_sync_interval() {
         let (_eager, mut store) = eager();
         store.opened.flusher.set_sync_interval(at(20), 2);
+        // Three commits at time 0: the second reaches the limit of 2 records, and the third is synced after 20 ms.
         for (now, synced) in [(0, 0), (0, 2), (0, 2), (19, 2), (20, 3)] {
             if now == 0 {
                 store.frame(100);

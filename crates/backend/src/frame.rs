@@ -1,5 +1,6 @@
 //! Encodes and reads frames. A frame contains the records of one commit, and is either complete or absent after a
-//! crash. Only a very large commit has several frames: parts, which are valid only if the last frame exists too.
+//! crash. Only a very large commit has several frames. All but the last one are *parts*, which are valid only if the
+//! last frame exists too.
 //!
 //! ```text
 //!  0        4        5      8          12        16          20           24
@@ -11,7 +12,7 @@
 //! ```
 //! The initial value for the head's CRC is derived from the segment's number and the frame's offset. This prevents two
 //! mistakes: reading a frame that was written at another position, and reading bytes of a value that look like a frame.
-//! The trailer's CRC covers the head, the CRC of each record in order, the index and the term.
+//! The trailer's CRC covers, in this order, the CRC of each record, the head, the index and the term.
 //!
 //! `durable` is the number of bytes of this segment that were synced when the frame was created. Damage before that
 //! offset cannot be a write that a power failure interrupted, so [`crate::open()`] reports it.
@@ -47,7 +48,7 @@ pub(crate) const FOOTER_MAGIC: &[u8; 4] = b"QFTR";
 const FRAME_CAPACITY_MAX: usize = 1 << 20;
 
 limits::limit! {
-    /// Bytes of a segment that a scan reads at once. With fewer, small frames need a system call each.
+    /// Bytes of a segment that a scan reads at once, unless a frame is larger. A lower limit needs more system calls.
     const SCAN_READ_BYTES: usize = 1 << 20, least 1;
 }
 
@@ -57,9 +58,11 @@ limits::limit! {
 pub(crate) enum FrameKind {
     /// A commit.
     Commit = 0,
-    /// All entries of the small buckets. It is the first frame of a segment, until a rewrite removes it.
+    /// A copy of the small buckets, which are all buckets except the one with the revisions. It is the first frame of a
+    /// segment, until a rewrite removes it.
     Checkpoint = 1,
-    /// Live revisions that a rewrite copied.
+    /// Revisions that a rewrite has copied. A rewrite reclaims space: it copies the records that are still in use from
+    /// one or more files to a new file.
     Copied = 2,
     /// A part of a commit that continues in the next segment.
     Part = 3,
@@ -84,7 +87,8 @@ struct Head {
 }
 
 impl Head {
-    /// Encodes the head of the frame at `offset` of the file whose first segment is `segment`.
+    /// Encodes the head of the frame at `offset` of a file. `segment` is the number of the file's first segment: after
+    /// a rewrite, a file can contain several segments.
     fn encode(&self, segment: u32, offset: u64) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         bytes[..KIND].copy_from_slice(MAGIC);
@@ -185,12 +189,13 @@ impl FrameBuilder {
         (at, self.bytes.len() - at)
     }
 
-    /// Returns the bytes from `at` on, or `None` if there are none.
+    /// Returns the bytes from offset `at` of the frame to its current end, or `None` if there are none.
     pub(crate) fn bytes_at(&self, at: usize) -> Option<&[u8]> {
         self.bytes.get(at..).filter(|bytes| !bytes.is_empty())
     }
 
-    /// Finishes the frame and returns its bytes. The builder is then empty.
+    /// Finishes the frame and returns its bytes, which are valid only at `offset` of `segment`. `durable` is the number
+    /// of synced bytes of that segment. The builder is then empty.
     pub(crate) fn finish(
         &mut self,
         kind: FrameKind,
@@ -226,6 +231,7 @@ impl FrameBuilder {
 pub(crate) struct FrameRef<'a> {
     pub kind: FrameKind,
     pub position: RaftPosition,
+    /// Bytes of the segment that were synced when the frame was created; 0 in a frame from [`FrameRef::encoded`].
     pub durable: u32,
     /// Offset of the frame in the file.
     pub offset: u64,
@@ -286,7 +292,8 @@ pub(crate) enum ScanResult<'a> {
     Damage(&'static str),
 }
 
-/// Reads the frames of a file in order. [`crate::open()`], rewrites and pins use it.
+/// Reads the frames of a file in order, for [`crate::open()`], for rewrites, and for pins (which read a fixed state of
+/// the store for an image or a hash).
 #[derive(Debug)]
 pub(crate) struct FrameScan<'a> {
     file: &'a dyn File,
@@ -354,8 +361,8 @@ impl<'a> FrameScan<'a> {
         Ok(ScanResult::Frame(FrameRef { kind, position, durable, offset: at, body }))
     }
 
-    /// Like [`FrameScan::next`], for a range in which all frames were completely written. So anything else than a frame
-    /// is an error. Returns `None` at the end of the range.
+    /// Like [`FrameScan::next`], for a range in which all frames were completely written. So damage, or a footer before
+    /// the end of the range, is an error. Returns `None` at the end of the range.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] if the frame is damaged or missing, and disk errors.
@@ -390,7 +397,7 @@ impl<'a> FrameScan<'a> {
         Ok(None)
     }
 
-    /// Returns `len` bytes at `at`, or `None` if they exceed the end.
+    /// Returns `len` bytes at offset `at`, or `None` if they exceed the end of the scan or of the file.
     fn bytes(&mut self, at: u64, len: usize) -> Result<Option<&[u8]>> {
         if at + len as u64 > self.end {
             return Ok(None);
@@ -445,6 +452,8 @@ mod tests {
         let path = store.opened.flusher.tail().unwrap().path();
         let file = store.fs.open(&path, OpenMode::Read).unwrap();
         store.fs.record();
+        // The scan starts after the 32 bytes of the segment's head. It finds a checkpoint, which ends at `FIRST_FRAME`,
+        // and the four commits.
         let mut scan = FrameScan::new(&*file, 0, 32, file.len().unwrap());
         let mut ends = Vec::new();
         while let ScanResult::Frame(_) = scan.next().unwrap() {
@@ -452,6 +461,7 @@ mod tests {
         }
         let first = FIRST_FRAME as u64;
         assert_eq!(ends, [first, first + 100, first + 190, first + 340, first + 420]);
+        // Offset and length of each read. The frame of 150 bytes is read again, once its head has shown its length.
         assert_eq!(
             store.accesses(Operation::Read),
             [

@@ -37,8 +37,8 @@ struct Inner {
     caller: Caller,
     watches: Hub,
     renewals: Renewals,
-    /// The client whose background task updates the endpoints of both clients. The task runs only while that client
-    /// exists.
+    /// Set only in a client from [`Client::with_token`], which shares its endpoints with the original client. The task
+    /// that updates the endpoints stops when the original client is dropped, so this reference keeps it alive.
     endpoint_updater: Option<Client>,
 }
 
@@ -83,8 +83,8 @@ impl Client {
         &self.0.renewals
     }
 
-    /// Logs in with the user from [`Config::user`]. Without this call, the first request logs in, and fails if the
-    /// login fails.
+    /// Logs in with the user from [`Config::user`]. Does nothing if there is no such user. This call is optional:
+    /// without it, the first request logs in, and fails if the login fails.
     ///
     /// # Errors
     /// [`Error::Refused`], if the user name or the password is wrong.
@@ -96,7 +96,7 @@ impl Client {
     /// request is repeated at the next one, even if a member may have processed it.
     ///
     /// # Errors
-    /// [`Error`].
+    /// The error that the server returns, or an error of the connection.
     pub async fn call<Q: Message, A: Message + Default>(
         &self,
         path: &'static str,
@@ -123,7 +123,8 @@ impl Client {
         Ok(())
     }
 
-    /// Replaces the endpoints by the client URLs in the cluster's member list, without learners.
+    /// Replaces the endpoints by the client URLs in the cluster's member list. Skips learners, and members that have
+    /// never started. If no URL remains, the client keeps its endpoints.
     ///
     /// # Errors
     /// The errors of [`members`](Client::members).
@@ -138,7 +139,8 @@ impl Client {
         self.set_endpoints(urls)
     }
 
-    /// Returns a client that uses this token, for another user. Both clients use the same connections.
+    /// Returns a client that authenticates with `token` instead of this client's user. Both clients use the same
+    /// connections.
     ///
     /// # Errors
     /// [`Error::Invalid`], if the token contains invalid characters.
@@ -153,7 +155,7 @@ impl Client {
     }
 
     /// Returns a client with the same settings and a single endpoint, for requests about one member, such as
-    /// [`status`](Client::status).
+    /// [`status`](Client::status). No background task replaces this endpoint by those in the member list.
     ///
     /// # Errors
     /// [`Error::Invalid`], if the endpoint is not valid.
@@ -168,7 +170,8 @@ impl Config {
     /// Creates the client. It connects with the first call, so the cluster need not be running yet.
     ///
     /// # Errors
-    /// [`Error::Invalid`], if an endpoint is not valid or a certificate cannot be read.
+    /// [`Error::Invalid`], if an endpoint is not valid, if a certificate cannot be read, or if `sync_every` is set and
+    /// the caller is not within a Tokio runtime.
     pub fn connect(self) -> Result<Client> {
         Client::new(self)
     }

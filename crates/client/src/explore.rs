@@ -1,5 +1,5 @@
-//! Lists, searches and histories of keys, and undo. Only members of Quorate have these calls. Others reject them with the
-//! code `Unimplemented`.
+//! Calls that list keys, search for keys, read the history of a key, and restore earlier values. Only Quorate has these
+//! calls. A member that runs etcd rejects them with the code `Unimplemented`.
 
 use crate::download::Download;
 use crate::method::Method;
@@ -24,7 +24,8 @@ impl Client {
     /// Searches for keys by parts of their names.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// If no member can be reached, or the server rejects the request. A rejection can also be returned later, by
+    /// [`Search::next`].
     pub async fn search(&self, request: &pb::SearchRequest) -> Result<Search> {
         Ok(Search(Download::start(self.caller(), SEARCH, request).await?))
     }
@@ -37,12 +38,13 @@ impl Client {
         self.caller().unary(HISTORY, request).await
     }
 
-    /// Restores the keys of a range as they were at a revision. Many keys take longer than the default timeout of a
-    /// client.
+    /// Restores the keys of a range as they were at a revision. For a large range, the server needs several
+    /// transactions, and the call can take longer than the client's default timeout.
     ///
     /// # Errors
-    /// An error with the code `Aborted`, if another client has changed a key; the errors of a transaction. Some keys can
-    /// already be restored. The text of the error contains their number.
+    /// An error with the code `Aborted`, if another client has changed a key during the call; the errors of a
+    /// transaction. The keys that earlier transactions have restored stay restored, and the server's error message
+    /// contains their number.
     pub async fn undo(&self, request: &pb::UndoRequest) -> Result<pb::UndoResponse> {
         self.caller().unary(UNDO, request).await
     }

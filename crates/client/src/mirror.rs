@@ -1,4 +1,4 @@
-//! Copies a part of a store, and then reports its changes.
+//! [`Mirror`], which reads all keys with a prefix, and then watches their changes.
 
 use crate::pb::KeyValue;
 use crate::{Kv, Result, Watcher};
@@ -29,7 +29,8 @@ pub struct Mirror<K> {
 }
 
 limits::limit! {
-    /// Keys that a mirror reads with one request. More would need more memory at once, and fewer more round trips.
+    /// Number of keys that a mirror reads with one request. A higher limit needs more memory, and a lower one needs
+    /// more round trips.
     const MIRROR_PAGE_KEYS: i64 = 1000, least 1;
 }
 
@@ -40,14 +41,15 @@ impl<K: Kv> Mirror<K> {
     /// The errors of the store.
     pub async fn new(store: K, prefix: impl Into<Vec<u8>>) -> Result<Mirror<K>> {
         let prefix = prefix.into();
-        // The response to any read has the latest revision. The key has the prefix, because the
-        // user may have no permission for other keys.
+        // The response to any read has the latest revision. Read the prefix itself, because the user may have no
+        // permission for keys outside of it. An empty key is invalid, so an empty prefix reads the lowest key.
         let key = if prefix.is_empty() { &[0][..] } else { &prefix };
         let now = store.get(key).count_only().await?.header.unwrap_or_default().revision;
         Ok(Mirror::at(store, prefix, now))
     }
 
-    /// Returns a mirror of the keys with a prefix, as of the given revision.
+    /// Returns a mirror of the keys with a prefix, as of the given revision. The revision must be positive: with 0,
+    /// each page would be read at the latest revision.
     pub fn at(store: K, prefix: impl Into<Vec<u8>>, revision: i64) -> Mirror<K> {
         let prefix = prefix.into();
         let next = Some(if prefix.is_empty() { vec![0] } else { prefix.clone() });
@@ -75,7 +77,8 @@ impl<K: Kv> Mirror<K> {
             .revision(self.revision)
             .limit(MIRROR_PAGE_KEYS.get())
             .await?;
-        // Before this line, `next` must not change: after an error or a timeout, the caller requests the page again.
+        // `next` changes only after the read has succeeded, so that the caller can request the page again after an
+        // error or a timeout. The next page starts at the last key plus a zero byte, which is the lowest key after it.
         let last = page.kvs.last().filter(|_| page.more);
         self.next = last.map(|last| [&last.key[..], &[0]].concat());
         Ok((!page.kvs.is_empty()).then_some(page.kvs))

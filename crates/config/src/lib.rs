@@ -4,7 +4,7 @@
 //! `quorate/src/main.rs` uses these functions at the start, in this order:
 //!
 //! 1. [`parse()`] reads flags and environment variables, or the configuration file that replaces them (`file.rs`), into
-//!    [`RawSettings`]: strings by flag, as listed in `table.rs`.
+//!    [`RawSettings`], which has the unparsed text for each flag. `table.rs` lists the flags.
 //! 2. [`check_log`] (`logging.rs`) returns the settings of the log, and [`log::configure`] applies them.
 //! 3. [`check()`] converts the strings to a [`ServerSettings`]. Other crates only use these typed values.
 //!
@@ -13,7 +13,7 @@
 //! `--help`, `hint.rs` suggestions for errors, and `sample.rs` a sample configuration file. `normalize.rs`
 //! removes quotes and spaces around values, and `secrets.rs` keeps passwords out of the log.
 //!
-//! Error messages use etcd's words where etcd has the same error. Others name the flag and the expected value.
+//! If etcd has the same error, the message is etcd's. All other messages name the flag and the expected value.
 //!
 //! Source: etcd server/etcdmain/config.go, server/embed/config.go, Go's flag package.
 

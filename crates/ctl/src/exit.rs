@@ -102,9 +102,10 @@ pub(crate) fn error_text(error: &Error) -> String {
     }
 }
 
-/// Returns an error as a gRPC status, in Go's format.
+/// Returns the text that grpc-go prints for the error's status: `rpc error: code = ... desc = ...`.
 pub(crate) fn status_text(error: &Error) -> String {
     let code = match error.code() {
+        // Go spells this code with one "l".
         Code::Cancelled => "Canceled".to_owned(),
         code => format!("{code:?}"),
     };
@@ -129,6 +130,7 @@ mod tests {
             Error::TimedOut { patience: Duration::ZERO, cause: Some("connection refused".into()) };
         let compacted = "etcdserver: mvcc: required revision has been compacted";
         let expired = "etcdserver: requested lease not found";
+        // `status` is the code that `status_text` must print. It is empty where `text` already shows the code.
         for (error, text, status) in [
             (rejected(Code::Internal), "rpc error: code = Internal desc = no", ""),
             (rejected(Code::Cancelled), "rpc error: code = Canceled desc = no", ""),

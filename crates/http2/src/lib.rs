@@ -22,7 +22,8 @@
 //!  flow.rs, streams.rs       flow-control windows, open streams
 //!  head.rs, status.rs        gRPC: header fields of requests and responses
 //!  deadline.rs               gRPC: deadlines
-//!  buffer.rs, turns.rs       output buffer; limit for connections that send large responses
+//!  buffer.rs                 output buffer
+//!  turns.rs                  limits how many connections produce large responses at the same time
 //!  header_log.rs             logs received header fields, to diagnose clients
 //! ```
 //!
@@ -48,8 +49,8 @@ mod response_message;
 mod serve;
 mod status;
 mod streams;
-/// The client of the integration tests, for unit tests that lower a limit: only code inside this
-/// crate can do that.
+/// The HTTP/2 client of the integration tests. Tests that lower one of the crate's `limit!` constants must be unit
+/// tests, because only code inside this crate can do that, and they need the client too.
 #[cfg(test)]
 #[path = "../tests/http2/support/mod.rs"]
 #[allow(dead_code, reason = "not all of it is needed here")]
@@ -57,6 +58,7 @@ mod support;
 mod sync;
 mod turns;
 
+// `support` refers to this crate by its external name.
 #[cfg(test)]
 extern crate self as quorate_http2;
 

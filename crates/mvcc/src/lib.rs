@@ -2,8 +2,11 @@
 //! `crates/server` and `crates/serve` read.
 //!
 //! The crate keeps an index of all revisions in memory, and their records in `backend`. It does not know leases and
-//! users; the caller passes the [`Changes`] of a transaction to the parts of the server that need them. Start reading
-//! at [`Mvcc`], which writes, and [`View`], which reads. [`restore`] creates both:
+//! users; the caller passes the [`Changes`] of a transaction to the parts of the server that need them.
+//!
+//! The index is a copy-on-write tree. The writer changes the tree under its own root, and publishes the changes by
+//! replacing the root that new readers receive. Start reading at [`Mvcc`], which writes, and [`View`], which reads.
+//! [`restore`] creates both:
 //!
 //! ```text
 //!   apply --> Mvcc --begin--> Txn --- records ---> backend::Store
@@ -13,8 +16,8 @@
 //!            Views --latest--> View --- locations -> backend::Reader
 //! ```
 //! Invariants:
-//! - The same log entries lead to the same state on every member. It does not depend on a clock, random numbers, or the
-//!   order of a hash map.
+//! - The same log entries lead to the same state on every member. The state does not depend on a clock, random numbers,
+//!   or the order of a hash map.
 //! - Readers see the changes of complete batches of log entries, in order. They never wait for the writer, except while
 //!   it replaces the pointer to the latest state.
 //! - No record is removed that a read at the compact revision or later needs.

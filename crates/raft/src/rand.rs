@@ -5,7 +5,7 @@
 pub(crate) struct Rand(u64);
 
 impl Rand {
-    /// Creates a generator. Different ids produce different numbers from the same seed.
+    /// Creates the generator of the member `id`. Members with the same seed still draw different election timeouts.
     pub(crate) fn new(seed: u64, id: u64) -> Rand {
         let mut rand = Rand(seed ^ id.wrapping_mul(GOLDEN_GAMMA));
         rand.next();
@@ -27,4 +27,5 @@ impl Rand {
     }
 }
 
+/// The increment of the state: 2^64 divided by the golden ratio.
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -34,12 +34,13 @@ impl Body {
         whole(Bytes::new())
     }
 
-    /// Wraps a body of any type. A body of this type is returned unchanged.
+    /// Wraps a body of any type. If `body` is already a [`Body`], it is returned without a second wrapper.
     pub(crate) fn new<B>(body: B) -> Self
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
+        // A downcast only returns a reference. The `Option` allows moving the body out through that reference.
         let mut body = Some(body);
         let same = (&mut body as &mut dyn Any).downcast_mut::<Option<Self>>();
         if let Some(same) = same.and_then(Option::take) {

@@ -1,4 +1,4 @@
-//! Helpers for unit tests: a running [`Member`], and a counter of log lines about slow requests.
+//! A running [`Member`] with its gRPC service, for unit tests.
 
 use crate::caller::Caller;
 use crate::grpc::call::Call;
@@ -37,12 +37,14 @@ impl Member {
         let config = Config { data_dir: data.path().join("data"), ..config };
         let server = Server::start(config).await.expect("the member starts");
         assert!(server.ready().await);
+        // `false`: without extensive metrics.
         let grpc = GrpcService::new(&server, Arc::clone(&Metrics::new(false).requests));
         Self { server, grpc, _data: data }
     }
 
     /// Adds a second voter that never responds, so that this member loses its leadership after an election timeout.
-    /// Returns the port of the voter. This requires that [`Config::strict_reconfig_check`] is false.
+    /// Returns the listener at the voter's peer URL, which reserves the port until it is dropped. Adding the voter
+    /// requires that [`Config::strict_reconfig_check`] is false.
     pub(crate) async fn add_silent_voter(&self) -> TcpListener {
         let port = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}", port.local_addr().expect("a bound socket"));
@@ -55,7 +57,7 @@ impl Member {
         &self.grpc.resources
     }
 
-    /// Returns a call that has passed the checks.
+    /// Returns a call of `method` that `Call::admit` has accepted. Panics if the call is rejected.
     pub(crate) async fn call<'a>(&'a self, caller: &'a Caller, method: Method) -> Call<'a> {
         // `false`: the request is not serializable.
         let call = Call::admit(self.resources(), caller, method, false).await;
@@ -83,6 +85,7 @@ impl Member {
     /// Waits until the member has `count` keys with this prefix, which must end with its only `/`.
     pub(crate) async fn wait_for_keys(&self, prefix: &str, count: i64) {
         let key = Bytes::copy_from_slice(prefix.as_bytes());
+        // `0` is the byte after `/`, so this is the end of the prefix.
         let range_end = Bytes::from(prefix.replace('/', "0"));
         let query = RangeQuery { key, range_end, count_only: true, ..RangeQuery::default() };
         let is_reached =

@@ -2,7 +2,7 @@
 //! inspection. The commands of `quorate` and `quorateutl` call them.
 //!
 //! New data directories are written in etcd's format (`directory.rs`), with which both etcd and this server can start.
-//! Only [`defragment`] and [`replace_database`] change the files that they read.
+//! Only [`defragment`] and [`replace_database`] modify the files of the stopped member.
 
 mod defragment;
 mod directory;
@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 pub struct Progress {
     /// The current step, as text for users.
     pub step: &'static str,
-    /// Number of bytes that are done.
+    /// Number of bytes that the step has processed.
     pub done: u64,
     /// Approximate total number of bytes.
     pub total: u64,
@@ -40,10 +40,11 @@ pub struct Progress {
 /// Receives the progress every few megabytes, and at the end of each step.
 pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
-/// Selects the progress reports to print: one every two seconds, and the end of each step that already
-/// has a line. A command that takes less than two seconds prints none.
+/// Selects the progress reports to print: one every two seconds. If a report of a step was printed, the end of that
+/// step is printed too, however soon it follows. A command that takes less than two seconds prints no report.
 #[derive(Debug)]
 pub struct ProgressFilter {
+    /// The time of the last printed report, or at first the time when the filter was created.
     last: Instant,
     /// The step of the last printed line, until a line reports the end of the step.
     unfinished: Option<&'static str>,

@@ -3,7 +3,8 @@
 use chrono::{SecondsFormat, Utc};
 use ctl::Call;
 
-/// The names and values of the fields in a line. The values are JSON.
+/// The names and values of the fields in a line. The values are printed unchanged in a JSON object, so a string must be
+/// quoted with [`text`] first.
 pub(crate) type Fields<'a> = &'a [(&'a str, String)];
 
 /// Writes a line to standard error: time, level, message and fields, separated by tabs.
@@ -14,7 +15,7 @@ pub(crate) fn log(call: &mut Call, level: &str, message: &str, fields: Fields<'_
     call.io.print_error(&format!("{now}\t{level}\t{message}\t{{{}}}", fields.join(", ")));
 }
 
-/// Returns a string as the value of a field.
+/// Quotes a string as Go does, for use as the value of a field.
 pub(crate) fn text(text: impl AsRef<str>) -> String {
     go::quote(text.as_ref())
 }

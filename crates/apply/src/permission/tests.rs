@@ -8,7 +8,7 @@ use api::etcdserverpb::*;
 use backend::Bucket;
 use prost::Message as _;
 
-/// Applies a request of a user with the current auth revision, or without a user if the name is empty.
+/// Applies a request as `user`, with the current auth revision in its header. An empty name means no user.
 pub(super) fn apply(
     machine: &mut StateMachine,
     user: &str,
@@ -53,8 +53,8 @@ pub(super) fn put(key: &'static str, lease: i64) -> InternalRaftRequest {
     request!(put: PutRequest { key: key.into(), lease, ..Default::default() })
 }
 
-/// Returns a cluster with authentication enabled, the user root, and a guest with the role `guests`. The other requests
-/// are applied before authentication is enabled.
+/// Returns a state machine with authentication enabled, the user `root`, and the user `guest` with the role `guests`.
+/// `requests` are applied just before authentication is enabled.
 pub(super) fn with_guest(requests: impl IntoIterator<Item = InternalRaftRequest>) -> StateMachine {
     let mut machine = machine();
     let role = AuthRoleAddRequest { name: "guests".to_owned() };
@@ -73,7 +73,7 @@ pub(super) fn with_guest(requests: impl IntoIterator<Item = InternalRaftRequest>
     machine
 }
 
-/// Returns the permission of the guest in most tests: to write keys in `[g, h)`.
+/// Returns the request that permits the guest to write, but not to read, the keys in `[g, h)`.
 fn write_g() -> [InternalRaftRequest; 1] {
     [permit("guests", Type::Write, "g", "h")]
 }
@@ -92,7 +92,8 @@ fn stored_users_and_roles_equal_etcds() {
         b"\n\x06guests\x12\x08\x08\x01\x12\x01g\x1a\x01h".as_slice()
     );
     assert_eq!(stored(Bucket::Auth, "authEnabled"), [1].as_slice());
-    // Six changes. Enabling authentication does not change the revision.
+    // The auth revision starts at 1, and the setup has six changes of users and roles. Enabling authentication does not
+    // change the revision.
     assert_eq!(stored(Bucket::Auth, "authRevision"), 7u64.to_be_bytes().as_slice());
 }
 
@@ -102,14 +103,14 @@ fn rejected_requests_change_nothing() {
     apply(&mut machine, "root", put("a", 0)).unwrap();
     apply(&mut machine, "guest", put("g/1", 0)).unwrap();
     let revision = machine.mvcc().revision();
-    for (user, request, refused) in [
+    for (user, request, rejected) in [
         ("", put("g/1", 0), Error::UserEmpty),
         ("nobody", put("g/1", 0), Error::PermissionDenied),
         ("guest", put("a", 0), Error::PermissionDenied),
         ("guest", add_user("other"), Error::PermissionDenied),
         ("", request!(auth_disable: AuthDisableRequest {}), Error::UserEmpty),
     ] {
-        assert_eq!(apply(&mut machine, user, request), Err(refused), "{user}");
+        assert_eq!(apply(&mut machine, user, request), Err(rejected), "{user}");
     }
     // Both branches of a transaction are checked, and its compares need read permission.
     let write = |key: &'static str| RequestOp {
@@ -120,15 +121,15 @@ fn rejected_requests_change_nothing() {
     };
     let txn =
         TxnRequest { success: vec![write("g/1")], failure: vec![write("a")], compare: vec![] };
-    let refused = apply(&mut machine, "guest", request!(txn: txn.clone()));
-    assert_eq!(refused, Err(Error::PermissionDenied));
+    let rejected = apply(&mut machine, "guest", request!(txn: txn.clone()));
+    assert_eq!(rejected, Err(Error::PermissionDenied));
     let compare = vec![Compare { key: "g/1".into(), ..Compare::default() }];
     let reads = TxnRequest { compare, failure: vec![], ..txn };
-    let refused = apply(&mut machine, "guest", request!(txn: reads));
-    assert_eq!(refused, Err(Error::PermissionDenied));
+    let rejected = apply(&mut machine, "guest", request!(txn: reads));
+    assert_eq!(rejected, Err(Error::PermissionDenied));
     assert_eq!(machine.mvcc().revision(), revision);
 
-    // The request has an outdated auth revision.
+    // The current auth revision is 7, so even root's request with revision 6 is rejected.
     let header = Some(RequestHeader { id: 7, username: "root".to_owned(), auth_revision: 6 });
     let late = machine.apply_request(&InternalRaftRequest { header, ..put("a", 0) });
     assert_eq!(late.reply, Err(Error::AuthOldRevision));
@@ -163,6 +164,7 @@ fn each_lease_of_a_transaction_is_checked() {
         });
         request!(txn: TxnRequest { failure: puts.collect(), ..Default::default() })
     };
+    // 0 means no lease. The check must not stop at such a put, or at a lease that it has already checked.
     assert_eq!(apply(&mut machine, "guest", txn(&[5, 0, 5])), Ok(()));
     assert_eq!(apply(&mut machine, "guest", txn(&[5, 0, 5, 6])), Err(Error::PermissionDenied));
 }
@@ -189,20 +191,21 @@ fn a_deleted_role_is_removed_from_its_users() {
 #[test]
 fn invalid_changes_of_users_are_rejected() {
     let mut machine = machine();
-    let mut refused = |request| apply(&mut machine, "", request).unwrap_err();
+    let mut rejected = |request| apply(&mut machine, "", request).unwrap_err();
     let enable = request!(auth_enable: AuthEnableRequest {});
-    assert_eq!(refused(enable.clone()), Error::RootUserNotExist);
-    assert_eq!(refused(add_user("")), Error::UserEmpty);
-    assert_eq!(refused(grant("root", "root")), Error::UserNotFound);
-    assert_eq!(refused(permit("none", Type::Read, "a", "")), Error::RoleNotFound);
-    assert_eq!(refused(permit("none", Type::Read, "b", "a")), Error::InvalidAuthMgmt);
+    assert_eq!(rejected(enable.clone()), Error::RootUserNotExist);
+    assert_eq!(rejected(add_user("")), Error::UserEmpty);
+    assert_eq!(rejected(grant("root", "root")), Error::UserNotFound);
+    assert_eq!(rejected(permit("none", Type::Read, "a", "")), Error::RoleNotFound);
+    assert_eq!(rejected(permit("none", Type::Read, "b", "a")), Error::InvalidAuthMgmt);
     let options = Some(UserAddOptions { no_password: true });
     let root = AuthUserAddRequest { name: "root".to_owned(), options, ..Default::default() };
     apply(&mut machine, "", request!(auth_user_add: root)).unwrap();
-    let mut refused = |request| apply(&mut machine, "", request).unwrap_err();
-    assert_eq!(refused(add_user("root")), Error::UserAlreadyExist);
-    assert_eq!(refused(enable), Error::RootRoleNotExist);
-    assert_eq!(refused(grant("root", "none")), Error::RoleNotFound);
+    let mut rejected = |request| apply(&mut machine, "", request).unwrap_err();
+    assert_eq!(rejected(add_user("root")), Error::UserAlreadyExist);
+    assert_eq!(rejected(enable), Error::RootRoleNotExist);
+    assert_eq!(rejected(grant("root", "none")), Error::RoleNotFound);
+    // The auth revision starts at 1, and only the addition of root has succeeded.
     assert_eq!(machine.auth().revision(), 2);
 }
 
@@ -232,7 +235,7 @@ fn only_root_manages_users() {
         request!(auth_role_list: Default::default()),
     ];
     for request in requests {
-        let told = apply(&mut machine, "guest", request.clone());
-        assert_eq!(told, Err(Error::PermissionDenied), "{request:?}");
+        let result = apply(&mut machine, "guest", request.clone());
+        assert_eq!(result, Err(Error::PermissionDenied), "{request:?}");
     }
 }

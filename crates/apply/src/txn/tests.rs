@@ -1,4 +1,5 @@
-//! The estimated size of a response, and operations that are not executed.
+//! Tests of transactions: compares, nested transactions, operations that are not executed, and the estimated size of
+//! the response.
 
 use super::*;
 use crate::testing::{SETTINGS, machine, open};
@@ -15,6 +16,8 @@ fn read_key(key: &'static str) -> RequestOp {
     RequestOp { request: Some(Request::RequestRange(request)) }
 }
 
+/// The estimate of a response's size needs a lookup for each key. To save these, it ignores reads of single keys if no
+/// branch has more than `UNCOUNTED_READS_MAX` operations.
 #[test]
 fn a_few_reads_of_single_keys_are_not_counted() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
@@ -57,6 +60,7 @@ fn put_key(key: &'static str, value: &'static str) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(request)) }
 }
 
+/// Applies and commits a transaction. `has_waiting_client` is true on the member that must respond to the client.
 fn apply_txn(machine: &mut StateMachine, txn: TxnRequest, has_waiting_client: bool) -> TxnResponse {
     let request = InternalRaftRequest { txn: Some(txn), ..InternalRaftRequest::default() };
     let entry = machine.next_entry(prost::Message::encode_to_vec(&request));
@@ -86,7 +90,8 @@ fn compare(key: &'static str, range_end: &'static str, target: TargetUnion) -> C
 #[test]
 fn a_compare_of_a_range_must_hold_for_each_key() {
     let mut machine = machine();
-    // Revision 2 has all keys, and revision 3 changes the last one.
+    // Revision 2 creates `a`, `b` and `c`, and revision 3 changes `c`. Each compare starts at `a`. The end "c" excludes
+    // the changed key, and the ends "d" and "\0" include it.
     let first = vec![put_key("a", "1"), put_key("b", "1"), put_key("c", "1")];
     for success in [first, vec![put_key("c", "2")]] {
         apply_txn(&mut machine, TxnRequest { success, ..TxnRequest::default() }, true);
@@ -123,7 +128,7 @@ fn a_compare_can_select_keys_by_their_lease() {
     }
 }
 
-/// A request of some kilobytes can return the previous values of thousands of keys.
+/// A request of a few kilobytes can return the previous values of thousands of keys, so the estimate must include them.
 #[test]
 fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
@@ -136,18 +141,20 @@ fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
     };
     let txn = |success| TxnRequest { success, ..TxnRequest::default() };
     apply_txn(&mut machine, txn(vec![put("a", false), put("b", false)]), true);
-    let kilobytes = |ops| response_bytes(&views.latest(), &txn(ops)) / 500;
+    // Returns how many values of 500 bytes the estimate includes.
+    let values = |ops| response_bytes(&views.latest(), &txn(ops)) / 500;
     let nested = |ops| RequestOp { request: Some(Request::RequestTxn(txn(ops))) };
-    assert_eq!(kilobytes(vec![put("a", true), put("b", true)]), 0, "it has few operations");
-    assert_eq!(kilobytes(vec![put("a", true), put("b", true), put("c", true)]), 2);
-    assert_eq!(kilobytes(vec![put("a", false), put("b", true), put("c", true)]), 1);
+    assert_eq!(values(vec![put("a", true), put("b", true)]), 0, "it has few operations");
+    assert_eq!(values(vec![put("a", true), put("b", true), put("c", true)]), 2);
+    assert_eq!(values(vec![put("a", false), put("b", true), put("c", true)]), 1);
     let pair = || nested(vec![put("a", true), read_key("b")]);
-    assert_eq!(kilobytes(vec![pair(), nested(vec![pair()])]), 4);
+    assert_eq!(values(vec![pair(), nested(vec![pair()])]), 4);
 }
 
 /// Each nested transaction selects its own branch, on the state before the whole transaction.
 #[test]
 fn nested_transactions_execute_their_own_branches() {
+    // No key exists before the transaction. So a compare with version 0 holds, and one with version 1 does not.
     let txn = |key, holds: bool, success, failure| {
         let compare = vec![compare(key, "", TargetUnion::Version(i64::from(!holds)))];
         TxnRequest { compare, success, failure }
@@ -163,7 +170,7 @@ fn nested_transactions_execute_their_own_branches() {
     );
     let last = txn("right 2", true, vec![put_key("right 4", "")], vec![]);
     let selected = vec![nested(first), nested(second), nested(last)];
-    // No branch of a transaction in the other branch is selected.
+    // This transaction is in the outer branch that is not selected, so neither of its own branches may run.
     let other = txn("x", true, vec![put_key("wrong 4", "")], vec![put_key("wrong 5", "")]);
     let other = vec![nested(other)];
     for holds in [true, false] {
@@ -200,7 +207,7 @@ fn members_without_a_waiting_client_make_the_same_changes() {
     let Some(Response::ResponseRange(range)) = &response.responses[1].response else { panic!() };
     assert_eq!(range.kvs[0].value, "1");
     assert_eq!(apply_txn(&mut other, first, false).responses[1].response, None);
-    // The previous values may not fit into memory, so only the member that needs them reads them.
+    // The previous values can need much memory, so only the member with the waiting client reads them.
     for (machine, has_client) in [(&mut proposer, true), (&mut other, false)] {
         let response = apply_txn(machine, second.clone(), has_client);
         let [put, deletion] = &response.responses[..] else { panic!("{response:?}") };

@@ -1,4 +1,4 @@
-//! Runs of small loads on the empty server.
+//! Tests of the load generator against `empty_server`, which responds to requests without storing anything.
 
 use super::{Call, Group, IDLE_TIMEOUT, Length, Load, RequestContext, RunLength, Step, run};
 use crate::empty_server;
@@ -23,7 +23,8 @@ impl Load for Puts {
     }
 }
 
-/// Runs puts until the total is complete, and returns the number of recorded puts.
+/// Sends `total` puts after the warmup, and returns the number of recorded puts. `rate` is in puts per second. With
+/// `None`, each of two clients sends its next put as soon as it receives a response.
 fn run_puts(total: u64, rate: Option<f64>, warmup: Duration) -> u64 {
     let mut pool = Pool::connect(&[empty_server::start()], 2, Duration::from_secs(10)).unwrap();
     let mut recorders = [Recorder::new("put", Style::default())];
@@ -43,10 +44,12 @@ fn the_total_does_not_include_the_warmup() {
     assert_eq!(run_puts(5, Some(1000.0), warmup), 5);
 }
 
+/// `IDLE_TIMEOUT` ends a run if the server does not respond. It must not end a run whose rate is so low that the pause
+/// between two requests (here 1.5 s) is longer than the timeout.
 #[test]
 fn a_run_does_not_stop_between_slow_requests() {
     let _timeout = IDLE_TIMEOUT.set(Duration::from_secs(1));
-    // On a busy machine, a response may need more than a second.
+    // On a busy machine, a response may need more than a second, so one success in 10 attempts is enough.
     assert!((0..10).any(|_| run_puts(2, Some(1.0 / 1.5), Duration::ZERO) == 2));
 }
 
@@ -58,6 +61,6 @@ fn a_run_stops_as_soon_as_the_time_without_a_response_has_passed() {
         assert_eq!(run_put(), 0, "the time has passed before the first request");
     }
     let _timeout = IDLE_TIMEOUT.set(Duration::from_millis(1));
-    // On a busy machine, some responses need more than a millisecond.
+    // On a busy machine, some responses need more than a millisecond, so one success in 100 attempts is enough.
     assert!((0..100).any(|_| run_put() == 1), "there is time for a request");
 }

@@ -23,12 +23,14 @@ pub(crate) fn run(mut bench: Bench, flags: &Put) -> Result<()> {
     let requests = flags.total.div_ceil(flags.batch);
     let mut compactions =
         Compactions { delta: flags.compact_index_delta, compacting: HashSet::new() };
+    // The second argument of `Call::new` is an index into this array.
     let mut recorders = [bench.recorder("put"), bench.recorder("compact")];
     let mut groups = vec![bench.group(&mut puts, requests, flags.rate)];
     let compacts = !flags.compact_interval.is_zero();
     if compacts {
         groups.push(Group {
             load: &mut compactions,
+            // A group with a rate adds clients as it needs them.
             clients: 0,
             rate: Some(1.0 / flags.compact_interval.as_secs_f64()),
             total: None,
@@ -36,7 +38,7 @@ pub(crate) fn run(mut bench: Bench, flags: &Put) -> Result<()> {
         });
     }
     let run_length = bench.run_length();
-    // The compactions have no total, so the run ends after the last put.
+    // The compactions have no total, so the run ends when group 0, which sends the puts, is complete.
     let length = match run_length.length {
         Length::Totals => Length::Group(0),
         length => length,
@@ -88,8 +90,8 @@ impl Load for Puts {
             self.next().encode(message).expect("writing to a vector succeeds");
             return Call::new(Method::Put, 0);
         }
-        // With a warmup or a duration, there are more requests than the total needs. The additional requests repeat the
-        // same sequence of batch sizes.
+        // Each transaction has `batch` puts, except that the last one has the remainder of `total`. A run with a warmup
+        // or a duration sends more transactions than `total` needs. These repeat the same sequence of sizes.
         let requests = self.flags.total.div_ceil(self.flags.batch).max(1);
         let sent = context.number % requests * self.flags.batch;
         let left = self.flags.total.saturating_sub(sent);
@@ -115,11 +117,11 @@ pub(crate) fn check_revision(response: &[u8]) -> Step {
     }
 }
 
-/// Periodic compactions as in etcd's benchmark: a read returns the latest revision, and the compaction is
-/// `delta` revisions before it.
+/// Periodic compactions as in etcd's benchmark. Each operation has two requests: a read of any key, whose response has
+/// the latest revision, and a compaction at `delta` revisions before that one.
 struct Compactions {
     delta: i64,
-    /// Slots whose compaction is in flight.
+    /// The clients (slots) that wait for the response to their compaction, and not for that to their read.
     compacting: HashSet<usize>,
 }
 
@@ -146,7 +148,7 @@ impl Load for Compactions {
     }
 }
 
-/// Prints the hash of the store, as in etcd's benchmark.
+/// Prints the hash of the first endpoint's keys at the latest revision, as in etcd's benchmark.
 fn hash_kv(bench: &mut Bench) -> Result<()> {
     let started_at = Instant::now();
     let hash = HashKvRequest { revision: 0 }.encode_to_vec();
@@ -163,9 +165,10 @@ fn hash_kv(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
+/// The field number of `dbSize` in `StatusResponse`.
 const STATUS_DB_SIZE: u64 = 3;
 
-/// Formats a size as Go's humanize does: in decimal units, with one decimal below ten.
+/// Formats a size as the Go package `humanize` does: in powers of 1000, with one decimal place below 10.
 fn format_size(bytes: i64) -> String {
     let (mut size, mut units) = (bytes as f64, ["B", "kB", "MB", "GB", "TB"].iter());
     let mut unit = units.next().copied().unwrap_or_default();

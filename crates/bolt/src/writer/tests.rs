@@ -1,4 +1,7 @@
 //! Tests of rejected input, and of the layout of the written pages.
+//!
+//! Pages have 4096 bytes, unless a test sets another size. Pages 0 and 1 are the meta pages, so the first leaf is page
+//! 2. The arguments of `header` are the page's id, its kind, its number of elements, and its overflow.
 
 use super::*;
 use crate::page::{Header, Page, PageKind, Position, header};
@@ -6,7 +9,7 @@ use std::collections::BTreeMap;
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Buckets and items in any order.
+/// A source that returns its buckets and items in the given order, even if they are not sorted.
 #[derive(Clone, Default)]
 struct List(Vec<(Vec<u8>, Items)>);
 
@@ -21,6 +24,7 @@ impl Source for List {
     }
 }
 
+/// Returns a source with one bucket. Each item is a key and the length of its value.
 fn list(items: &[(&str, usize)]) -> List {
     let items = items.iter().map(|(key, bytes)| (key.as_bytes().to_vec(), vec![b'v'; *bytes]));
     List(vec![(b"bucket".to_vec(), items.collect())])
@@ -39,7 +43,8 @@ fn header_of(file: &[u8], page: usize) -> Header {
 
 #[test]
 fn small_and_empty_buckets_are_inline() {
-    // 16 bytes of the page's header, 16 of the element, the key, and the value fill a quarter of a page.
+    // A bucket is inline up to a quarter of a page, and then needs no page of its own. This is the longest value that
+    // fits, after 16 bytes for the page's header, 16 for the element, and 1 for the key.
     let quarter = 1024 - 16 - 16 - 1;
     for (bytes, pages) in [(quarter, 3), (quarter + 1, 4)] {
         let file = written(&mut list(&[("k", bytes)]));
@@ -47,7 +52,8 @@ fn small_and_empty_buckets_are_inline() {
     }
     let file = written(&mut list(&[]));
     assert_eq!(file.len(), 3 * 4096);
-    // An element and its key, followed by a bucket header of zeros and an empty leaf with id 0.
+    // The root has one element (flags 1 for a bucket, position 16, key length 6, value length 32), the key, and the
+    // value. The value is a bucket header of zeros, followed by an empty leaf with id 0.
     let mut value = [0; 32];
     value[16..].copy_from_slice(&header(0, PageKind::Leaf, 0, 0).encode());
     let root = &file[2 * 4096..];
@@ -68,7 +74,8 @@ fn no_buckets_make_an_empty_root() {
 
 #[test]
 fn pages_are_filled_to_nine_tenths() {
-    // 4096 * 0.9 = 3686: the page's header has 16 bytes, 46 items have 78 bytes each, and one has 82.
+    // The limit is 4096 * 0.9 = 3686 bytes. The page's header has 16 bytes, and 46 items have 78 bytes each. This
+    // leaves 82 bytes for the last item: 16 for its element, 2 for its key, and 64 for its value.
     let names: Vec<String> = (10..57).map(|n| n.to_string()).collect();
     let items = |last| -> Vec<(&str, usize)> {
         names.iter().map(|name| (&name[..], if name == "56" { last } else { 60 })).collect()
@@ -81,6 +88,8 @@ fn pages_are_filled_to_nine_tenths() {
     assert_eq!(header_of(&file, 4), header(4, PageKind::Branch, 2, 0));
 }
 
+/// Each item alone would occupy two page slots. A leaf receives further items until at most an eighth of its slots is
+/// unused, which is the case with 7 items in 8 slots.
 #[test]
 fn items_that_would_leave_pages_half_empty_share_a_leaf() {
     let names: Vec<String> = (10..24).map(|n| n.to_string()).collect();
@@ -117,6 +126,7 @@ fn every_branch_has_two_children_and_their_first_keys() {
     }
 }
 
+/// Checks that each branch has at least two children, and that its key for a child is the child's first key.
 fn check_branches(file: &[u8]) {
     let mut page = 2;
     let mut firsts = BTreeMap::new();
@@ -161,6 +171,7 @@ fn no_page_has_more_elements_than_bbolt_supports() {
     let mut file = Vec::new();
     write_image(&mut source, PageBytes::new(16 << 20).unwrap(), &mut file).unwrap();
     let count = |page: usize| Header::decode(file[page << 24..].first_chunk().unwrap()).count;
+    // All items would fit into one page of 16 MiB, but a page has at most 0xFFFE elements.
     assert_eq!((count(2), count(3), count(4)), (0xFFFE, 0xFFFE, 18_932));
     assert_eq!(read(&file)[&b"b"[..]], source.0[0].1);
 }
@@ -216,6 +227,8 @@ fn a_value_may_have_as_many_bytes_as_in_bbolt() {
     );
 }
 
+/// The writer reads its source twice: to compute the layout, and to write the pages. If the second pass finds other
+/// keys or other sizes, it must fail, and must not write more bytes than the layout has.
 #[test]
 fn a_changed_source_is_an_error() {
     let before = list(&[("a", 2000), ("b", 2000), ("c", 10)]);
@@ -272,7 +285,8 @@ fn writer_and_source_errors_differ() {
 #[test]
 fn items_share_no_more_pages_than_the_limit() {
     let _limit = crate::tree::SHARED_PAGES_MAX.set(2);
-    // The page's header and each element have 16 bytes. So a value of 4046 bytes fills both pages.
+    // The page's header and each element have 16 bytes, and each key has 1. So values of 4096 and 4046 bytes fill
+    // exactly two pages.
     for (bytes, items) in [(4046, 2), (4047, 1)] {
         let file = written(&mut list(&[("a", 4096), ("b", bytes)]));
         assert_eq!(header_of(&file, 2), header(2, PageKind::Leaf, items, 1), "{bytes}");

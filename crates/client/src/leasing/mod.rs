@@ -1,12 +1,16 @@
 //! Linearizable reads from memory, for keys that this client owns. Other clients change such a key only after this
 //! client has released it.
 //!
-//! A client that reads a key becomes its owner: it creates an owner key, and attaches this to a lease. The name of the
-//! owner key consists of a prefix, which all clients share, and the name of the key. To change a key that another
+//! A client that reads a key becomes its owner: it creates an *owner key*, attached to the client's lease. The name of
+//! the owner key consists of a prefix, which all clients share, and the name of the key. To change a key that another
 //! client owns, a client writes `REVOKE` to the owner key, and waits until the owner has deleted the owner key or the
 //! owner's lease has expired.
 //!
-//! The format of the keys is that of etcd's `leasing` package, so that programs with that package can take part.
+//! An error is *uncertain* ([`Error::is_uncertain`]) if the store may have applied the request, or may still apply it
+//! later. A timeout is an example.
+//!
+//! The owner keys have the format of etcd's Go package `leasing`, so that programs with that package can share keys
+//! with this client.
 
 mod owned_keys;
 
@@ -46,7 +50,7 @@ limits::limit! {
 ///
 /// let store = Leasing::new(&client, "owners/", 30).await?;
 /// store.get("settings/color").await?;
-/// // This one takes no round trip.
+/// // The second read needs no round trip.
 /// store.get("settings/color").await?;
 /// # Ok(())
 /// # }
@@ -75,14 +79,14 @@ struct State {
     /// Renews the lease of the owner keys.
     keep_alive: Arc<KeepAlive>,
     owned_keys: OwnedKeys,
-    /// The keys whose owner key the store may create late, because a read failed with an uncertain error. A task watches
-    /// each of these owner keys.
+    /// The keys for which `acquire` has failed with an uncertain error, so that the store may still create their owner
+    /// keys. For each of them, a task runs `watch_uncertain_key`.
     uncertain_keys: HashSet<Bytes>,
 }
 
 impl Leasing {
-    /// Returns a view that owns no keys. If this client crashes, other clients wait up to `seconds` until they can
-    /// change its keys.
+    /// Returns a view that owns no keys. `prefix` is the prefix of the owner keys, and `seconds` is the time to live of
+    /// their lease. If this client crashes, other clients wait up to that time until they can change its keys.
     ///
     /// # Errors
     /// [`Error::Invalid`] if the prefix is empty, and the errors of the store.
@@ -130,14 +134,15 @@ impl Leasing {
         [&self.0.prefix, key].concat()
     }
 
-    /// Reads a key, and becomes its owner if it has none.
+    /// Reads a key. If the key has neither an owner nor a lease, this client becomes its owner.
     async fn acquire(&self, key: Bytes) -> Result<pb::RangeResponse> {
         let lease = self.lease().await?;
         let owner_key = self.owner_key(&key);
         let active_read = self.state().owned_keys.start_read(&key);
         let read = || Get::new(key.clone());
         let txn = self.0.client.txn().when(Compare::create_revision(&*owner_key).equal(0));
-        // Compat: a key that is attached to a lease gets no owner, because it can expire without a request to its owner.
+        // Compat: a key that is attached to a lease gets no owner, because it can expire without a request to its
+        // owner.
         let txn = txn.when(Compare::lease(key.clone()).equal(0));
         let txn = txn.then(read()).then(Put::new(&*owner_key, "").lease(lease));
         let response = txn.or_else(read()).or_else(Get::new(&*owner_key)).await;
@@ -162,8 +167,8 @@ impl Leasing {
         if owner_revision > 0 {
             self.start_release_task(&mut state, &key, lease);
         }
-        // After an uncertain error, the store may have created the owner key, or create it later. It must be deleted on
-        // request too.
+        // After an uncertain error, the store may have created the owner key, or may create it later. This client must
+        // also delete such an owner key when another client requests it.
         let is_uncertain = result.as_ref().is_err_and(Error::is_uncertain);
         let is_current = state.keep_alive.lease() == lease;
         if is_uncertain && is_current && state.uncertain_keys.insert(key.clone()) {
@@ -182,8 +187,9 @@ impl Leasing {
         }
     }
 
-    /// Ensures that a key is released on request whenever the store creates its owner key. Runs until the lease is lost,
-    /// because the store can execute a read that has failed at any time until then.
+    /// Ensures that a key is released on request whenever the store creates its owner key. The store can apply the
+    /// failed transaction of `acquire` as long as its lease exists. So this runs until the lease is lost, or until the
+    /// watch fails with a permanent error.
     async fn watch_uncertain_key(self, key: Bytes, keep_alive: Arc<KeepAlive>) {
         let watch = async {
             loop {
@@ -203,7 +209,7 @@ impl Leasing {
     }
 
     /// Watches the owner key of `key`. Whenever it exists with `lease`, starts the task that releases the key on
-    /// request, unless that task runs already. Returns only errors.
+    /// request, unless that task runs already. Runs until an error occurs.
     async fn find_owner_key(&self, key: &Bytes, lease: i64) -> Result<Infallible> {
         let owner_key = self.owner_key(key);
         // The watch starts before the first read, so that no change between them is missed.
@@ -217,7 +223,7 @@ impl Leasing {
         }
     }
 
-    /// Releases a key when another client requests it.
+    /// Releases a key when another client requests it, or when its owner key was deleted or cannot be watched.
     async fn release_on_request(self, key: Bytes, lease: i64) {
         let is_requested = self.wait_for_request(&self.owner_key(&key), lease).await;
         let range = [(key.clone(), Bytes::new())];
@@ -241,8 +247,9 @@ impl Leasing {
 
     /// Deletes an owner key of this client. `revision` is the revision that created it, or 0 if that is unknown.
     ///
-    /// The store can apply a failed deletion late. So the condition must not match an owner key that this client creates
-    /// after the deletion was sent.
+    /// After an uncertain error, the store can apply the deletion late, when this client may own the key again. So the
+    /// deletion compares the create revision as well as the lease. If only the revision differs, the deletion is
+    /// repeated with the revision from the response.
     async fn delete_owner_key(&self, key: &[u8], lease: i64, mut revision: i64) {
         let owner_key = self.owner_key(key);
         loop {
@@ -272,8 +279,8 @@ impl Leasing {
         }
     }
 
-    /// Waits until another client requests the key or owns it, and then returns true. Returns false if the owner key was
-    /// deleted or cannot be watched.
+    /// Waits until another client requests the key or owns it, and then returns true. Returns false if the owner key
+    /// was deleted or cannot be watched.
     async fn wait_for_request(&self, owner_key: &[u8], lease: i64) -> bool {
         let must_release = |kv: &KeyValue| kv.lease != lease || kv.value == REVOKE;
         let Ok(current) = self.0.client.get(owner_key).await else { return false };
@@ -296,7 +303,8 @@ impl Leasing {
         false
     }
 
-    /// Sends a change after all other owners have released its keys.
+    /// Sends `change`, which writes to `ranges`, in a transaction that succeeds only if no other client owns one of
+    /// these keys. Revokes the owner keys of other clients, and retries until the transaction succeeds.
     async fn send_change(&self, ranges: &[KeyRange], change: &RequestOp) -> Result<TxnResponse> {
         loop {
             let lease = self.lease().await?;
@@ -304,14 +312,14 @@ impl Leasing {
             for (key, end) in ranges {
                 let owner_key = self.owner_key(key);
                 if end.is_empty() {
-                    // This condition is true if the key has no owner, or this client owns it. Owner keys of other clients
-                    // have a later revision.
+                    // This condition is true if the key has no owner (create revision 0), or this client owns it. The
+                    // owner key of another client was created after `owner_revision`.
                     let owner_revision = self.state().owned_keys.owner_revision(key);
                     txn = txn.when(Compare::create_revision(&*owner_key).less(owner_revision + 1));
                     txn = txn.or_else(Get::new(owner_key));
                 } else {
                     let end = match &**end {
-                        // This end selects all further keys of the store. Only those with the prefix are owner keys.
+                        // The end `\0` selects all keys after `key`. Their owner keys end where the prefix ends.
                         [0] => prefix_end(&self.0.prefix).into(),
                         end => self.owner_key(end),
                     };
@@ -334,8 +342,8 @@ impl Leasing {
     }
 
     /// Revokes these owner keys, and waits until they are deleted. The owner keys of this client remain, unless another
-    /// client has requested them. The remaining ones are recorded in `owned_keys`, because after an uncertain error,
-    /// this client does not know which keys it owns.
+    /// client has requested them. Those that remain are recorded in `owned_keys`, because after an uncertain error,
+    /// this client can own a key without knowing it.
     async fn revoke(&self, owner_keys: Vec<KeyValue>, lease: i64) -> Result<()> {
         for owner_key in owner_keys {
             if owner_key.lease == lease && owner_key.value != REVOKE {
@@ -350,7 +358,7 @@ impl Leasing {
                 continue;
             }
             while let Err(error) = self.request_release(&owner_key).await {
-                // The deletion of the owner key may have been compacted, so the request is repeated.
+                // If a compaction has ended the watch, the owner key may be deleted already. The retry detects this.
                 if !error.is_compacted() {
                     return Err(error);
                 }
@@ -375,8 +383,8 @@ impl Leasing {
     }
 
     /// Executes a change of `ranges`, and updates the cache: if `compute_value` returns the new value of the first key,
-    /// this value is cached. If the caller is dropped, the change is canceled too: if it were sent later, it could
-    /// replace a newer value.
+    /// this value is cached. If the returned future is dropped, a change that still waits for other owners is not sent,
+    /// because it could overwrite a value that the caller has written since.
     async fn run(
         &self,
         ranges: Vec<KeyRange>,
@@ -384,6 +392,7 @@ impl Leasing {
         compute_value: Box<ComputeValue>,
     ) -> Result<TxnResponse> {
         let view = self.clone();
+        // `_waiting` is dropped with this future, which completes `caller.closed()` in the task.
         let (mut caller, _waiting) = oneshot::channel::<()>();
         // The task updates the cache even if the caller is dropped, because the change may have been applied.
         let running = tokio::spawn(boxed(async move {
@@ -410,9 +419,12 @@ impl Leasing {
         running.await.map_err(|error| canceled(error.to_string()))?
     }
 
-    /// Finishes a change with an unknown result, which the store may still apply later. The condition of the change
-    /// accepts only owner keys that existed when it was sent. So this client deletes its owner keys, and caches no value
-    /// until then.
+    /// Finishes a change that has failed with an uncertain error. If the store applied the change later, a value that
+    /// this client had cached by then would be out of date.
+    ///
+    /// So this client deletes its owner keys in `ranges`, and caches no value until they are deleted. To cache a value
+    /// again, it must create a new owner key. The late change then fails, because its condition accepts only owner keys
+    /// that existed when it was sent.
     async fn finish_uncertain_change(self, ranges: Vec<KeyRange>, active: ActiveChange) {
         let (keys, lease) = {
             let state = self.state();
@@ -466,7 +478,7 @@ impl Kv for Leasing {
 
     async fn put_request(&self, request: pb::PutRequest) -> Result<pb::PutResponse> {
         let (ranges, put) = (vec![(request.key.clone(), Bytes::new())], request.clone());
-        // The cache does not keep this value if the key has a lease.
+        // `OwnedKeys` discards the computed value if the key has a lease, because the key can then expire at any time.
         let compute_value = move |response: &TxnResponse, previous: Value| {
             let mod_revision = response.header?.revision;
             let previous = previous.kv;

@@ -1,4 +1,5 @@
-//! `check`: writes a given load, and reports whether the cluster is fast enough for it.
+//! `check perf` and `check datascale`. Both write the load that `--load` selects, and then delete its keys. `perf`
+//! reports whether the cluster is fast enough, and `datascale` how much memory a member needs for the keys.
 
 mod load;
 
@@ -30,7 +31,7 @@ fn level_for_load<T: Copy>(call: &Call, levels: [T; 4]) -> Result<T, Exit> {
 }
 
 /// Rejects a prefix that has keys, because the cleanup deletes all keys with the prefix. `mark` is the quotation mark
-/// around the command in the error message.
+/// around the suggested command in the error message, or empty for none.
 async fn check_prefix_is_empty(client: &Client, prefix: &str, mark: &str) -> Result<(), Exit> {
     if client.get(prefix).prefix().limit(1).await?.kvs.is_empty() {
         return Ok(());
@@ -79,7 +80,7 @@ pub(crate) async fn perf(call: &mut Call) -> Result<(), Exit> {
     check_rate(call, rate, u64::from(rate) * 60, writers).await
 }
 
-/// Writes `count` keys with this rate per second, deletes them, and prints whether the cluster was fast enough.
+/// Writes `count` keys at `rate` puts per second, deletes them, and prints whether the cluster was fast enough.
 async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> Result<(), Exit> {
     let prefix = call.text("prefix").to_owned();
     let clients = clients(call, writers)?;
@@ -112,7 +113,9 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
     if has_passed { Ok(()) } else { Err(Exit::silent(1)) }
 }
 
-/// Returns the report of a run, and whether the cluster has passed.
+/// Returns the report of a run, and whether the cluster has passed. It passes if no put has failed, the throughput is
+/// above 90 % of `target_rate`, no put took more than 0.5 s, and the standard deviation of the latency is at most
+/// 0.1 s.
 fn evaluate(outcome: &Outcome, target_rate: f64) -> (String, bool) {
     let mut lines = errors(outcome);
     let mut has_passed = lines.is_empty();
@@ -163,7 +166,8 @@ pub(crate) async fn datascale(call: &mut Call) -> Result<(), Exit> {
     check_memory(call, count, writers).await
 }
 
-/// Writes `count` keys, deletes them, and prints how much memory the first endpoint needed for them.
+/// Writes `count` keys, deletes them, and prints how much the resident memory of the first endpoint grew during the
+/// writes.
 async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(), Exit> {
     let prefix = call.text("prefix").to_owned();
     let clients = clients(call, writers)?;
@@ -177,6 +181,7 @@ async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(),
     let load = Load { prefix: prefix.clone(), key_len: 512, value_len: 512, pause: None, count };
     let stop = Stop::new()?;
     let outcome = put_all(load, clients, &stop).await;
+    // An error is returned only after the keys are deleted.
     let after = memory_usage(call, "after").await;
     let deleted = client.delete(&prefix[..]).prefix().await?;
     compact_and_defragment(call, &client, deleted.header.unwrap_or_default().revision).await?;
@@ -192,7 +197,8 @@ async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(),
     call.io.print(format!("PASS: Approximate system memory used : {used:.2} MB.\n"))
 }
 
-/// Returns the memory usage that the first endpoint reports, in bytes.
+/// Returns the resident memory that the first endpoint reports, in bytes. `when` is the word "before" or "after", for
+/// the error message.
 async fn memory_usage(call: &mut Call, when: &str) -> Result<f64, Exit> {
     let bytes = match metrics(call).await {
         Ok(metrics) => resident_memory(&metrics),
@@ -216,7 +222,7 @@ fn resident_memory(metrics: &str) -> Option<f64> {
     lines.find_map(|line| line.strip_prefix("process_resident_memory_bytes ")?.trim().parse().ok())
 }
 
-/// Returns the page `/metrics` of the first endpoint.
+/// Requests `/metrics` from the first endpoint. Returns the whole HTTP response, including its status line and headers.
 async fn metrics(call: &Call) -> Result<String, String> {
     let endpoints = call.endpoints().map_err(|exit| exit.text)?;
     let endpoint = endpoints.first().map(String::as_str).unwrap_or_default();

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use vfs::MemFs;
 
+/// The maximum number of learners.
 const LEARNERS: usize = 1;
 
 fn store() -> Store {
@@ -62,6 +63,7 @@ fn changes_are_validated_like_in_etcd() {
     let learner = member(5, &["http://e:1"], true);
     let with_used_url = member(5, &["http://e:1", "http://b:2"], false);
     let update = |id, url| ValidChange::Update { id, peer_urls: vec![str::to_owned(url)] };
+    // The limit of learners applies only if both the type of the change and the member's JSON specify a learner.
     let table = [
         (change_for(Add, &new), Ok(ValidChange::Add(new.clone()))),
         (change_for(Add, &member(4, &[], false)), rejected(Rejected::IdRemoved)),
@@ -149,7 +151,8 @@ fn stored_buckets_equal_etcds() {
     assert_eq!(Cluster::load(store.buckets()), Ok(cluster));
 }
 
-/// The bucket and the snapshot come from a member of etcd 3.7.1. Statistics and events were removed from the dump.
+/// The dump is the JSON of etcd's v2 store, which is the data of a raft snapshot. `json` and `dump` come from a member
+/// of etcd 3.7.1. Statistics and events were removed from the dump.
 #[test]
 fn bucket_and_dump_equal_etcds() {
     let mut store = store();
@@ -193,7 +196,7 @@ fn a_change_affects_only_its_own_fields() {
         let (name, client_urls) = (format!("name-{id}"), clients.clone());
         Member { name, client_urls, ..member(id, urls, false) }
     };
-    // An update contains only the URLs.
+    // An update changes only the peer URLs, although its JSON has no name and marks the member as a learner.
     let update = change_for(Update, &member(2, &["http://y:1"], true));
     for change in [update, change(Add, 3, promote_context(3))] {
         let valid = cluster.validate(&change, LEARNERS).unwrap();
@@ -239,7 +242,7 @@ fn stored_json_can_have_fewer_or_more_fields_than_expected() {
     let downgrade = br#"{"target-version":"3.6.0","enabled":true,"later":{"a":[1]}}"#;
     store.set(Bucket::Cluster, DOWNGRADE_KEY.as_bytes(), downgrade);
     let cluster = Cluster::load(store.buckets()).unwrap();
-    // The id is that of the key.
+    // The JSON has no id, so the member has the id in the bucket's key, which is hexadecimal.
     assert_eq!(cluster.member(0x1f), Some(&member(0x1f, &["http://a:1"], false)));
     assert_eq!(cluster.downgrade().target.map(|its| its.to_string()).as_deref(), Some("3.6.0"));
 }
@@ -269,7 +272,8 @@ fn invalid_stores_are_reported() {
 #[test]
 fn a_quorum_of_started_members_is_kept() {
     // Number of voters, number of started voters, and whether these changes are possible: add a
-    // voter, remove one that never started, remove one that has started, promote a learner.
+    // voter, remove one that never started (false if there is none), remove one that has started,
+    // promote a learner. A member counts as started if it has a name.
     let table = [
         (1, 1, [true, false, false, true]),
         (2, 1, [false, true, false, true]),
@@ -327,8 +331,9 @@ fn any_change() -> impl Strategy<Value = ConfChange> {
 }
 
 proptest! {
-    /// A member stops if it applies a change with another error. So the check before the log must find such a change,
-    /// whatever members the cluster has when it is applied.
+    /// A member stops if it applies a change that fails with an error other than `Error::Rejected`. So `check_change`,
+    /// which runs before a change enters the log, must reject such a change, whatever members the cluster has when the
+    /// change is applied.
     #[test]
     fn a_change_that_passes_the_check_stops_no_member(change in any_change()) {
         let is_valid = check_change(&change).is_ok();

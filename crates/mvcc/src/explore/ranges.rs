@@ -15,8 +15,8 @@ struct Interval {
 }
 
 impl KeyRanges {
-    /// Creates the union of these ranges, each with its first key and its exclusive end. `None` means that the range has
-    /// no end.
+    /// Creates the union of these ranges, each with its first key and its exclusive end. `None` means that the range
+    /// has no end. A range whose end is not after its first key is ignored.
     #[must_use]
     pub fn new(ranges: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) -> Self {
         let intervals = ranges.into_iter().map(|(begin, end)| Interval { begin, end });
@@ -50,7 +50,7 @@ impl KeyRanges {
         self.within(prefix, super::prefix_end(prefix).as_deref()).next().is_some()
     }
 
-    /// Returns the parts of the ranges from `from` to `end` (exclusive; `None` for no end), in ascending order.
+    /// Returns the intersection of the ranges with `[from, end)`, in ascending order. An `end` of `None` means no end.
     pub(super) fn within<'a>(
         &'a self,
         from: &'a [u8],
@@ -76,7 +76,8 @@ mod tests {
     use super::*;
     use testkit::Rng;
 
-    /// Compares the ranges with a check of each key from 0 to 29.
+    /// For random ranges over the one-byte keys 0 to 29, `within` must return exactly the keys that are both in a
+    /// granted range and in the requested one, in ascending order.
     #[test]
     fn the_parts_contain_each_key_once() {
         let mut random = Rng::new(1);

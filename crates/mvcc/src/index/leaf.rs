@@ -2,6 +2,8 @@
 //!
 //! Invariant: the leaf itself contains the newest revisions of each key, 1 to `LEAF_REVISIONS_MAX` of them. All older
 //! ones are in [`OlderRevisions`].
+//!
+//! A key is *live* if its newest revision is not a deletion (tombstone). `index` is the position of a key in the leaf.
 
 use super::history::{self, History};
 use super::item::Item;
@@ -10,20 +12,21 @@ use super::older_revisions::OlderRevisions;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of keys of a leaf of the index. A write copies the whole leaf if a reader uses it; smaller leaves
-    /// need more memory.
+    /// Maximum number of keys of a leaf of the index. A higher limit makes writes slower, because a write copies the
+    /// whole leaf if a reader uses it. A lower limit needs more leaves, and so more memory.
     pub(crate) const LEAF_KEYS_MAX: usize = 48, least 1;
     /// Maximum size in bytes of the keys of a leaf, unless it has a single key. A write copies the whole leaf if a
     /// reader uses it.
     pub(crate) const LEAF_KEY_BYTES_MAX: usize = 16 << 10, least 1;
-    /// Maximum number of revisions of a key in its leaf. If there is one more, all but the newest move to the older
-    /// revisions, because moving them one by one takes longer.
+    /// Maximum number of revisions of a key in its leaf. When a further revision is added, all previous ones move to
+    /// `OlderRevisions` together, which is faster than moving one with each write.
     const LEAF_REVISIONS_MAX: usize = 4, least 1;
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Leaf {
-    /// The keys. The number of each key is the end of its revisions in `items`.
+    /// The keys, in ascending order. `Keys` stores a number with each key: here, the end of the key's revisions in
+    /// `items`.
     keys: Keys,
     /// The newest revisions of all keys, in the order of the keys.
     items: Vec<Item>,
@@ -71,6 +74,7 @@ impl Leaf {
         self.keys.below(key)
     }
 
+    /// Returns true if the leaf exceeds a limit, so that it must be split. A leaf exactly at a limit is not full.
     pub(crate) fn is_full(&self) -> bool {
         self.len() > LEAF_KEYS_MAX.get()
             || (self.keys.bytes() > LEAF_KEY_BYTES_MAX.get() && self.len() > 1)
@@ -111,13 +115,13 @@ impl Leaf {
         i64_of(live.count())
     }
 
-    /// Returns the newest revision of all keys.
+    /// Returns the highest main revision of any key, or 0 if the leaf is empty.
     pub(crate) fn newest(&self) -> i64 {
         let newest = (0..self.len()).map(|index| self.history(index).newest().main());
         newest.max().unwrap_or_default()
     }
 
-    /// Appends a revision to the history of `key`.
+    /// Appends a revision to the history of `key`. Inserts the key if the leaf does not have it.
     pub(crate) fn push(&mut self, key: &[u8], item: Item) -> Delta {
         let is_live = i64::from(!item.is_tombstone());
         match self.find(key) {
@@ -160,7 +164,8 @@ impl Leaf {
         self.keys.key_numbers()[index..].iter_mut().for_each(|end| *end -= u32_of(to - from));
     }
 
-    /// Appends a key after all others, with at least one revision, in ascending order.
+    /// Appends a key, which must be greater than all keys of the leaf. `items` are its revisions in ascending order,
+    /// and must not be empty.
     pub(crate) fn append_key(&mut self, key: &[u8], items: &[Item]) {
         let (old, recent) = items.split_at(items.len().saturating_sub(LEAF_REVISIONS_MAX.get()));
         reserve_space(&mut self.items, recent.len());
@@ -172,8 +177,8 @@ impl Leaf {
         self.keys.insert(self.len(), key, u32_of(self.items.len()));
     }
 
-    /// Removes the revisions of the key at `index` that a compaction at `main` makes unused. Removes the key if there
-    /// are none left.
+    /// Removes the revisions of the key at `index` that a compaction at revision `main` drops, and passes each of them
+    /// to `dropped`. Removes the key if no revision remains.
     pub(crate) fn prune(
         &mut self,
         index: usize,
@@ -189,8 +194,7 @@ impl Leaf {
         } else {
             history::prune(&mut recent, &mut None, main, dropped);
         }
-        // The removed revisions are the oldest ones, so those in `items` are removed from the
-        // start.
+        // A compaction drops the oldest revisions, so the key keeps its last `recent.len()` revisions in `items`.
         self.cut(index, start, end - recent.len());
         if !recent.is_empty() {
             return Delta::default();
@@ -264,6 +268,7 @@ mod tests {
         assert_eq!((leaf.end(0), leaf.history(0).len()), (3, 5));
     }
 
+    /// Checks that the leaf has the same keys as `model`, with the same main revisions.
     fn check(leaf: &Leaf, model: &BTreeMap<u8, Vec<i64>>) {
         assert_eq!(leaf.len(), model.len());
         for (index, (key, mains)) in model.iter().enumerate() {

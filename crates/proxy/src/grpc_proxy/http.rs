@@ -1,5 +1,6 @@
-//! Serves the HTTP/1 connections of clients, which `accept.rs` accepts. The proxy responds with its own pages, and
-//! forwards all other requests to the JSON gateway and the pages of a member.
+//! Serves the HTTP/1 connections of clients, which `accept.rs` accepts. The proxy itself responds to the paths of its
+//! *pages*, such as `/health` and `/metrics` (`pages.rs`). It forwards other requests, such as those for the JSON
+//! gateway, to a member. It forwards nothing on the metrics port, or if it uses a namespace or leasing.
 //!
 //! Each request is checked and routed separately, even on a reused connection.
 
@@ -22,13 +23,15 @@ use std::time::Duration;
 use tokio::io::copy_bidirectional;
 use tokio::sync::Mutex;
 
+/// The body of a response: either the proxy's own, or that of a member.
 type Body = Either<Full<Bytes>, Incoming>;
 
 /// A client's connection.
 struct Client {
     proxy: Arc<Proxy>,
     port: Port,
-    /// A connection to a member, for the requests of this client.
+    /// A connection to a member, which is reused for the requests of this client. `None` before the first forwarded
+    /// request, and after an error.
     member: Mutex<Option<SendRequest<Incoming>>>,
 }
 
@@ -40,7 +43,7 @@ pub(super) async fn serve(stream: Rewound, proxy: Arc<Proxy>, port: Port) -> hyp
         async move { Ok::<_, Infallible>(client.respond(request).await) }
     });
     let mut builder = http1::Builder::new();
-    // This timeout would also limit the idle time between two requests.
+    // Disable hyper's timeout for reading headers, because it would also limit the idle time between two requests.
     builder.header_read_timeout(None::<Duration>);
     // Compat: Go sends header names in title case, and scripts search for them.
     builder.title_case_headers(true);
@@ -53,8 +56,8 @@ impl Client {
             return response.map(|text| Either::Left(text.into()));
         }
         let path = request.uri().path();
-        // Compat: etcd's proxy serves only its own pages. A member's JSON gateway would give access to all
-        // keys.
+        // With a namespace or leasing (`is_exclusive`), all accesses to keys must pass through the proxy's gRPC
+        // services, and a member's JSON gateway would bypass them. Compat: etcd's proxy serves only its own pages.
         let has_only_pages = self.port == Port::Metrics || self.proxy.keys.is_exclusive();
         if has_only_pages || PATHS.contains(&path) {
             let page = self.proxy.page(request.method(), path).await;

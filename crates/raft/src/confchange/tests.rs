@@ -1,5 +1,7 @@
-//! Property test: random sequences of changes preserve the invariants, and every resulting configuration can be
-//! restored from its [`ConfState`].
+//! Tests that random sequences of changes preserve the invariants, that every resulting configuration can be restored
+//! from its [`ConfState`], and that invalid changes and states are rejected.
+//!
+//! The tracker's limits for appends in flight (16 and 0) and the log's last index (10) do not affect the results.
 
 use super::*;
 use proptest::prelude::*;
@@ -7,7 +9,7 @@ use raftpb::ConfState;
 
 fn changes() -> impl Strategy<Value = Vec<ConfChangeSingle>> {
     let change = (0..3i32, 1..6u64).prop_map(|(kind, id)| {
-        // The types are: add voter, remove, add learner.
+        // The values of `ConfChangeType`: 0 adds a voter, 1 removes a member, and 3 adds a learner.
         let kind = [0, 1, 3][usize::try_from(kind).expect("small")];
         ConfChangeSingle { r#type: Some(kind), node_id: Some(id) }
     });
@@ -25,7 +27,7 @@ proptest! {
         let (config, progress) = changer.simple(&[first]).expect("a first voter");
         (tracker.config, tracker.progress) = (config, progress);
         for (kind, auto_leave, changes) in steps {
-            // The changer asserts the invariants. A rejected change changes nothing.
+            // `Changer` itself asserts the invariants after each change. Rejected changes are skipped.
             let changer = Changer { tracker: &tracker, last_index: 10 };
             let changed = match kind {
                 0 => changer.simple(&changes),
@@ -56,8 +58,8 @@ fn unknown_types_are_rejected_and_id_zero_is_ignored() {
     let (config, progress) = changer.simple(&[change(0, 1)]).expect("a first voter");
     (tracker.config, tracker.progress) = (config, progress);
     let changer = Changer { tracker: &tracker, last_index: 10 };
-    let refused = changer.simple(&[change(77, 2)]).expect_err("nobody knows kind 77");
-    assert_eq!(refused.to_string(), "unexpected conf type 77");
+    let error = changer.simple(&[change(77, 2)]).expect_err("nobody knows kind 77");
+    assert_eq!(error.to_string(), "unexpected conf type 77");
     let (config, _) = changer.simple(&[change(77, 0)]).expect("nothing to carry out");
     assert_eq!(config, tracker.config);
 }
@@ -68,12 +70,14 @@ fn inconsistent_states_are_not_restored() {
     let restored = |state: &ConfState| restore(&empty, 10, state).map(|(config, _)| config);
     let sound = ConfState { voters: vec![2, 1], learners: vec![3], ..ConfState::default() };
     restored(&sound).expect("a sound state, in whatever order");
+    // Member 2 is both voter and learner; a voter is listed twice; and `auto_leave` or `learners_next` is set although
+    // the configuration is not joint.
     let two_roles = ConfState { learners: vec![2], ..sound.clone() };
     let twice = ConfState { voters: vec![1, 2, 1], ..sound.clone() };
     let not_joint = ConfState { auto_leave: Some(true), ..sound.clone() };
     let staged_without_outgoing = ConfState { learners_next: vec![2], ..sound };
     for state in [two_roles, twice, not_joint, staged_without_outgoing] {
-        let refused = restored(&state).expect_err("no cluster has it");
-        assert!(matches!(refused, ChangeError::Contradiction(_)), "{state:?}: {refused}");
+        let error = restored(&state).expect_err("no cluster has it");
+        assert!(matches!(error, ChangeError::Contradiction(_)), "{state:?}: {error}");
     }
 }

@@ -25,12 +25,14 @@ impl JointConfig {
         self.incoming.iter().chain(self.outgoing.iter()).collect()
     }
 
-    /// Returns the highest index that is committed in both sets.
+    /// Returns the highest index that a majority of each set has acknowledged. `acked` returns the last acknowledged
+    /// index of a voter, or `None` if it is unknown.
     pub fn committed_index(&self, acked: impl Fn(u64) -> Option<u64>) -> u64 {
         self.incoming.committed_index(&acked).min(self.outgoing.committed_index(&acked))
     }
 
-    /// Returns the result of a vote: won if both sets voted for the candidate, lost if either rejected it.
+    /// Returns the result of a vote: won if it is won in both sets, lost if it is lost in either, and otherwise
+    /// pending. `vote` returns whether a voter has granted its vote, or `None` if the voter has not responded yet.
     pub fn vote_result(&self, vote: impl Fn(u64) -> Option<bool>) -> VoteResult {
         let (incoming, outgoing) =
             (self.incoming.vote_result(&vote), self.outgoing.vote_result(&vote));

@@ -1,4 +1,6 @@
 //! Replication: sends appends, snapshots and heartbeats, and commits entries that a quorum has stored.
+//!
+//! The branches with `planted::is` are deliberate bugs that the simulator must find. Ordinary builds never take them.
 
 use super::{Raft, message_to};
 use crate::describe::Hex;
@@ -10,8 +12,8 @@ use raftpb::{Entry, MessageType};
 use tracing::debug;
 
 impl<S: Storage> Raft<S> {
-    /// Appends entries to this leader's log, in its term. Returns false if this would exceed the limit of uncommitted
-    /// bytes.
+    /// Appends entries to this leader's log, in its term. Returns false and appends nothing if the entries that are not
+    /// yet applied would exceed `max_uncommitted_entries_size`.
     pub(super) fn append_entries(&mut self, mut entries: Vec<Entry>) -> bool {
         let last = self.log.last_index();
         for (entry, index) in entries.iter_mut().zip(last + 1..) {
@@ -23,7 +25,7 @@ impl<S: Storage> Raft<S> {
         }
         let last = last + entries.len() as u64;
         self.log.append(entries);
-        // The leader's own acknowledgement counts once the entries are durable.
+        // The leader acknowledges the entries with a message to itself, which it receives once they are durable.
         let mut own = message_to(self.id, MessageType::MsgAppResp);
         own.index = Some(last);
         self.send(own);
@@ -35,9 +37,9 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Adds the size of `entries` to `unapplied_size`, or returns false if the limit would be exceeded. While that size
-    /// is 0, a proposal of any size is accepted. Empty entries are always accepted, because a new leader must be able
-    /// to append its first one.
+    /// Adds the size of `entries` to `unapplied_size`, or returns false if the limit would be exceeded. While
+    /// `unapplied_size` is 0, a proposal of any size is accepted. Empty entries are always accepted, because a new
+    /// leader must be able to append the empty entry that starts its term.
     fn increase_unapplied_size(&mut self, entries: &[Entry]) -> bool {
         let size = payload_size(entries);
         let total = self.unapplied_size.saturating_add(size);
@@ -51,6 +53,7 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Advances the commit index to the highest index that a quorum has stored, if that entry is from the current term.
+    /// Returns true if the commit index has increased.
     pub(super) fn maybe_commit(&mut self) -> bool {
         let index = if planted::is(Bug::LearnerCounted) {
             planted::committed_with_learners(&self.tracker)
@@ -64,7 +67,7 @@ impl<S: Storage> Raft<S> {
         self.log.maybe_commit(EntryId { term, index })
     }
 
-    /// Sends each follower its next entries, or at least the commit index.
+    /// Sends each follower that is not paused its next entries, or at least the commit index.
     pub(super) fn broadcast_append(&mut self) {
         let mut previous_id = 0;
         while let Some(id) = self.tracker.member_after(previous_id) {
@@ -75,7 +78,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Sends each follower its next entries, if there are any.
+    /// Sends each follower that is not paused its next entries, if there are any.
     pub(super) fn broadcast_entries(&mut self) {
         let mut previous_id = 0;
         while let Some(id) = self.tracker.member_after(previous_id) {
@@ -90,9 +93,12 @@ impl<S: Storage> Raft<S> {
         self.maybe_send_append(id, true);
     }
 
-    /// Sends one append with the follower's next entries, unless the follower is paused. An append without entries,
-    /// which only contains the commit index or probes the log, is sent only with `if_empty`. If the entries are
-    /// compacted, sends a snapshot instead. Returns true if a message was sent.
+    /// Sends one append with the follower's next entries. If the entries are compacted, sends a snapshot instead.
+    /// Returns true if a message was sent.
+    ///
+    /// Sends nothing while the follower is paused, which means that the leader waits for the result of a snapshot or of
+    /// earlier appends. An append without entries, which only transfers the commit index or probes the follower's log,
+    /// is sent only if `if_empty` is true.
     pub(super) fn maybe_send_append(&mut self, id: u64, if_empty: bool) -> bool {
         let member = &self.tracker.progress[&id];
         if member.is_paused() {
@@ -102,7 +108,8 @@ impl<S: Storage> Raft<S> {
         let Some(prev_term) = self.log.term(prev_index) else {
             return self.maybe_send_snapshot(id);
         };
-        // If the window is full, an append without entries still transfers the commit index.
+        // The window limits the appends in flight. If it is full, an append without entries still transfers the commit
+        // index.
         let window_open = member.state != ProgressState::Replicate || !member.inflights.is_full();
         let entries = if window_open {
             match self.log.entries(member.next, self.config.max_size_per_msg) {
@@ -155,7 +162,8 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Sends a heartbeat to each follower. It also requests their confirmation for waiting reads.
+    /// Sends a heartbeat to each follower. If linearizable reads are waiting, the followers' responses confirm for
+    /// these reads that this node is still the leader.
     pub(super) fn broadcast_heartbeat(&mut self) {
         let context = self.read_only.heartbeat_context();
         let mut previous_id = 0;

@@ -1,4 +1,5 @@
-//! The properties of a request that its line shows and that the rules consider.
+//! The properties of a request that appear in its line of the audit log. The operator's rules (`rules.rs`) use them to
+//! decide whether the request is logged.
 
 use crate::audit::line::{Fields, push_bytes, push_comma, push_number};
 use api::Error;
@@ -23,24 +24,26 @@ pub(super) struct Subject<'a> {
     /// The name of the method without its service.
     pub method: &'static str,
     pub class: Class,
-    /// Whether the request was rejected because of its user.
+    /// Whether the request was rejected because it is not authenticated, or its user lacks a permission.
     pub is_denied: bool,
 }
 
 impl Subject<'_> {
-    /// Returns true if the request is logged without rules.
+    /// Returns true if the request is logged when no rule matches it. This applies to all requests except reads that
+    /// were not denied.
     pub(super) fn is_logged_by_default(&self) -> bool {
         self.class != Class::Read || self.is_denied
     }
 }
 
-/// Returns true if a request was rejected because of its user.
+/// Returns true if a request was rejected because it is not authenticated, or its user lacks a permission.
 pub(super) fn is_denied(status: &Status) -> bool {
     matches!(status.code, Code::PermissionDenied | Code::Unauthenticated)
         || status.message == Error::UserEmpty.text()
 }
 
-/// Adds the result of a request: the revision after it, which is omitted if it is 0, or the error.
+/// Adds the result of a request to its line. `Ok` contains the store's revision after the request, or 0 to omit the
+/// revision.
 pub(super) fn add_result(fields: &mut Fields<'_>, result: Result<i64, &Status>) {
     match result {
         Ok(revision) => {
@@ -58,7 +61,8 @@ pub(super) fn add_result(fields: &mut Fields<'_>, result: Result<i64, &Status>) 
 
 /// Returns true if a change can take effect although its client has received this error.
 pub(super) fn may_take_effect(status: &Status) -> bool {
-    // Several errors start with this text, also that of a slow leadership transfer, which `Error` does not contain.
+    // The messages of several timeouts start with the text of `Error::Timeout`. One of them, for a slow leadership
+    // transfer, is not a variant of `Error`, so the text is compared.
     status.code == Code::Cancelled
         || status.message.starts_with(Error::Timeout.text())
         || [Error::LeaderChanged, Error::Stopped].iter().any(|error| status.message == error.text())
@@ -97,7 +101,7 @@ impl<'a> KeyRange<'a> {
         self.operation != READ
     }
 
-    /// Adds an object to the list of a line.
+    /// Appends this range as a JSON object to the line's list of keys, which is open at the end of `out`.
     pub(super) fn push(&self, out: &mut Vec<u8>) {
         push_comma(out);
         out.extend_from_slice(b"{\"op\":\"");
@@ -120,6 +124,7 @@ impl<'a> KeyRange<'a> {
 mod tests {
     use super::*;
 
+    /// After a timeout or a stop, the proposal can still be committed, so the line must not report it as rejected.
     #[test]
     fn a_change_without_a_result_can_take_effect() {
         let transfer = "etcdserver: request timed out, leader transfer took too long";

@@ -1,11 +1,12 @@
 //! The algorithms of the services Lock and Election, which consist of ordinary requests to the store. `grpc/lock.rs`
 //! calls them with this member as the store.
 //!
-//! They use the code of the client library (`client::concurrency`), and therefore the same keys. So clients that use
-//! the services share locks with clients that use the library. The services have no state between calls.
+//! The algorithms use the code of the client library (`client::concurrency`), and therefore the same keys. So clients
+//! that use the services share locks with clients that use the library. The services have no state between calls.
 //!
-//! Invariant: a call that may wait must run until it is complete, even if the client has disconnected, because it must
-//! delete its key. The future in its argument `canceled` completes when the client has disconnected.
+//! Invariant: `lock` and `campaign` create a key and then wait for their turn. Their futures must not be dropped when
+//! the client disconnects, because they must then delete that key. Instead, the caller passes the future `canceled`,
+//! which completes when the client has disconnected.
 
 mod election;
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 /// The messages to a client on a stream. After an error, the stream ends.
 pub(crate) type Replies = BoxStream<'static, Result<Reply, Status>>;
 
-/// A future result.
+/// The future that a [`Handler`] returns.
 pub(crate) type ResponseFuture<T> = BoxFuture<'static, Result<T, Status>>;
 
 /// The function that implements a method.
@@ -31,9 +31,10 @@ pub(crate) enum Handler {
     BothStream(fn(Incoming, Messages) -> ResponseFuture<Replies>),
 }
 
-/// A message to a client, with its share of the memory budget if it is large.
+/// A message to a client, which is not encoded yet.
 pub(crate) struct Reply {
     message: Box<dyn Encode>,
+    /// The memory that a large message has reserved in the member's budget (`budget.rs`); `None` for other messages.
     pub share: Option<MemoryShare>,
 }
 
@@ -87,13 +88,13 @@ pub(super) fn decode_on_stream<T: Message + Default>(message: Bytes) -> Result<T
     T::decode(message).map_err(|_| malformed_on_stream())
 }
 
-/// Returns the error of Go's library for a message that cannot be decoded.
+/// Returns the error with which grpc-go rejects the message of a unary call that cannot be decoded.
 pub(crate) fn malformed() -> Status {
     let text = "grpc: error unmarshalling request: proto: cannot parse invalid wire-format data";
     Status::new(Code::Internal, text)
 }
 
-/// Returns the error of Go's library for a message of a streaming call that cannot be decoded.
+/// Returns the error with which grpc-go rejects a message of a streaming call that cannot be decoded.
 pub(crate) fn malformed_on_stream() -> Status {
     let text = "grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data";
     Status::new(Code::Internal, text)

@@ -3,8 +3,8 @@
 //! ```text
 //! calls ---- Tracer::start ... Span::end ---> queue ---> export.rs ---> collector, in batches
 //! ```
-//! If the client has sent a `traceparent`, the flag in it determines whether the call has a span.
-//! Other calls are sampled randomly.
+//! If the client has sent a valid `traceparent` header, its `sampled` flag determines whether the call has a span.
+//! Calls without this header are sampled randomly.
 //!
 //! Invariant: no call waits for the collector. When the queue is full, spans are dropped, and their
 //! number is logged.
@@ -56,7 +56,7 @@ pub(crate) struct Span {
     inner: Option<InnerSpan>,
 }
 
-/// The inner span of a call, for its operation on keys. It ends with the call.
+/// The child of a call's span, which describes the call's operation on keys. Both spans end at the same time.
 #[derive(Debug)]
 struct InnerSpan {
     id: [u8; 8],
@@ -65,11 +65,12 @@ struct InnerSpan {
     start_ns: u64,
 }
 
+/// The fields of a span that are known when its call starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SpanStart {
     trace: [u8; 16],
     id: [u8; 8],
-    /// The client's span; 0 for none.
+    /// The id of the client's span; all zeros if the client has sent none.
     parent: [u8; 8],
     /// `package.Service/Method`.
     name: &'static str,
@@ -90,7 +91,8 @@ struct FinishedSpan {
 }
 
 impl Tracer {
-    /// Starts the span of a call, if it is sampled. `parent` is the `traceparent` of its client.
+    /// Starts the span of a call. Returns `None` if the call is not sampled. `parent` is the value of the request's
+    /// `traceparent` header.
     pub(crate) fn start(
         &self,
         name: &'static str,
@@ -129,7 +131,7 @@ impl Span {
         self.inner = Some(InnerSpan { id, operation, start_ns: now_ns() });
     }
 
-    /// Completes the span, and adds it to the queue.
+    /// Completes the span, and adds it to the queue. Drops the span if the queue is full.
     pub(crate) fn end(self, code: Code) {
         let shared = &self.tracer.0;
         let finished =
@@ -154,15 +156,15 @@ struct Parent {
 }
 
 impl Parent {
-    /// Parses `00-<32 digits>-<16 digits>-<2 digits>`. Invalid values are ignored, as required by
-    /// the standard.
+    /// Parses `<version>-<trace id>-<span id>-<flags>`, with 2, 32, 16 and 2 hexadecimal digits. Returns `None` for an
+    /// invalid value, which the standard requires to be ignored.
     fn parse(header: &[u8]) -> Option<Parent> {
         let text = str::from_utf8(header).ok()?;
         let mut parts = text.split('-');
         let [version] = hex(parts.next()?)?;
         let (trace, span, [flags]) =
             (hex(parts.next()?)?, hex(parts.next()?)?, hex(parts.next()?)?);
-        // Later versions may have more parts.
+        // The standard forbids version 0xff. Version 0 has exactly four parts, and later versions may have more.
         let is_supported = version != 0xff && (version > 0 || parts.next().is_none());
         let has_ids = trace != [0; 16] && span != [0; 8];
         (is_supported && has_ids).then_some(Parent { trace, span, is_sampled: flags & 1 == 1 })
@@ -260,7 +262,8 @@ mod tests {
         assert!(kept.end_ns >= kept.start.start_ns);
     }
 
-    /// Fast calls have their own path.
+    /// The frequent calls (`fast_calls/`) do not pass through `GrpcService::call`. This test checks that the calls that
+    /// do, such as `MemberList`, have spans as well.
     #[tokio::test]
     async fn other_calls_have_spans_too() {
         let (member, (tracer, mut finished)) = (Member::start().await, tracer(0, 1));

@@ -11,8 +11,8 @@
 //! - the store can lag behind the log, and the missing entries are then applied again. If the log does not have them,
 //!   the start fails;
 //! - the store is never ahead of the log, unless the log was lost (`recover.rs`);
-//! - a log without a hard state has no vote and no acknowledged entry: the first start was interrupted, and is
-//!   repeated.
+//! - if the log has no hard state, the member has neither voted nor acknowledged an entry. Its first start was
+//!   interrupted, and can safely be repeated.
 
 use crate::boot::dirs::Dirs;
 use crate::boot::etcd_directory;
@@ -49,7 +49,7 @@ pub(crate) struct Booted {
     pub restored: RestoredMachine,
     /// Members to which this member must connect before it has received the log entries that add them.
     pub remotes: Vec<Member>,
-    /// Index of the snapshot with which the log starts.
+    /// Index of the snapshot with which the log starts; 0 if there is none.
     pub snapshot_index: u64,
     /// Raft passes the entries after this index to the apply stage. The store may already contain some of them.
     pub applied: u64,
@@ -63,8 +63,10 @@ pub(crate) fn has_log(dirs: &Dirs) -> Result<bool, Fatal> {
 }
 
 /// Like [`has_log`], but if there is no log, also checks that no other data exists. So if a user has lost the log or
-/// has specified the wrong directory, the start fails before this member sends requests to others. A member of a new
-/// cluster can continue from its store without a log, so [`boot`] makes this check after it has opened the store.
+/// has specified the wrong directory, the start fails before this member sends requests to other members.
+///
+/// With `config.new_cluster`, other data is not an error yet, because the member may be able to continue from its store
+/// without a log. [`boot`] decides that after it has opened the store.
 ///
 /// If a removed member was killed while it renamed its directories (`removed_data.rs`), completes the renaming.
 pub(crate) fn check_for_log(config: &Config, dirs: &Dirs) -> Result<bool, Fatal> {
@@ -127,8 +129,8 @@ pub(crate) fn restore(config: &Config, opened: backend::Opened) -> Result<Restor
     let restored = StateMachine::restore(opened, settings)?;
     if let Some(threshold) = config.defragment_at_start {
         let usage = restored.reader.usage();
-        // Compat: users search for this log line. A defragmentation is never necessary here, because the store reclaims
-        // space continuously, one segment at a time.
+        // Compat: etcd logs this line if it does not defragment at the start, and users search for it. Quorate never
+        // defragments at the start, because the store reclaims space continuously, one segment at a time.
         info!(
             current_db_size_bytes = usage.file_bytes,
             current_db_size_in_use_bytes = usage.in_use_bytes().min(usage.file_bytes),
@@ -170,8 +172,9 @@ fn start_new_cluster(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
     })
 }
 
-/// Starts a member whose log is missing. The new log contains the member's id from the list of members in the store,
-/// and the cluster's id from `identity_in_flags`.
+/// Starts a member that has a store, but whose log is missing. The new log contains the member's id from the list of
+/// members in the store, and the cluster's id from `identity_in_flags`. Fails if `recover::member_to_continue` finds no
+/// member in that list that may continue without its log.
 fn start_without_log(
     config: &Config,
     disk: Disk,
@@ -241,8 +244,10 @@ fn restart(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
     restart_from(config, disk, u64::MAX)
 }
 
-/// Like [`restart`], but starts from the newest snapshot whose index is at most `index_max`. If the files must be
-/// repaired first, this repairs them and starts again.
+/// Like [`restart`], but starts from the newest snapshot whose index is at most `index_max`.
+///
+/// In three cases, closes the files and repeats the start: the store ends before the snapshot, the log ends before the
+/// store and had to be continued, or `--force-new-cluster` has removed the other members.
 fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, Fatal> {
     let snapshot = load_snapshot(&disk, index_max)?;
     let (start, mut storage) = (snapshot.record, snapshot.storage);
@@ -262,8 +267,8 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
         drop(restored);
         return restart(config, disk);
     }
-    // The term that the log has for the store's last entry. If the log starts directly after this entry, the log's
-    // snapshot has the term.
+    // Find the term that the log has for the store's last entry, to check that both have the same history. If the log
+    // starts directly after this entry, the term is that of the log's snapshot.
     let last_applied = contents.entries.iter().rfind(|entry| entry.index() == applied);
     let log_term = last_applied.map_or(start.term(), Entry::term);
     recover::check_same_history(&disk.dirs, &restored.machine, log_term)?;
@@ -276,8 +281,8 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
         drop(restored);
         return restart(config, disk);
     }
-    // To save memory, `read_log` omits the data of old entries that the store contains. Raft's log cannot contain such
-    // entries, so it starts after them.
+    // To save memory, `read_log` omits the data of the entries up to `emptied_to`, which the store has applied. Raft
+    // must not send such emptied entries to a follower, so its log starts after them.
     let raft_applied = if has_hard_state { emptied_to.min(log_end) } else { start.index() };
     fill_storage(
         &mut storage,
@@ -315,7 +320,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
 #[derive(Default)]
 struct LogStart {
     record: raftpb::wal::Snapshot,
-    /// The members that the snapshot lists.
+    /// The snapshot's data, which lists the members in the JSON format of etcd's v2 store.
     members: Option<Bytes>,
     /// Raft's log, which starts with the snapshot.
     storage: MemoryStorage,
@@ -344,7 +349,7 @@ fn load_snapshot(disk: &Disk, index_max: u64) -> Result<LogStart, Fatal> {
 struct OpenedFiles {
     wal: Wal,
     contents: wal::Contents,
-    /// Entries up to this index can lack their data, which the store contains.
+    /// To save memory, the entries in `contents` up to this index can lack their data. The store has applied them.
     emptied_to: u64,
     metadata: Metadata,
     restored: RestoredMachine,
@@ -352,7 +357,7 @@ struct OpenedFiles {
 
 /// Opens the log after the snapshot `start`, and then the store. If etcd has used the directory, and its database has
 /// more entries than the store, imports the database. If a crash has interrupted the replacement of the store by the
-/// leader's snapshot, completes it. `members` is the list of members in the snapshot `start`.
+/// leader's snapshot, completes the replacement. `members` is the list of members in the snapshot `start`.
 fn open_log_and_store(
     config: &Config,
     disk: &Disk,
@@ -360,7 +365,7 @@ fn open_log_and_store(
     members: Option<Bytes>,
 ) -> Result<OpenedFiles, Fatal> {
     let Disk { dirs, snapshotter } = disk;
-    // Every process locks the log before the store, so the store is free as well.
+    // Every process locks the log before the store. So once the log is locked here, no other process uses the store.
     let locked = Wal::lock(Arc::clone(&dirs.fs), &dirs.wal, start)?;
     let mut store = install::open_store(dirs)?;
     let store_index = store.store.consistent_index();
@@ -379,7 +384,9 @@ fn open_log_and_store(
     if machine.may_lack_permission_checks()
         && recover::only_member(machine.cluster()) == Some(metadata.node_id())
     {
-        // In a larger cluster, `corruption::compare_unchecked` first compares the keys with those of the other members.
+        // The store may contain writes that were applied without a permission check. The only member of a cluster
+        // accepts them, because it cannot differ from another member. In a larger cluster,
+        // `corruption::compare_unchecked` first compares the keys with those of the other members.
         warn!(
             "the first version of quorate, which had no users, wrote the store: permissions are checked from now on"
         );
@@ -445,8 +452,9 @@ fn read_log(
     }
 }
 
-/// Starts a member whose store ends at entry `applied`, before the log's newest snapshot, because a part of the store
-/// could not be read. The log can still have the missing entries if it starts before that snapshot.
+/// Starts a member whose store ends at entry `applied`, because a part of the store could not be read. The log's newest
+/// snapshot is at the later index `snapshot`. The log files can still have the entries between the two, so the start is
+/// repeated from an older snapshot.
 fn restart_with_incomplete_store(
     config: &Config,
     disk: Disk,
@@ -477,8 +485,9 @@ fn restart_with_incomplete_store(
     })
 }
 
-/// Repeats the first start of a cluster, which was interrupted on this member. A member that joins a cluster receives
-/// entries from the leader instead.
+/// Repeats the first start of a cluster, which was interrupted on this member. This requires that the flags produce the
+/// ids in the log's metadata `log`. Otherwise, the member is assumed to join a cluster, and waits for entries from the
+/// leader.
 fn repeat_first_start(config: &Config, log: &Metadata, raw: &mut RawNode<MemoryStorage>) {
     match InitialMembers::of_config(config) {
         Ok(initial) if initial.log_metadata() == *log => {

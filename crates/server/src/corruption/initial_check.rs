@@ -1,6 +1,6 @@
 //! Compares the keys of a restarted member with those of the other members, before it serves clients.
 //!
-//! The member has no transport yet, so each request uses its own connection.
+//! The member's connections to its peers do not exist yet, so each request opens its own connection.
 
 use super::hash_request::{key_hash_request, to_peer_hash};
 use super::{PeerHash, has_same_keys};
@@ -26,8 +26,8 @@ pub(crate) struct InitialCheck {
 }
 
 impl InitialCheck {
-    /// Prepares a comparison of the keys in the store. They can be older than the log, whose last entries are applied
-    /// after the start.
+    /// Prepares a comparison of the keys in the store. The store can lack the last entries of the log, because these
+    /// are applied only after the start.
     pub(crate) fn new(config: &Config, booted: &Booted, dialer: &Dialer) -> Self {
         Self {
             id: booted.id,
@@ -39,7 +39,9 @@ impl InitialCheck {
         }
     }
 
-    /// Requests the hashes of all other members at the same revision, and compares them.
+    /// Hashes this member's keys at its current revision, requests the hashes of all other members at that revision,
+    /// and compares them. A member is skipped if it is unreachable, lacks the revision, or has another compact
+    /// revision.
     ///
     /// # Errors
     /// [`Fatal::Inconsistent`] if another member has different keys; errors of the store.
@@ -65,6 +67,7 @@ impl InitialCheck {
         join_few(others.map(|member| self.request_hash(member, revision))).await
     }
 
+    /// Tries the member's peer URLs in order, until one responds.
     async fn request_hash(&self, member: &Member, revision: i64) -> PeerHash {
         let (request, mut reply) = (key_hash_request(revision), Err("it has no URLs".to_owned()));
         for url in &member.peer_urls {
@@ -109,6 +112,7 @@ mod tests {
         server.stop().await;
         let data_dir = dir.path().to_owned();
         let config = Config { data_dir, check_at_start: true, ..Config::default() };
+        // The mock reports `hash`. The last case shows that a failed check does not prevent a later start.
         for (hash, is_same) in [(own.hash, true), (own.hash ^ 1, false), (own.hash, true)] {
             let hash = KeyHash { hash, ..own };
             let response = HashKvResponse { hash, revision: own.hash_revision };

@@ -1,5 +1,5 @@
-//! JSON bodies of the requests and responses, in Go's format: fields have the same order as in etcd, and those that are
-//! 0 are omitted.
+//! JSON bodies of the HTTP requests and responses between members. Fields have the same order as in etcd. As in Go, a
+//! [`HashKvResponse`] omits the numbers that are 0. Each `read` function returns `None` for an invalid body.
 
 use api::version::VERSION;
 use member::Version;
@@ -10,7 +10,8 @@ use std::fmt::Write as _;
 /// The content type of these bodies.
 pub(super) const JSON: &str = "application/json";
 
-/// The versions of a member, its cluster and its store, as texts. Another member can report any text.
+/// The versions of a member, its cluster and its store. They are strings, because a member can report a text that is
+/// not a version, such as `not_decided`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Versions {
     server: String,
@@ -46,12 +47,12 @@ impl Versions {
         Some(Self {
             server: text("etcdserver")?,
             cluster: optional("etcdcluster")?,
-            // Compat: releases before 3.6 do not report it.
+            // Compat: etcd before 3.6 does not report the storage version.
             storage: optional("storage")?,
         })
     }
 
-    /// Returns the version of the member, if it is valid. A pre-release counts as the release that follows it.
+    /// Returns the version of the member, if it is valid. A pre-release such as 3.8.0-alpha.1 counts as 3.8.0.
     pub(crate) fn server(&self) -> Option<Version> {
         Version::parse_server(&self.server).ok()
     }
@@ -62,7 +63,7 @@ impl Versions {
     }
 }
 
-/// A request for the hash of all keys. Compat: it is the body of a GET request.
+/// A request for the hash of all keys at `revision`. Compat: etcd sends it as the body of a GET request.
 #[derive(Debug, Default)]
 pub(crate) struct HashKvRequest {
     pub revision: i64,
@@ -114,17 +115,18 @@ impl HashKvResponse {
         let hash = KeyHash {
             hash: number(&fields, "hash")?,
             compact_revision: number(&fields, "compact_revision")?,
-            // Compat: 3.5.1 does not report it.
+            // Compat: etcd 3.5.1 does not report this field, which is then 0.
             hash_revision: number(&fields, "hash_revision")?,
         };
         Some(Self { hash, revision: number(fields.get("header")?.as_object()?, "revision")? })
     }
 }
 
-/// The hash of the changes up to a revision.
+/// The hash of the changes in a range of revisions. Only Quorate has this response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HistoryResponse {
     pub hash: u32,
+    /// The last revision that the hash covers. If the range has many changes, this is before the requested end.
     pub to: i64,
 }
 

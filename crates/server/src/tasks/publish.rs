@@ -1,4 +1,5 @@
-//! The task that publishes the name and client URLs of a member through the log. The member serves clients from then on.
+//! The task that publishes the name and client URLs of a member through the log. The member serves clients from then
+//! on.
 
 use crate::requests::older_members;
 use crate::shared::Shared;
@@ -12,7 +13,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 limits::limit! {
-    /// Time until a member publishes its name and URLs again after a failure. It tries earlier if it applies an entry.
+    /// Time after a failure until a member tries again to publish its name and URLs. The member tries earlier if it
+    /// applies an entry.
     const PUBLISH_RETRY_PERIOD: Duration = Duration::from_secs(1), least Duration::from_millis(1);
     /// Time between two checks whether the cluster still has a member of etcd 3.4. The leader checks the cluster's
     /// version at the same interval.
@@ -20,7 +22,11 @@ limits::limit! {
 }
 
 /// Publishes the member's name and client URLs through the log, and tries again until that succeeds. `joined_version`
-/// is the version of the cluster that a new member joins.
+/// is the version of the cluster that a new member joins; `None` if the member does not join, or the version is
+/// unknown.
+///
+/// While the cluster may have a member of etcd 3.4, the entry has the form for that release, a request of the v2 API.
+/// The task then keeps running, and publishes the name and URLs again in the current form after the upgrade.
 pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
     let mut applied = server.shared.applied.subscribe();
     failpoint::hit("beforePublishing");
@@ -28,8 +34,8 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
         let published = tokio::select! {
             // If a snapshot contains the name and URLs, the member is ready without a request.
             biased;
-            // The entry that set them may have had the form for etcd 3.4, even if the cluster's version has increased
-            // since then.
+            // `true`: the name and URLs must be published again. The entry that set them may have had the form for etcd
+            // 3.4, even if the cluster's version has increased since then.
             () = published_by_snapshot(&server.shared) => Ok(true),
             published = propose_attributes(&server, joined_version) => published,
         };
@@ -53,7 +59,8 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
         // This cannot fail, because the sender lives as long as the member.
         let _ = applied.changed().await;
     }
-    // A member whose keys may be wrong serves no clients before it has compared its keys with those of other members.
+    // If the store may contain writes that other members have rejected, serve no clients before the keys are compared
+    // with those of the other members (`corruption/unchecked.rs`).
     let _ = server.shared.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
     server.shared.published.send_replace(true);
     let config = &server.shared.config;
@@ -73,8 +80,8 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
     }
 }
 
-/// Waits until a snapshot from the leader contains this member's name and URLs. This member does not apply the entry
-/// that set them, so the request receives no result.
+/// Waits until this member has installed a snapshot from the leader, and the list of members has its name and URLs. If
+/// the snapshot includes the proposed entry, this member never applies that entry, so the proposal receives no result.
 async fn published_by_snapshot(shared: &Shared) {
     let is_in_snapshot =
         |_: &u64| shared.installed.load(Ordering::Acquire) > 0 && is_published(shared);
@@ -166,6 +173,7 @@ mod tests {
             server.propose(request).await.expect("the member exists");
         };
         let op = Op::of(&attributes_request(&server.shared));
+        // Counts the successful requests in the current form. `rename` sends one too.
         let requests = || server.metrics().requests.of(op).good.read().count;
         set_cluster_version(&server, "3.4.0").await;
         rename().await;
@@ -187,7 +195,7 @@ mod tests {
         let (_dir, server) = learner.start_leader().await;
         let op = Op::of(&attributes_request(&server.shared));
         let requests = || server.metrics().requests.of(op).good.read().count;
-        // The member's name is in the list of members, as after a snapshot.
+        // The member's name is already in the list of members. Pretend that it came from an installed snapshot.
         server.shared.installed.store(1, Ordering::Release);
         for version_in_snapshot in ["3.4.0", "3.7.0"] {
             set_cluster_version(&server, version_in_snapshot).await;
@@ -214,12 +222,14 @@ mod tests {
         }
     }
 
+    /// `run` waits for `PUBLISH_RETRY_PERIOD` after a failure, and `publish_again` waits for `UPGRADE_CHECK_PERIOD`
+    /// before an attempt.
     #[tokio::test]
     async fn a_member_publishes_its_name_again_after_the_limits() {
         let [retry, upgrade] = [70, 90].map(Duration::from_millis);
         let _limits = (PUBLISH_RETRY_PERIOD.set(retry), UPGRADE_CHECK_PERIOD.set(upgrade));
         let dir = tempfile::tempdir().expect("a temporary directory");
-        // No request is small enough.
+        // Each proposal fails, because it exceeds this size.
         let config =
             Config { data_dir: dir.path().to_owned(), max_request_bytes: 1, ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
@@ -237,7 +247,8 @@ mod tests {
     async fn a_member_publishes_its_name_again_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, running) = other.start_follower().await;
-        // The request with this URL is too large.
+        // The request with this URL is too large, so each attempt fails. As in etcd, the metrics count such a request
+        // as a success, so `requests` below counts the attempts.
         let advertise_client_urls = vec![format!("http://{}:1", "h".repeat(100))];
         let config = Config { advertise_client_urls, max_request_bytes: 60, ..Config::default() };
         let mut single = SingleMember::start(config);

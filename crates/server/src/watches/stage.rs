@@ -1,4 +1,4 @@
-//! The watch stage without its thread, for benchmarks.
+//! The watch stage, which matches changes of keys against watchers, without its thread. Benchmarks use it.
 
 use super::hub::{Command, Hub};
 use super::{WatchOptions, WatchOutbox};
@@ -14,7 +14,7 @@ impl WatchStage {
         Self(Hub::new(revision, 0))
     }
 
-    /// Opens a stream that sends its responses to `outbox`.
+    /// Opens a stream that sends its responses to `outbox`. `stream` is an id that the caller chooses.
     pub fn open(&mut self, stream: u64, outbox: Box<dyn WatchOutbox>) {
         self.0.open(stream, outbox);
     }

@@ -24,12 +24,14 @@ fn the_first_frames_contain_the_limits() {
     let [(settings, values), (window, increment)] = &frames[..] else { panic!("{frames:?}") };
     let values: Vec<_> = frame::settings(values).collect();
     assert_eq!((settings.kind, settings.flags), (frame::SETTINGS, 0));
+    // The ids 3 to 6 are MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE and MAX_HEADER_LIST_SIZE.
     assert_eq!(values, [(3, 7), (4, 100_000), (5, 20_000), (6, 5000)]);
     assert_eq!((window.kind, window.id), (frame::WINDOW_UPDATE, 0));
     assert_eq!(frame::read_u32(increment), 200_000 - 65_535, "in addition to the default");
 }
 
-/// The first frame contains the flag for the end of the request, and the last one the flag for the end of the block.
+/// A header block can be split into a HEADERS frame and CONTINUATION frames. `END_STREAM` is in the first frame, and
+/// must still apply when `END_HEADERS` arrives in the last one.
 #[test]
 fn the_flags_of_a_block_in_several_frames_are_combined() {
     let mut peer = TestPeer::new(Options::default());
@@ -63,6 +65,8 @@ fn the_content_length_applies_to_all_frames_of_a_body() {
     }
 }
 
+/// An idle frame has no useful effect, like the frames of the unknown type 0x77 here. A client may send only
+/// `idle_frames_max` of them in a row. Each kind of progress of a request or a response must reset the count.
 #[test]
 fn frames_of_requests_and_responses_permit_further_idle_frames() {
     type Progress = fn(&mut TestPeer, &[Key], usize);
@@ -80,6 +84,7 @@ fn frames_of_requests_and_responses_permit_further_idle_frames() {
             peer.connection.fill_output();
         }),
         ("a complete response", |peer, keys, round| {
+            // 0x88 is `:status: 200`, and `true` ends the stream.
             peer.connection.send_head(keys[round], b"\x88", true);
         }),
     ];
@@ -96,6 +101,8 @@ fn frames_of_requests_and_responses_permit_further_idle_frames() {
     }
 }
 
+/// A client may cancel only `cancelled_max` requests right after it has sent them (rapid reset). Each complete response
+/// reduces the count by one, so a client that alternates between the two is never disconnected.
 #[test]
 fn a_complete_response_permits_another_cancellation() {
     let mut peer = TestPeer::new(Options { cancelled_max: 1, ..Options::default() });
@@ -103,6 +110,7 @@ fn a_complete_response_permits_another_cancellation() {
     let mut cancel = |peer: &mut TestPeer| {
         let id = ids.next().expect("endless");
         peer.request(id);
+        // The error code 8 is CANCEL.
         let is_accepted = peer.receive_frame(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]).is_ok();
         (is_accepted, ids.next().expect("endless"))
     };
@@ -119,7 +127,8 @@ fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
     let mut peer = TestPeer::new(Options::default());
     peer.connection.start_shutdown();
     let ping = peer.sent().pop().expect("a ping");
-    // This reply belongs to a keepalive ping, so the client may not have received the GOAWAY yet.
+    // The server has sent GOAWAY and then a ping, whose reply shows that the client has received the GOAWAY. This reply
+    // has another payload, as if it belonged to a keepalive ping, so the server must still accept requests.
     peer.receive_frame(frame::PING, frame::ACK, 0, &[0; 8]).expect("a valid reply");
     assert!(!peer.connection.is_done());
     assert_eq!(peer.sent(), []);
@@ -127,9 +136,12 @@ fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
     peer.sent();
     peer.receive_frame(frame::PING, frame::ACK, 0, &ping.2).expect("a valid reply");
     assert!(peer.connection.is_done(), "all requests have their responses");
+    // The final GOAWAY has the last stream id 1, and the code NO_ERROR.
     assert_eq!(peer.sent(), [(frame::GOAWAY, 0, vec![0, 0, 0, 1, 0, 0, 0, 0])]);
 }
 
+/// A connection reads the clock once for all frames that it processes in one step, so it measures no time between their
+/// pings. An interval below 1 ms is therefore not enforced. With 1 ms, the first ping and two early ones are accepted.
 #[test]
 fn pings_in_one_step_are_not_too_frequent_for_the_shortest_interval() {
     for (interval, accepted) in [(Duration::from_nanos(1), 9), (Duration::from_millis(1), 3)] {
@@ -151,7 +163,7 @@ fn a_connection_without_any_call_is_closed_when_idle() {
     peer.advance_time(idle_max);
     let kinds: Vec<u8> = peer.sent().into_iter().map(|(kind, ..)| kind).collect();
     assert_eq!(kinds, [frame::GOAWAY, frame::PING]);
-    // The server stops while the connection is being closed.
+    // If the server stops while the idle connection is being closed, no second GOAWAY is sent.
     peer.connection.start_shutdown();
     assert_eq!(peer.sent(), [], "the shutdown was announced before");
 }
