@@ -26,8 +26,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A put allocates memory some dozens of times on one thread, and another thread releases it. With the allocator of the
-/// C library, this took a fifth of the processor time of a put.
+/// A put allocates memory some dozens of times on one thread, and another thread releases that memory. With the
+/// allocator of the C library instead of mimalloc, this took a fifth of the processor time of a put.
 #[cfg(not(feature = "heap-profiles"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -46,6 +46,7 @@ const FAILED: u8 = 1;
 const NO_START: &str = "failed to start the server";
 
 fn main() -> ExitCode {
+    // If the executable was started under another name, it acts as the container's entry point or as one of the tools.
     if let Some(code) = container::run().or_else(names::run) {
         return code;
     }
@@ -88,7 +89,7 @@ fn main() -> ExitCode {
     });
     match result {
         Ok(StopReason::Signal(signal)) => {
-            // This returns only if the process is the first one of the system, as in a container.
+            // This call returns only if the process has PID 1, as in a container.
             system::exit_with_signal(signal);
             ExitCode::SUCCESS
         }
@@ -100,7 +101,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Compat: errors of the command line are printed, and not written to the log.
+/// Reports an error from parsing the flags, and returns the exit code. Compat: as in etcd, usage errors (such as an
+/// unknown flag) and invalid URLs in a configuration file are printed to stderr. All other errors are logged.
 fn exit_with_flag_error(args: &[String], error: &FlagError) -> ExitCode {
     let text = error.to_string();
     let text = without_user_info(&text);
@@ -129,6 +131,8 @@ fn exit_with_flag_error(args: &[String], error: &FlagError) -> ExitCode {
     ExitCode::from(FAILED)
 }
 
+/// Reports an invalid setting, and returns the exit code. The output and the code depend on the phase of the start in
+/// which the setting is checked.
 fn exit_with_config_error(args: &[String], error: &ConfigError) -> ExitCode {
     match error.phase {
         Phase::BeforeLog => {
@@ -169,7 +173,8 @@ async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
     report::print_waiting(&checked.config);
     let opened = Opened::open(checked).await?;
     settings_line.log();
-    // A member can wait for others before it starts. In a container, the process ignores signals without a handler.
+    // Install the signal handlers before the start, which can wait for other members. As PID 1 in a container, the
+    // process would ignore a signal that has no handler.
     let (mut interrupted, mut terminated) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut member = tokio::select! {
@@ -186,6 +191,7 @@ async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
             report::print_ready(&client_urls, &server.config().data_dir);
             notify_ready();
         }
+        // Never complete, so that this branch does not end the `select!` below.
         std::future::pending::<()>().await;
     };
     let mut signal = None;
@@ -223,7 +229,7 @@ fn print_to_stderr(text: &str) {
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
-/// Prints a text, and returns whether that was possible.
+/// Prints a text to stdout. Returns the exit code for success, or for failure if the text cannot be written.
 pub fn print(text: &str) -> ExitCode {
     let printed = std::io::stdout().write_all(text.as_bytes());
     if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::from(FAILED) }

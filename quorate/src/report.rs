@@ -10,10 +10,10 @@ use server::Server;
 use std::path::Path;
 use tokio::signal::unix::SignalKind;
 
-/// Compat: etcd has a field for the version of Go.
+/// The text that is shown instead of a version of Go. Compat: the log and `--version` keep etcd's field for it.
 pub const GO_VERSION: &str = "none, this is Rust";
 
-/// Returns the value of the field that contains the commit in etcd.
+/// Returns the text that is shown where etcd shows its git commit: the name and the version of Quorate.
 pub fn git_sha() -> String {
     format!("quorate {}", api::version::QUORATE_VERSION)
 }
@@ -86,8 +86,8 @@ pub fn print_waiting(config: &server::Config) {
 /// Prints on a terminal how to reach the server, and a command to try.
 pub fn print_ready(client_urls: &[Url], data_dir: &Path) {
     let urls: Vec<String> = client_urls.iter().map(local_url).collect();
-    // The dot shows that the path is in the current directory, and a line of 80 columns has space
-    // for it.
+    // A leading `./` shows that the path is relative to the current directory. Unlike the absolute path, it is short
+    // enough for a line of 80 columns.
     let data_dir = match data_dir.is_relative() {
         true => Path::new(".").join(data_dir),
         false => data_dir.to_owned(),
@@ -106,7 +106,8 @@ fn local_url(url: &Url) -> String {
     address.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 }
 
-/// Returns a command that works on this machine.
+/// Returns a sample command for the server at `url`. It uses `quoratectl` or `etcdctl` if one is in `PATH`, and
+/// otherwise `curl`.
 fn command_to_try(url: &str) -> String {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let has = |name: &str| std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
@@ -120,7 +121,7 @@ fn command_to_try(url: &str) -> String {
     }
 }
 
-/// Logs whether the data directory has data.
+/// Logs whether the data directory already contains a member, and warns about any other files in it.
 pub fn log_data_directory(raw: &RawSettings, checked: &ServerSettings) {
     let folder = &checked.config.data_dir;
     let data_dir = folder.display().to_string();
@@ -150,7 +151,8 @@ pub struct SettingsLine {
 }
 
 impl SettingsLine {
-    /// Reads the settings before the server takes ownership of them.
+    /// Collects the fields now, because the server takes ownership of `checked` before the line is written.
+    /// `is_initialized` is true if the member already has data.
     pub fn new(raw: &RawSettings, checked: &ServerSettings, is_initialized: bool) -> Self {
         let config = &checked.config;
         let text = |flag: Flag| json!(raw.redacted(flag));
@@ -161,8 +163,8 @@ impl SettingsLine {
         let local_address = config.local_address.map(|address| address.to_string());
         let duration = |duration| json!(server::go_duration(duration));
         let kept = retention(config.auto_compaction);
-        // Compat: both are logged only for a new member, because they have no effect on an existing
-        // one.
+        // Compat: the initial cluster and its token are logged only for a new member, because they have no effect on an
+        // existing one.
         let (initial_cluster, token) = match is_initialized {
             true => (String::new(), String::new()),
             false => {
@@ -176,7 +178,7 @@ impl SettingsLine {
             (true, true) => "auto",
         };
         let quota = match number(Flag::QuotaBackendBytes) {
-            // 0 selects the default.
+            // 0 selects the default of 2 GiB.
             bytes if bytes == 0 => json!(2_i64 << 30),
             bytes => bytes,
         };
@@ -251,7 +253,8 @@ impl SettingsLine {
     }
 }
 
-/// Returns the history that the automatic compaction keeps. Compat: revisions are logged as nanoseconds.
+/// Returns how much history the automatic compaction keeps; zero if it is off. Compat: etcd logs this field as a
+/// duration in both modes, so a number of revisions appears as that many nanoseconds.
 fn retention(compaction: Option<server::AutoCompaction>) -> std::time::Duration {
     match compaction {
         None => std::time::Duration::ZERO,
@@ -301,7 +304,8 @@ fn texts(urls: &[Url]) -> Value {
     json!(urls.iter().map(|url| &url.text).collect::<Vec<_>>())
 }
 
-/// Logs that the server is stopping, and the reason.
+/// Logs that the server is stopping, with the signal that caused the stop, if any. If the member will not transfer its
+/// leadership, also logs the reason.
 pub fn log_stopping(server: &Server, signal: Option<SignalKind>) {
     if let Some(signal) = signal {
         let name = if signal == SignalKind::interrupt() { "interrupt" } else { "terminated" };

@@ -1,8 +1,8 @@
 //! Estimates the size of requests for the quota, and selects the requests that an active alarm rejects.
 //!
 //! Compat: the sizes are etcd's estimates (`storage/quota.go`). A put counts as its key, its value and 256 bytes, a
-//! transaction as the larger of its branches, a lease as 64 bytes, and all other requests as 0. A transaction is
-//! treated as a write if *either* branch contains a put, whether it is executed or not.
+//! transaction as the larger of its branches, a lease grant as 64 bytes, and all other requests as 0. So a NOSPACE
+//! alarm rejects a transaction if *either* branch contains a put, even the branch that would not be executed.
 
 use api::etcdserverpb::{
     InternalRaftRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
@@ -76,6 +76,7 @@ mod tests {
             failure: vec![nested, put(b"")],
             ..TxnRequest::default()
         };
+        // The failure branch is the larger one. Its puts cost 256 + 1 + 2 and 256 + 1 + 0 bytes.
         assert_eq!(txn_cost(&txn), 259 + 257);
         assert_eq!(txn_cost(&TxnRequest::default()), 0);
     }

@@ -1,7 +1,7 @@
 //! Password hashes: bcrypt, in the format that etcd stores.
 //!
-//! Hashing takes tens of milliseconds on purpose. It is done by the member that receives the request and not while
-//! entries are applied, except for entries of etcd before 3.5.
+//! Hashing takes tens of milliseconds on purpose. So the member that receives a request hashes the password, and the
+//! log entry contains the hash. Only entries that etcd before 3.5 has proposed are hashed while they are applied.
 
 use crate::names::name_to_bytes;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -13,7 +13,7 @@ use bcrypt::{BcryptError, Version};
 /// The longest password that can be set, in bytes. bcrypt ignores all further bytes.
 pub const PASSWORD_MAX: usize = 72;
 
-/// The bcrypt cost for passwords in entries without a hash: etcd's default.
+/// The bcrypt cost (etcd's default) for log entries that contain a plain password instead of a hash.
 const DEFAULT_COST: u32 = 10;
 
 /// Returns the bcrypt hash of a password. `cost` must be in 4 to 31.
@@ -24,22 +24,23 @@ pub fn hash_password(password: &str, cost: u32) -> Result<String, BcryptError> {
     if password.len() > PASSWORD_MAX {
         return Err(BcryptError::Truncation(password.len()));
     }
-    // `bcrypt::non_truncating_hash` also rejects passwords of exactly the maximum length.
+    // The length is checked above because `bcrypt::non_truncating_hash` would also reject a password of exactly the
+    // maximum length.
     let parts = bcrypt::hash_with_result(password, cost)?;
     Ok(parts.format_for_version(Version::TwoA))
 }
 
 /// Returns true if the password matches the stored hash.
 ///
-/// Compat: only the first [`PASSWORD_MAX`] bytes of the password count. etcd 3.5 and older accept
-/// longer passwords when they are set, so these must still work.
+/// Compat: only the first [`PASSWORD_MAX`] bytes of the password count. etcd 3.5 and older let users set longer
+/// passwords, and these users must still be able to log in.
 #[must_use]
 pub fn verify_password(password: &str, hash: &[u8]) -> bool {
     let hash = canonical_hash(hash);
     hash.is_some_and(|hash| bcrypt::verify(password, &hash).unwrap_or_default())
 }
 
-/// Returns a stored hash in the form that the bcrypt library accepts.
+/// Returns a stored hash in the form that the bcrypt library accepts, or `None` if the hash is malformed.
 ///
 /// Compat: clients can set a hash from another program, and Go's library reads it loosely. It
 /// ignores everything after the hash, such as the newline that `htpasswd` prints, and unused bits of
@@ -78,10 +79,11 @@ const fn lenient(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurp
     GeneralPurpose::new(alphabet, config)
 }
 
-/// Returns the hash of a password that an entry contains as plain text, as written by members before 3.5.
+/// Returns the hash of a password that a log entry contains as plain text, as written by etcd before 3.5. `name` is the
+/// user's name, and `revision` is the current auth revision.
 ///
-/// Compat: each member of etcd uses a random salt, so their stores differ. Quorate derives the salt from the entry, so
-/// that at least its own members have the same hash.
+/// Compat: each member of etcd uses a random salt, so their stores differ. Quorate derives the salt from the three
+/// arguments, so that all members that run Quorate store the same hash.
 pub(crate) fn hash_from_entry(name: &str, password: &str, revision: u64) -> Option<String> {
     let password = name_to_bytes(password);
     let source = [&revision.to_be_bytes(), name.as_bytes(), &[0], &*password].concat();
@@ -126,7 +128,7 @@ mod tests {
             assert!(matches(&hash.replace("$2a$", version)), "{version}");
         }
         assert!(matches(&format!("{hash}\n\n")));
-        // The last character of the salt has four unused bits.
+        // The last character of the salt, at offset 28, has four unused bits. Set the lowest of them.
         let (start, rest) = hash.split_at(28);
         let unused = format!("{start}{}{}", char::from(rest.as_bytes()[0] + 1), &rest[1..]);
         assert!(matches(&unused), "{unused}");

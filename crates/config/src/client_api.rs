@@ -1,5 +1,5 @@
-//! Settings of the client API that do not concern the member. They are parts of [`ServerSettings`], and `crates/serve`
-//! applies them.
+//! Settings of the client API that the member itself (`crates/server`) does not use. They are parts of
+//! [`ServerSettings`], and `crates/serve` applies them.
 //!
 //! [`ServerSettings`]: crate::ServerSettings
 
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// permits all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Host names that requests without TLS may have.
+    /// Permitted values of the `Host` header in requests without TLS, as a defence against DNS rebinding.
     pub hosts: BTreeSet<String>,
     /// Permitted origins of browser requests (CORS).
     pub origins: BTreeSet<String>,
@@ -32,11 +32,11 @@ pub struct ConsoleSettings {
 /// The settings of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditSettings {
-    /// The file.
+    /// The file to which the audit log is written.
     pub path: PathBuf,
-    /// The rules that select requests, as text.
+    /// The unparsed value of `--audit-log-rules`, which selects the requests to log.
     pub rules: String,
-    /// Whether changes are rejected while the file cannot be written.
+    /// Whether requests that change data are rejected while the file cannot be written.
     pub rejects_on_error: bool,
     /// The size limit of the file, and the rules for rotated files.
     pub rotation: Rotation,

@@ -55,12 +55,14 @@ impl Io {
         drop(writeln!(self.errors, "{line}").and_then(|()| self.errors.flush()));
     }
 
-    /// Removes a byte-order mark from the input, and decodes UTF-16, the encoding of some Windows editors.
+    /// Removes a byte-order mark from the start of the input. If the mark indicates UTF-16, the encoding of some
+    /// Windows editors, reads the whole input and converts it to UTF-8.
     pub(crate) fn decode_input(&mut self) -> Result<(), Exit> {
         let failed = |why: String| Exit::invalid_input(format!("standard input: {why}"));
         let mut start = Vec::new();
         let mut has_ended = false;
-        // Read no more bytes than a mark has: on a terminal or a pipe, the next read could block.
+        // Read byte by byte, and only while the bytes so far can start a mark. On a terminal or a pipe, an unnecessary
+        // read could block.
         while BYTE_ORDER_MARKS
             .iter()
             .any(|mark| mark.len() > start.len() && mark.starts_with(&start))
@@ -97,8 +99,8 @@ impl Io {
         Ok(())
     }
 
-    /// Reads the next line, without its newline. Returns `None` at the end of the input. The last line needs no
-    /// newline.
+    /// Reads the next line, without its newline. Returns `None` at the end of the input, or after a read error. The
+    /// last line needs no newline.
     pub(crate) fn read_line(&mut self) -> Option<Vec<u8>> {
         let mut line = Vec::new();
         let read = self.input.read_until(b'\n', &mut line);
@@ -114,7 +116,7 @@ impl Io {
         let line = self.read_password_line()?;
         let password = line.trim();
         if password.contains(char::is_whitespace) {
-            // etcdctl uses the first word only.
+            // Compat: etcdctl would use only the first word as the password, so point out the difference.
             self.print_error("Note: the whole line is the password, including its spaces");
         }
         Ok(password.to_owned())
@@ -138,9 +140,11 @@ impl Io {
     }
 }
 
-/// The settings of the terminal before a prompt, until they are restored. All prompts share this variable: each prompt
-/// leaves a task that waits for a signal, and the task of an earlier prompt can be the one that ends the process during
-/// the present prompt.
+/// The settings of the terminal from before the current password prompt; `None` if no prompt has turned the echo off.
+///
+/// The variable is global because each prompt spawns a task that restores the terminal if a signal arrives, and that
+/// task outlives the prompt. So the task of an earlier prompt can be the one that ends the process during the current
+/// prompt.
 static SETTINGS_BEFORE_PROMPT: Mutex<Option<Termios>> = Mutex::new(None);
 
 fn settings_before_prompt() -> MutexGuard<'static, Option<Termios>> {
@@ -151,6 +155,7 @@ fn settings_before_prompt() -> MutexGuard<'static, Option<Termios>> {
 struct EchoOff;
 
 impl EchoOff {
+    /// Returns `None` if standard input is not a terminal, or if its settings cannot be changed.
     fn turn_off() -> Option<EchoOff> {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
@@ -173,8 +178,9 @@ impl Drop for EchoOff {
     }
 }
 
-/// Restores the settings once. After the prompt, another program may have changed them, such as a pager, and a signal
-/// must not reset them. If the command runs in the background then, the attempt would even suspend it.
+/// Restores the settings from before the prompt, unless they were already restored. A signal after the prompt must not
+/// restore them again: another program, such as a pager, may have changed them since. And if this process runs in the
+/// background by then, the attempt to change the terminal would suspend it.
 fn restore_terminal() {
     let mut earlier = settings_before_prompt();
     if let Some(settings) = earlier.take() {
@@ -216,7 +222,7 @@ mod tests {
         assert_eq!(full.text, "could not write the output: no storage space");
     }
 
-    /// Otherwise, the prompt for a password would be invisible until the user has typed it.
+    /// A password prompt has no newline. Without a flush, it would be invisible until the user has typed the password.
     #[test]
     fn text_without_a_newline_is_written_at_once() {
         let (output, errors) = (Output::default(), Output::default());
@@ -244,7 +250,7 @@ mod tests {
         }
     }
 
-    /// A terminal on which the user types Ctrl-D, and later another line.
+    /// A terminal on which the user types Ctrl-D, and later another line. The field is true once Ctrl-D was read.
     struct Terminal(bool);
 
     impl Read for Terminal {

@@ -5,7 +5,8 @@ use std::io::{IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
 limits::limit! {
-    /// Time between two updates of the progress on a terminal, which would slow down the work otherwise.
+    /// Minimum time between two updates of the progress on a terminal. More frequent updates would slow down the
+    /// command.
     const PROGRESS_UPDATE_INTERVAL: Duration = Duration::from_millis(200), least Duration::from_millis(1);
 }
 
@@ -13,7 +14,7 @@ limits::limit! {
 pub(crate) struct Progress {
     /// Standard error, or `None` if it is not a terminal.
     terminal: Option<Box<dyn Write + Send>>,
-    /// The time of the last update.
+    /// The time of the last update; `None` if no line was shown yet.
     updated: Option<Instant>,
 }
 
@@ -78,8 +79,10 @@ mod tests {
     #[test]
     fn an_update_is_shown_after_exactly_the_interval() {
         let _limit = PROGRESS_UPDATE_INTERVAL.set(Duration::from_millis(70));
+        // Returns true if an update is shown `age` milliseconds after the previous one.
         let is_shown = |age: u64| {
-            // An attempt during which the thread was interrupted does not count.
+            // The test uses the real clock. Repeat an attempt that took a millisecond or longer, because the age was
+            // then not exact.
             loop {
                 let (output, now) = (Output::default(), Instant::now());
                 let updated = now.checked_sub(Duration::from_millis(age));

@@ -9,6 +9,9 @@
 //!   closed, and how many bytes are queued.
 //! - If the last [`Responder`] of a call is dropped without a status, the connection ends the call.
 //!   So no client waits forever.
+//!
+//! Both kinds of calls use the outbox: gRPC calls of the connection's `Handler`, and all other HTTP requests, which
+//! *the service* (`driver/service.rs`) handles.
 
 use crate::body::Window;
 use crate::error::Reason;
@@ -71,15 +74,16 @@ impl<M: ResponseMessage> Responder<M> {
         self.state.closed.load(Ordering::Acquire)
     }
 
-    /// Returns the number of bytes in memory that the client has not read yet.
+    /// Returns the number of bytes of this call's responses that wait in memory to be sent. The number grows if the
+    /// client does not read.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         self.state.queued.load(Ordering::Relaxed)
     }
 
-    /// Wakes `waker` when at most `limit` bytes are queued, or when the call has ended. If one of
-    /// the two is already true, returns false and does not store the waker. Only the last waker of
-    /// a call is stored.
+    /// Wakes `waker` when at most `limit` bytes are queued, or when the call has ended. If one of the two is already
+    /// true, returns false and does not store the waker. The waker replaces one that this method has stored earlier for
+    /// the same call.
     pub fn wake_when_drained(&self, limit: usize, waker: &Waker) -> bool {
         self.state.store_waker(Some(limit), waker)
     }
@@ -158,19 +162,22 @@ pub(crate) struct CallState<M> {
     handles: AtomicU32,
     /// A dropped `Responder` has sent the status, or none has to be sent.
     has_status: AtomicBool,
+    /// The call has ended, so new entries are dropped.
     closed: AtomicBool,
     /// Bytes of responses that were added to the outbox and are not in the connection's output yet.
     queued: AtomicUsize,
     /// The number of [`PauseGuard`]s, which keep the receive window of the stream closed.
     pauses: AtomicU32,
-    /// `waiters` may contain a waker.
+    /// `waiters` may contain a waker. While this is false, `remove_queued` and `close` do not take the lock.
     has_waker: AtomicBool,
     waiters: Mutex<Waiters>,
 }
 
 #[derive(Default)]
 struct Waiters {
+    /// The waker of `wake_when_drained`, and the number of queued bytes at or below which it is woken.
     drained: Option<(usize, Waker)>,
+    /// The waker of `wake_when_closed`.
     closed: Option<Waker>,
 }
 
@@ -189,7 +196,8 @@ impl<M> CallState<M> {
         }
     }
 
-    /// Resets the state for another stream. No handle to the old one may exist.
+    /// Resets the state so that another stream can reuse it. No [`Responder`] or [`PauseGuard`] of the old stream may
+    /// exist.
     pub(crate) fn reset(&mut self, key: Key) {
         self.key = key;
         *self.has_status.get_mut() = false;
@@ -246,16 +254,17 @@ impl<M> CallState<M> {
         }
     }
 
-    /// Stores a waker for the time when at most `limit` bytes are queued; without a limit, for the
-    /// end of the call. Returns false if that time has already come.
+    /// Stores a waker that is woken when the call ends or, with a `limit`, as soon as at most that many bytes are
+    /// queued. Returns false, and keeps no waker, if this condition is already true.
     fn store_waker(&self, limit: Option<usize>, waker: &Waker) -> bool {
         let mut waiters = self.lock_waiters();
         match limit {
             Some(limit) => waiters.drained = Some((limit, waker.clone())),
             None => waiters.closed = Some(waker.clone()),
         }
-        // This store precedes the loads below. `remove_queued` and `close` store first and load `has_waker`
-        // afterwards, so at least one side sees the change of the other.
+        // No wake-up can be lost: this thread sets `has_waker` and then loads `queued` and `closed`, while
+        // `remove_queued` and `close` change those fields and then load `has_waker`. With `SeqCst`, at least one of
+        // the two threads sees the other's change.
         self.has_waker.store(true, Ordering::SeqCst);
         let drained = limit.is_some_and(|limit| self.queued.load(Ordering::SeqCst) <= limit);
         let reached = drained || self.closed.load(Ordering::SeqCst);
@@ -293,7 +302,7 @@ pub(crate) enum OutboxEntry<M> {
     Finish(Status),
     /// The last [`Responder`] of the call was dropped without a status.
     Dropped,
-    /// The encoded header block of a response from the service.
+    /// The encoded header block of a response from the service. `end` is true if no body follows.
     Headers { block: Bytes, end: bool },
     /// A part of the body of a response from the service. [`CallState::queued_bytes`] includes it.
     Data(Bytes),
@@ -301,7 +310,8 @@ pub(crate) enum OutboxEntry<M> {
     End(Option<HeaderMap>),
     /// The service failed to produce the body of its response.
     Reset(Reason),
-    /// The service has consumed this number of bytes from the body of a request.
+    /// The service has consumed this number of bytes from the body of a request, so the receive window can be reopened
+    /// by that much. A [`PauseGuard`] sends 0, only to wake the connection's task.
     Consumed(usize),
 }
 
@@ -312,7 +322,7 @@ pub(crate) struct Outbox<M> {
 
 struct Inner<M> {
     entries: Vec<(Key, OutboxEntry<M>)>,
-    /// The task runs or was woken.
+    /// The connection's task is running or was already woken, so a new entry needs no wake-up.
     awake: bool,
     waker: Waker,
 }

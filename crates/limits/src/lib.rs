@@ -2,7 +2,8 @@
 //! [`limit!`].
 //!
 //! Code that runs only when a limit is reached is rarely tested if the limit is 4096 requests or five minutes. So tests
-//! lower the limits: a simulation draws all of them from its seed, down to the least value that [`limit!`] states.
+//! lower the limits: a simulation chooses a random value for each limit from its seed, which is called *drawing* the
+//! limit. A drawn value is never below the `least` value in the limit's declaration.
 //!
 //! In release builds, a limit is a constant. With debug assertions, [`Limit::get`] returns the first of these values
 //! that exists:
@@ -46,7 +47,8 @@ impl<T: Value> Limit<T> {
         }
     }
 
-    /// Returns the value of release builds, even if a test has changed the limit. For constants that depend on it.
+    /// Returns the value of release builds, even if a test has changed the limit. Use it to define a constant that
+    /// depends on the limit.
     #[must_use]
     pub const fn in_release(self) -> T {
         self.value
@@ -69,7 +71,7 @@ impl<T: Value> Limit<T> {
 /// ```
 /// # use quorate_limits as limits;
 /// limits::limit! {
-///     /// Requests that wait for the log's thread. Their clients would wait longer than a timeout for more.
+///     /// Maximum number of requests that wait for the log's thread. With a higher limit, clients would time out.
 ///     pub(crate) const APPENDS_MAX: usize = 4096, least 1;
 /// }
 /// assert_eq!(APPENDS_MAX.get(), 4096);

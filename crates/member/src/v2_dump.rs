@@ -2,8 +2,9 @@
 //!
 //! Members of etcd 3.6 and earlier read the cluster's members from the dump. etcd 3.7 only writes it. Quorate reads it
 //! when it imports a database of etcd 3.5 or earlier, whose own list of members can be outdated. The dump contains the
-//! members as a tree of nodes. Each node has an index, which counts the writes of the v2 store; here, the members are
-//! written in the order of their ids (etcd `server/etcdserver/cluster_util.go`, `server/etcdserver/api/v2store`).
+//! members as a tree of nodes. Each node has an index: the number of the write to the v2 store that created the node.
+//! Quorate has no v2 store, so it numbers the nodes as if the members had been written in the order of their ids (etcd
+//! `server/etcdserver/cluster_util.go`, `server/etcdserver/api/v2store`).
 //!
 //! Compat: a dump of etcd also contains statistics and the last thousand events. A member that reads Quorate's dump
 //! keeps its own statistics and events instead.
@@ -15,7 +16,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// The reason why a write to a [`String`] cannot fail.
+/// The message of `expect` for writes to a [`String`], which cannot fail.
 const WRITES: &str = "writing to a string succeeds";
 
 /// Returns the dump for the data of a raft snapshot.
@@ -29,7 +30,8 @@ pub fn v2_store_json(cluster: &Cluster) -> String {
     for member in cluster.members() {
         let id = format_id(member.id);
         tree.create(&["0", "members", &id, "raftAttributes"], member.raft_attributes_json());
-        // Compat: etcd also omits the name of a member without client URLs.
+        // Compat: the node `attributes` has the name and the client URLs. Without client URLs, etcd omits the whole
+        // node, including the name.
         if !member.client_urls.is_empty() {
             tree.create(&["0", "members", &id, "attributes"], member.attributes_json());
         }
@@ -46,10 +48,10 @@ pub fn v2_store_json(cluster: &Cluster) -> String {
     out
 }
 
-/// Reads the members and the cluster version from a dump.
+/// Reads the members, the ids of removed members, and the cluster version from a dump.
 ///
 /// # Errors
-/// [`Error::BadDump`].
+/// [`Error::BadDump`] if the dump is not JSON, lacks the directory `/0`, or has an invalid id, member or version.
 pub fn parse_v2_store(json: &[u8]) -> Result<Cluster, Error> {
     let bad = |reason: String| Error::BadDump { reason };
     let dump: Value = serde_json::from_slice(json).map_err(|error| bad(error.to_string()))?;
@@ -87,7 +89,7 @@ pub fn parse_v2_store(json: &[u8]) -> Result<Cluster, Error> {
 
 struct Tree {
     root: Node,
-    /// The number of leaves that were created. The last one has it as its index.
+    /// The number of leaves that were created, which is also the index of the newest leaf.
     index: u64,
 }
 
@@ -144,7 +146,7 @@ impl Node {
 mod tests {
     use super::*;
 
-    /// Compat: etcd only writes both attributes together.
+    /// Compat: etcd writes the name and the client URLs only together, and only if there are client URLs.
     #[test]
     fn a_dump_has_no_name_of_a_member_without_client_urls() {
         let member = Member { id: 7, name: "a".to_owned(), ..Member::default() };

@@ -19,26 +19,28 @@ pub(crate) struct Certificate {
     pub(crate) der: CertificateDer<'static>,
     /// The part that the issuer has signed.
     pub(crate) signed: Vec<u8>,
-    /// The content of the signature algorithm's identifier.
+    /// The DER content of the signature's `AlgorithmIdentifier`, without its tag and length.
     pub(crate) signature_algorithm: Vec<u8>,
     pub(crate) signature: Vec<u8>,
     /// The key with its algorithm, as `SubjectPublicKeyInfo`.
     pub(crate) public_key_info: Vec<u8>,
-    /// The content of the key algorithm's identifier.
+    /// The DER content of the key's `AlgorithmIdentifier`, without its tag and length.
     pub(crate) key_algorithm: Vec<u8>,
     /// The bits of the key.
     pub(crate) key: Vec<u8>,
+    /// The names of the subject and of the issuer, in DER.
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
     /// The last common name of the subject; empty if there is none.
     pub(crate) common_name: String,
     /// The serial number without leading zeros.
     pub(crate) serial: Vec<u8>,
-    /// The validity, in seconds since 1970.
+    /// The start and the end of the validity, in seconds since 1970.
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
     pub(crate) is_v3: bool,
-    /// The basic constraints: whether this is a CA certificate, and how many intermediate CAs can follow it.
+    /// The basic constraints: whether this is a CA certificate, and how many intermediate CAs can follow it (`None` for
+    /// no limit). The whole field is `None` if the certificate lacks this extension.
     pub(crate) basic_constraints: Option<(bool, Option<u32>)>,
     /// Whether the key may sign certificates. True if the certificate does not restrict the usage of its key.
     pub(crate) can_sign_certificates: bool,
@@ -77,7 +79,8 @@ impl Certificate {
         if !rest.is_empty() || tbs.signature != parsed.signature_algorithm {
             return Err(malformed);
         }
-        // `x509-parser` has no access to the raw identifiers of the algorithms.
+        // `x509-parser` does not expose the raw identifiers of the algorithms, so read them from the DER. `element`
+        // returns the content of the first element, and the bytes after that element.
         let (content, _) = element(der).ok_or(malformed.clone())?;
         let (_, after_signed_part) = element(content).ok_or(malformed.clone())?;
         let (signature_algorithm, _) = element(after_signed_part).ok_or(malformed.clone())?;
@@ -108,7 +111,7 @@ impl Certificate {
             has_constraints: false,
             unhandled_critical: false,
         };
-        // A duplicate extension would be ambiguous.
+        // `extensions_map` fails if an extension occurs twice, which would be ambiguous.
         tbs.extensions_map().map_err(|_| malformed.clone())?;
         for extension in parsed.extensions() {
             let handled = certificate
@@ -119,7 +122,8 @@ impl Certificate {
         Ok(certificate)
     }
 
-    /// Stores the data of an extension. Returns false if the extension is not supported, and `None` if it is malformed.
+    /// Stores the data of an extension. Returns `Some(true)` if the extension is known, `Some(false)` if it is not
+    /// supported, and `None` if it is malformed.
     fn apply_extension(&mut self, extension: &ParsedExtension<'_>) -> Option<bool> {
         Some(match extension {
             ParsedExtension::ParseError { .. } => return None,
@@ -196,6 +200,7 @@ pub(crate) fn read_certificates(path: &Path, file: &[u8]) -> Result<Vec<Certific
     for block in blocks.iter().filter(|block| LABELS.contains(&&*block.label)) {
         match Certificate::parse(&block.der) {
             Ok(certificate) => certificates.push(certificate),
+            // A file without PEM blocks is tried as DER. If it is no certificate, the error below reports that.
             Err(_) if block.label.is_empty() => {}
             Err(_) => {
                 let number = certificates.len() + 1;

@@ -29,9 +29,11 @@ limits::limit! {
 /// Connects to addresses, with TLS if the address requires it. Clones share the settings and the cached host names.
 #[derive(Debug, Clone, Default)]
 pub struct Dialer {
+    /// `None` if TLS is not configured. Connections to addresses that require TLS then fail.
     tls: Option<TlsClient>,
-    /// The local address of the connections.
+    /// The source address of TCP connections; `None` lets the system choose.
     local_address: Option<IpAddr>,
+    /// If set, replaces all network connections; see [`Dialer::in_process`].
     in_process: Option<InProcess>,
     host_cache: HostCache,
 }
@@ -62,7 +64,8 @@ impl Dialer {
         Dialer::default()
     }
 
-    /// Returns a dialer that ignores the address, and connects to the other end of the pipe that `open` creates.
+    /// Returns a dialer that ignores the address and uses no network. For each connection, it calls `open`, which
+    /// returns the dialer's end of an in-memory pipe.
     #[must_use]
     pub fn in_process(open: impl Fn() -> DuplexStream + Send + Sync + 'static) -> Dialer {
         Dialer { in_process: Some(InProcess(Arc::new(open))), ..Dialer::default() }
@@ -74,16 +77,17 @@ impl Dialer {
         Dialer { local_address, ..self }
     }
 
-    /// Reads the files that the options name.
+    /// Returns a dialer that supports TLS, for HTTP/1.1. Reads the certificate and key files that the options name.
     ///
     /// # Errors
     /// [`Error`], if a file or an option is not valid.
     pub fn new(options: &TlsOptions) -> Result<Dialer, Error> {
-        // This offers no protocol with ALPN: a Go member would choose h2, which its peer port does not serve.
+        // Offer no protocol with ALPN. If h2 were offered, a member of etcd would choose it, although its peer port
+        // does not serve h2.
         Dialer::with_protocols(options, Vec::new())
     }
 
-    /// Returns a dialer for HTTP/2, which servers of gRPC require in ALPN.
+    /// Like [`Dialer::new`], but offers HTTP/2 with ALPN, as gRPC servers require.
     ///
     /// # Errors
     /// [`Error`], if a file or an option is not valid.
@@ -103,6 +107,8 @@ impl Dialer {
         let mut config = match options.is_empty() {
             true => builder.with_no_client_auth(),
             false => {
+                // The server's certificate and key are read only to report errors in them. The dialer presents the
+                // client's pair, which is the server's pair unless the options name a separate one.
                 KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?;
                 let pair = KeyPairFiles::open(options.client_pair()?, provider)?;
                 builder.with_client_cert_resolver(Arc::new(pair))
@@ -184,7 +190,7 @@ mod tests {
     async fn a_host_without_a_response_times_out() {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
-        // The system accepts one connection for the listener, and ignores all others.
+        // With a backlog of 0, the system queues one connection for the listener, and ignores all further attempts.
         let listener = socket.listen(0).expect("a listener");
         let address = listener.local_addr().expect("it is bound");
         let _first = std::net::TcpStream::connect(address).expect("a connection");
@@ -195,7 +201,8 @@ mod tests {
         assert_eq!(error.to_string(), "connecting took longer than 5s");
     }
 
-    /// The system knows more notations of addresses than certificates do.
+    /// The system resolves `127.1` to `127.0.0.1`, so the connection succeeds. But a certificate cannot contain this
+    /// notation, neither as an IP address nor as a DNS name.
     #[tokio::test]
     async fn tls_needs_a_host_name_that_a_certificate_can_contain() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -26,7 +26,8 @@ limits::limit! {
     /// Time in which a rejected client must read the reason and close the connection.
     const REJECTION_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 
-    /// Maximum number of bytes that a rejected client may send before it reads the reason.
+    /// Maximum number of bytes from a rejected client that are read and discarded while the client gets time to read
+    /// the reason. After that, the connection is closed.
     const REJECTED_BYTES_MAX: u64 = 64 << 10, least 1;
 }
 
@@ -171,7 +172,8 @@ impl Incoming {
     /// Performs the TLS handshake, if the listener requires one.
     ///
     /// # Errors
-    /// If the client was rejected, which is logged with the reason, or has sent nothing.
+    /// If the handshake fails or times out, which is logged with the reason. On a port with [`Security::Either`], also
+    /// if the client sends no first byte in time, which is not logged.
     #[must_use]
     pub fn open(self) -> Boxed<'static, io::Result<Stream>> {
         boxed(self.handshake())
@@ -205,7 +207,7 @@ impl Incoming {
         };
         log(&rejected, remote_address, acceptor.port_kind());
         if let Some(socket) = rejected.socket {
-            // A client that does not read the reason within this time is disconnected.
+            // The client has been sent the reason. If it does not close the connection in time, the server does.
             let _ = timeout(REJECTION_TIMEOUT.get(), linger(socket)).await;
         }
         Err(rejected.error)
@@ -237,8 +239,8 @@ impl Socket {
     }
 }
 
-/// Listens on `host:port`. Without a host, or with `0.0.0.0`, listens on all addresses of the machine,
-/// including IPv6. Compat: Go does the same, and also chooses one address if a host name has several.
+/// Listens on `host:port`. Without a host, or with `0.0.0.0`, listens on all addresses of the machine, including IPv6.
+/// If a host name has several addresses, listens on only one of them. Compat: Go does both in the same way.
 async fn bind_tcp(authority: &str, options: SocketOptions) -> io::Result<TcpListener> {
     let address = match authority.strip_prefix(':').map(str::parse) {
         Some(Ok(port)) => SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port),
@@ -250,8 +252,7 @@ async fn bind_tcp(authority: &str, options: SocketOptions) -> io::Result<TcpList
         match bind_address(any, options) {
             // The kernel does not support IPv6.
             Err(error) if NO_IPV6.map(Some).contains(&error.raw_os_error()) => {}
-            // Another listener uses an IPv6 address on this port, so listen on IPv4 only. etcd fails in
-            // this case.
+            // Another listener may use an IPv6 address with this port, so try IPv4 only. etcd fails in this case.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             bound => return bound,
         }
@@ -274,7 +275,7 @@ fn bind_address(address: SocketAddr, options: SocketOptions) -> io::Result<TcpLi
         IpAddr::V4(_) => TcpSocket::new_v4()?,
         IpAddr::V6(_) => {
             let socket = TcpSocket::new_v6()?;
-            // An IPv4-mapped address needs a dual-stack socket.
+            // `[::]` must also accept IPv4 clients, and an IPv4-mapped address needs a dual-stack socket.
             let both =
                 address.ip() == Ipv6Addr::UNSPECIFIED || address.ip().to_canonical().is_ipv4();
             SockRef::from(&socket).set_only_v6(!both)?;
@@ -298,14 +299,16 @@ fn bind_unix(path: &std::path::Path) -> io::Result<UnixListener> {
     UnixListener::bind(path)
 }
 
-/// Closes a connection after the client has received all data. If a socket is closed while it has unread data, the
-/// system resets the connection, and the client can lose data that it has not read yet.
+/// Closes the sending side, and discards input until the client closes the connection or has sent `REJECTED_BYTES_MAX`
+/// bytes. If a socket is closed while it has unread input, the system resets the connection, and the client can lose
+/// data that it has not read yet, here the reason for its rejection.
 async fn linger(mut socket: Socket) -> io::Result<()> {
     socket.shutdown().await?;
     tokio::io::copy(&mut socket.take(REJECTED_BYTES_MAX.get()), &mut tokio::io::sink()).await?;
     Ok(())
 }
 
+/// Logs a rejected connection. The client of a unix socket has no address, and is shown as `@`.
 fn log(rejected: &Rejected, remote_address: Option<SocketAddr>, port_kind: PortKind) {
     let Rejected { error, server_name, certificate, .. } = rejected;
     let remote_addr = remote_address.map_or_else(|| "@".to_owned(), |address| address.to_string());
@@ -336,7 +339,7 @@ mod tests {
     use tokio::io::{DuplexStream, duplex};
     use tokio::time::Instant;
 
-    /// A connection within the process that must start with a TLS handshake, and the client's end of it.
+    /// Returns the client's end and the server's end of an in-memory connection that must start with a TLS handshake.
     fn secure_connection() -> (DuplexStream, Incoming) {
         let folder = tempfile::tempdir().expect("a folder");
         let (cert, key) = Authority::new("root").sign("leaf", &[]).write(folder.path(), "leaf");

@@ -1,4 +1,7 @@
 //! The state of a peer that all its tasks share: its URLs, whether it is active, and the number of dropped messages.
+//!
+//! A peer starts *inactive*. It becomes *active* when it accepts a stream, a posted message or a snapshot, and inactive
+//! again when one of these fails with an error. Probes do not change this state.
 
 use crate::local::Local;
 use crate::lock::lock;
@@ -24,9 +27,11 @@ pub(crate) struct PeerState {
     /// Connections for short requests.
     pub(crate) pool: Pool,
     urls: Mutex<UrlPicker>,
+    /// The time at which the peer last became active; `None` while it is inactive.
     active_since: Mutex<Option<Instant>>,
-    /// Whether the connection was ever lost after it was first established.
+    /// Whether the peer has ever changed from active to inactive. It is never reset.
     interrupted: AtomicBool,
+    /// The number of messages to the peer that were dropped instead of being sent.
     dropped: AtomicU64,
 }
 
@@ -51,6 +56,7 @@ impl PeerState {
         }
     }
 
+    /// Returns the URL to use now, or `None` if the peer has no URLs. [`Self::set_inactive`] switches to the next one.
     pub(crate) fn pick_url(&self) -> Option<PeerUrl> {
         lock(&self.urls).pick()
     }
@@ -64,9 +70,9 @@ impl PeerState {
         lock(&self.urls).update(urls);
     }
 
-    /// Returns the time since which the peer has been active, or `None` if it is inactive. It is the present time of the
-    /// system's clock minus the duration, so that setting the clock does not change for how long the peer counts as
-    /// active.
+    /// Returns the time since which the peer has been active, or `None` if it is inactive. The result is the current
+    /// system time minus the duration that the monotonic clock has measured. So setting the system clock does not
+    /// change for how long the peer counts as active.
     pub(crate) fn active_since(&self) -> Option<SystemTime> {
         let since = (*lock(&self.active_since))?;
         Some(system_time_of(since, (Instant::now(), failpoint::now())))
@@ -94,7 +100,7 @@ impl PeerState {
         }
     }
 
-    /// Records that the peer could not be reached at `url`.
+    /// Records that the peer could not be reached at `url`. If that is the current URL, switches to the next one.
     pub(crate) fn set_inactive(&self, url: &PeerUrl, error: &dyn std::fmt::Display) {
         lock(&self.urls).unreachable(url);
         if lock(&self.active_since).take().is_some() {
@@ -124,7 +130,7 @@ impl PeerState {
     }
 }
 
-/// Converts an earlier `moment` to system time. The second parameter is the present time of both clocks.
+/// Converts an earlier `moment` to system time. `now` and `system_now` are the current times of the two clocks.
 fn system_time_of(moment: Instant, (now, system_now): (Instant, SystemTime)) -> SystemTime {
     system_now - now.saturating_duration_since(moment)
 }

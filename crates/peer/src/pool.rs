@@ -17,10 +17,10 @@ use net::{Boxed, boxed};
 use std::sync::Mutex;
 
 limits::limit! {
-    /// Maximum number of idle connections to one member that are kept for further requests. There are seldom more
-    /// requests at once.
+    /// Maximum number of idle connections to one member that are kept for further requests. More requests than this
+    /// seldom run at the same time.
     const IDLE_PEER_CONNECTIONS_MAX: usize = 8, least 1;
-    /// Maximum size in bytes of a reply to a posted message or a probe. It contains a short text.
+    /// Maximum size in bytes of the body of a reply to a posted message or a probe. Such a body is only a short text.
     const POST_REPLY_BYTES_MAX: usize = 1024, least 128;
 }
 
@@ -33,11 +33,13 @@ pub(crate) struct Pool {
 struct Connection {
     url: PeerUrl,
     sender: SendRequest<Full<Bytes>>,
+    /// The task that reads and writes the socket. Dropping it closes the connection.
     driver: AbortOnDrop,
 }
 
 impl Pool {
-    /// Sends a request to `url`, and reads the complete response, which must be short. Errors are texts for the log.
+    /// Sends a request to `url`, and reads the complete response. A body of more than `POST_REPLY_BYTES_MAX` bytes is
+    /// an error. Errors are texts for the log.
     pub(crate) fn request<'a>(
         &'a self,
         settings: &'a Settings,
@@ -66,8 +68,8 @@ impl Pool {
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
         request.headers_mut().insert(HOST, url.host_header());
-        // The peer may have closed an idle connection. If nothing was sent yet, the request is returned and can be
-        // repeated.
+        // The peer may have closed an idle connection. If no byte of the request was sent, hyper returns the request
+        // with the error, and it is safe to send it on another connection.
         while let Some(mut connection) = self.take(url) {
             match connection.sender.try_send_request(request).await {
                 Ok(response) => return self.finish(connection, response, bytes_max).await,
@@ -83,6 +85,8 @@ impl Pool {
         self.finish(Connection { url: url.clone(), sender, driver }, response, bytes_max).await
     }
 
+    /// Reads the body of `response`, and then keeps the connection for reuse if it is still open and the pool has
+    /// space.
     async fn finish(
         &self,
         mut connection: Connection,
@@ -136,7 +140,7 @@ mod tests {
             }
             counts.push(connections.load(Ordering::SeqCst));
         }
-        // Four requests at once need four connections, of which two are reused.
+        // Each round of four concurrent requests needs four connections. Two of them are kept for the next round.
         assert_eq!(counts, [4, 6, 8]);
     }
 
@@ -176,7 +180,7 @@ mod tests {
             bodies.push(response.into_body());
         }
         assert_eq!(bodies, ["first", "first", "second", "second", "first"]);
-        // The idle connection to the previous URL is closed.
+        // A change of the URL closes the idle connection, so the last request opens a second one to the first server.
         assert_eq!([first.1, second.1].map(|count| count.load(Ordering::SeqCst)), [2, 1]);
     }
 
@@ -214,7 +218,7 @@ mod tests {
             let request = Request::get("/").body(Full::default()).unwrap();
             assert_eq!(pool.request(&settings, &url, request).await.unwrap().status(), 200);
             assert_eq!(lock(&pool.idle).len(), 1);
-            // The pool has not noticed this yet when it sends the next request.
+            // Close the peer's end. The pool has not noticed the closure yet when it sends the next request.
             assert_eq!(lock(&peer_ends).drain(..).count(), 1);
         }
     }

@@ -23,7 +23,8 @@ pub enum SnapshotOutcome {
     Failed,
 }
 
-/// An event in the communication with a peer, for metrics.
+/// An event in the communication with a peer, for metrics. In the variants for snapshots, `good` is true if the
+/// transfer succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Traffic {
@@ -37,7 +38,7 @@ pub enum Traffic {
     ReceiveFailed,
     /// The peer has stopped responding.
     Lost,
-    /// The peer responded to a probe.
+    /// The peer responded to a probe, a periodic request that measures the round-trip time.
     RoundTrip { took: Duration },
     /// This member starts to send a snapshot.
     SnapshotSending,
@@ -57,14 +58,15 @@ pub struct ProcessError {
     pub reason: String,
 }
 
-/// The local member. Reports must not block, because they are made while messages are sent.
+/// The local member, as the transport sees it. The methods that report an event must not block, because the transport
+/// calls them while it sends messages.
 pub trait Raft: Send + Sync + 'static {
-    /// Processes a message from a peer. Can wait while the member is busy, or, with a proposal, while there is no
-    /// leader.
+    /// Processes a message from a peer. An implementation may wait while the member is busy. If the message is a
+    /// proposal, it may also wait while there is no leader.
     fn process(&self, message: Message) -> BoxFuture<'_, Result<(), ProcessError>>;
 
-    /// Saves the bytes of a snapshot, before its message is processed. The snapshot must be durable when this function
-    /// returns. If the body fails, all received bytes must be deleted.
+    /// Saves the bytes of a snapshot, before its message is processed. The snapshot must be durable when the future
+    /// completes. If `body` yields an error, all received bytes must be deleted.
     fn save_snapshot(&self, message: &Message, body: SnapshotBody)
     -> BoxFuture<'_, io::Result<()>>;
 

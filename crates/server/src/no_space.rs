@@ -1,7 +1,7 @@
 //! The quota of the store, and the NOSPACE alarm, which a member activates when its store is full.
 //!
-//! A request that is rejected for lack of space gets its response only after the alarm was activated, or its activation
-//! has failed, because clients request the list of alarms after this error.
+//! A request that is rejected for lack of space gets its response only after the alarm was activated, or the activation
+//! has failed. The reason is that clients request the list of alarms after this error, and expect the alarm in it.
 
 use crate::shared::Shared;
 use crate::{Error, Server};
@@ -22,15 +22,16 @@ pub(crate) async fn raise_alarm(server: Server) {
     }
 }
 
+/// Returns true if a NOSPACE alarm is active for this member. Alarms of other members do not count.
 fn is_active(shared: &Shared) -> bool {
     let kind = AlarmType::Nospace as i32;
     shared.alarms().iter().any(|alarm| alarm.member_id == shared.id && alarm.alarm == kind)
 }
 
 impl Server {
-    /// Returns an error if a request would exceed the quota, and then also activates the alarm. `cost` is the space
-    /// that the request needs, in bytes. It is 0 for a request without puts, which is accepted even if the store is
-    /// full.
+    /// Returns an error if the store would reach its quota with a request, and then also starts to activate the alarm.
+    /// `cost` is the estimated space that the request needs, in bytes. It is 0 for a request that adds no data, which
+    /// is accepted even if the store is full.
     ///
     /// # Errors
     /// [`api::Error::NoSpace`].

@@ -1,5 +1,7 @@
-//! `migrate`: changes the etcd version for which a data directory of etcd is prepared. Since etcd 3.6, the database
-//! contains this version. To prepare the directory for an earlier version, `migrate` removes the entry.
+//! `migrate`: changes the storage version of a data directory of etcd, which is the etcd version for which the
+//! directory is prepared. Since etcd 3.6, the key `storageVersion` in the bucket `meta` of the database contains this
+//! version. `migrate` rewrites the database with the key set to the target version, or without the key if the target is
+//! 3.5.
 //!
 //! Source: etcd `etcdutl/etcdutl/migrate_command.go`, `server/storage/schema/schema.go`.
 
@@ -107,7 +109,8 @@ fn target(word: &str) -> Result<Version, String> {
     Ok(target)
 }
 
-/// Returns the version for which a database is prepared, or `None` if it is older than 3.5.
+/// Returns the storage version of a database, or `None` if the database has neither a version nor a term, as before
+/// etcd 3.5.
 fn stored_version(reader: &mut Reader<File>) -> bolt::Result<Option<Version>> {
     // etcd 3.5 stores the term, but no version.
     let (mut version, mut has_term) = (None, false);
@@ -121,7 +124,8 @@ fn stored_version(reader: &mut Reader<File>) -> bolt::Result<Option<Version>> {
     Ok(version.or(has_term.then_some(V3_5)).map(Version::major_minor))
 }
 
-/// Checks that the data can be migrated to another version.
+/// Checks that the data can be migrated to `target`. The major version must stay the same, and `target` must not be
+/// newer than `NEWEST`. For a downgrade, `target` must know all fields of the log entries after the last snapshot.
 fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit> {
     let wal_dir = data_dir.join("member").join("wal");
     let log =
@@ -147,10 +151,10 @@ fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit>
     Ok(())
 }
 
-/// The database with another version in its `meta` bucket.
+/// A source for the rewritten database. It yields the content of `reader`, with the storage version replaced.
 struct WithVersion {
     reader: Reader<File>,
-    /// The version, or `None` for a database without the entry.
+    /// The new storage version, or `None` to remove the key.
     version: Option<Version>,
 }
 

@@ -1,7 +1,8 @@
-//! Removes the torn end of a log, so that it can be opened for appending.
+//! Removes the torn end of a log, which is the incomplete write that a crash leaves, so that the log can be opened for
+//! appending.
 //!
 //! A member calls [`repair`] once, after [`Error::Torn`]. The removed bytes were never synced, so no write in them was
-//! acknowledged. A copy of the whole segment is kept as `<name>.broken` nevertheless.
+//! acknowledged. Nevertheless, a copy of the whole segment is kept as `<name>.broken`, unless the disk is full.
 
 use crate::planted::{self, Bug};
 use crate::scan::{Scan, Source};
@@ -18,7 +19,7 @@ pub enum Repair {
     Cut {
         /// The segment.
         path: PathBuf,
-        /// Its new length.
+        /// The new length of the segment in bytes.
         len: u64,
     },
 }
@@ -27,7 +28,7 @@ pub enum Repair {
 ///
 /// # Errors
 /// [`Error::Corrupt`] if the last segment has other damage; it is then not changed. [`Error::Locked`] if a member is
-/// using the log. [`Error::Disk`].
+/// using the log. [`Error::NoSegment`] if `dir` contains no segment. [`Error::Disk`] if a file operation fails.
 pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
     let names = segment::list(fs, dir)?;
     let no_segment = || Error::NoSegment { dir: dir.to_owned(), index: 0 };
@@ -47,6 +48,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
     };
     let len = scan.offset();
     keep_copy(fs, dir, &path, &*file)?;
+    // The simulator can enable this deliberate bug, to check that it detects it (`planted.rs`).
     if !planted::is(Bug::RepairDoesNotTruncate) {
         file.set_len(len)?;
     }
@@ -55,8 +57,9 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
     Ok(Repair::Cut { path, len })
 }
 
-/// Copies the segment before its end is truncated. If the disk is full, the member starts without a copy. Any other error
-/// prevents the start: the removed bytes should have no value, but they may exist nowhere else.
+/// Copies the segment before its end is truncated. If the disk is full, only logs a warning, so that the member starts
+/// without a copy. Any other error is returned and prevents the start: the bytes to be removed are expected to be
+/// worthless, but if they are not, no other copy of them may exist.
 pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -> Result<()> {
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");

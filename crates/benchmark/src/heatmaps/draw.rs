@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// Dimensions in pixels. `HEADING` is the space that the heading of a chart needs.
+/// Dimensions in pixels. `GAP` is the space between two rows of charts, and `HEADING` the width of a chart's heading.
 const SQUARE: f64 = 46.0;
 const LEFT_MARGIN: f64 = 70.0;
 const TOP_MARGIN: f64 = 70.0;
@@ -16,24 +16,27 @@ const HEADING: f64 = 230.0;
 /// The number of charts in a row, if no tables are compared.
 const CHARTS_PER_ROW: usize = 4;
 
-/// The colours of the lowest and highest rate, and of a lower, equal and higher rate in comparisons. They are
-/// distinguishable with colour blindness.
+/// Colours as red, green and blue: of the lowest and highest rate, and of a lower, equal and higher rate in
+/// comparisons. They are distinguishable with colour blindness.
 const LOW_RATE: [f64; 3] = [237.0, 246.0, 251.0];
 const HIGH_RATE: [f64; 3] = [8.0, 64.0, 129.0];
 const DECREASE: [f64; 3] = [179.0, 88.0, 6.0];
 const UNCHANGED: [f64; 3] = [250.0, 250.0, 250.0];
 const INCREASE: [f64; 3] = [33.0, 102.0, 172.0];
 
-/// A chart: its squares have a value size, a number of connections, and a value, which is a rate or a change in
-/// percent.
+/// A chart for one ratio of reads to writes.
 struct Chart {
     heading: String,
+    /// The value size in bytes, the number of connections, and the number to show in the square.
     squares: Vec<(u64, u64, f64)>,
+    /// Whether the numbers are changes in percent between two tables, instead of operations per second.
     is_change: bool,
 }
 
-/// Draws the reads (0) or writes (1) per second as an SVG image. With two tables, also draws the change from the first
-/// to the second. If `zero_centered` is set, squares without a change are white.
+/// Draws the operations per second as an SVG image. `operation` is 0 for reads and 1 for writes.
+///
+/// With two tables, also draws the change from the first to the second. If `zero_centered` is set, a change of zero is
+/// white. Otherwise, the colours range from the lowest to the highest change in the chart.
 pub(super) fn draw(
     tables: &[Table],
     title: &str,
@@ -76,6 +79,7 @@ pub(super) fn draw(
         }
     }
     let title = format!("{title} [{} per second]", ["READS", "WRITES"][operation]);
+    // A comparison has one row for each ratio: the first table, the second table, and the change.
     let charts_per_row = if tables.len() == 2 { 3 } else { CHARTS_PER_ROW };
     Ok(draw_charts(&charts, charts_per_row, tables, &title, zero_centered))
 }
@@ -161,7 +165,8 @@ fn draw_square((x, y): (f64, f64), chart: &Chart, value: f64, zero_centered: boo
     )
 }
 
-/// Returns the colour of a value relative to the others in its chart, and whether the colour is dark.
+/// Returns the colour of a value relative to the other values in its chart, and whether the colour is so dark that the
+/// text on it must be white.
 fn colour(chart: &Chart, value: f64, zero_centered: bool) -> (String, bool) {
     let values = || chart.squares.iter().map(|(_, _, value)| *value);
     let (lowest, highest) = (values().fold(f64::MAX, f64::min), values().fold(f64::MIN, f64::max));
@@ -197,7 +202,8 @@ fn escape(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Returns a table with rates for 8 connections, and triple rates for 16.
+    /// Returns a table with `reads_per_second` for 8 connections, and three times that for 16. The write rates are
+    /// twice the read rates.
     fn table(name: &str, reads_per_second: f64, value_size: u64) -> Table {
         let cell = |connections, reads| Cell {
             ratio: 1.0,

@@ -22,6 +22,8 @@ async fn only_started_voters_become_endpoints() {
         is_learner,
         ..Member::default()
     };
+    // A member without a name has not started yet. The first list has no started voter, so the endpoints stay as they
+    // are. The second list also has the voters `a` and `b`.
     let mut members =
         vec![member("", "http://new.test:1", false), member("c", "http://learner.test:1", true)];
     for expected in [before, vec!["http://a.test:1".to_owned(), "http://b.test:1".to_owned()]] {
@@ -40,6 +42,8 @@ async fn only_started_voters_become_endpoints() {
     assert_eq!((urls(&single), urls(&client)), (vec!["http://c.test:1".to_owned()], before));
 }
 
+/// With `sync_every`, a background task updates the endpoints from the member list. The clients that `with_token`
+/// derives share this task, which must run until the last of them is dropped.
 #[tokio::test(start_paused = true)]
 async fn endpoints_follow_the_members_while_a_client_uses_them() {
     let server = FakeServer::default();
@@ -50,7 +54,7 @@ async fn endpoints_follow_the_members_while_a_client_uses_them() {
     server.set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
     for url in ["http://a.test:1", "http://b.test:1"] {
         server.advertise(&[url]);
-        // The first update fails, and the second one succeeds.
+        // The time is enough for two updates, because the very first one fails with `PermissionDenied`.
         sleep(millis(2500)).await;
         assert_eq!(urls(&third), [url]);
     }
@@ -61,7 +65,8 @@ async fn endpoints_follow_the_members_while_a_client_uses_them() {
     assert_eq!(updates(), before, "the endpoints have no user any more");
 }
 
-/// Sends a call, and returns the request that the server has received.
+/// Runs `call` against a fake server, and returns the request that the server has received for the gRPC method
+/// `method`. `Q` is the type of the request, and `A` the type of the response.
 async fn request<Q, A>(method: &str, call: impl AsyncFnOnce(Client) -> Result<A>) -> Q
 where
     Q: Message + Default,

@@ -12,6 +12,7 @@ use std::pin::Pin;
 #[derive(Debug, Clone)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Delete<K = ()> {
+    /// The [`Kv`] that sends the request, such as a client; `()` for a deletion within a transaction.
     store: K,
     request: DeleteRangeRequest,
 }
@@ -38,7 +39,7 @@ impl<K> Delete<K> {
         self
     }
 
-    /// Returns the message without sending it.
+    /// Returns the protobuf request without sending it.
     #[must_use]
     pub fn into_request(self) -> DeleteRangeRequest {
         self.request

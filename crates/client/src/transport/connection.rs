@@ -18,12 +18,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 limits::limit! {
-    /// HTTP/2 window of a response: the bytes that a server may send before the client has read them. With less, large
-    /// responses would wait for round trips.
+    /// HTTP/2 window of a response: the bytes that a server may send before the client has read them. With a smaller
+    /// window, large responses would wait for round trips.
     const CLIENT_STREAM_WINDOW_BYTES: u32 = 4 << 20, least 65_535;
 
-    /// HTTP/2 window of all responses of a connection together. The least value is the initial one of HTTP/2, which a
-    /// client can only raise.
+    /// HTTP/2 window of all responses of a connection together. It cannot be below 65,535 bytes, the initial window of
+    /// HTTP/2, because a client can only raise the window.
     const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, least 65_535;
 }
 
@@ -49,12 +49,13 @@ struct Shared {
     endpoint: Arc<str>,
     scheme: Scheme,
     authority: Authority,
+    /// The calls in progress. Pings are sent only while there are any.
     calls: ActiveCalls,
 }
 
 impl Connection {
     /// Starts an HTTP/2 connection, and waits for the first bytes from the member. The returned future runs the
-    /// connection, and must be polled continuously. It completes when the connection ends.
+    /// connection, and must be polled continuously. It completes when the connection ends, or a ping times out.
     pub(super) async fn open(
         stream: Stream,
         address: &Address,
@@ -122,6 +123,7 @@ impl Connection {
         let endpoint = self.endpoint();
         let _active = self.shared.calls.start();
         let (response, mut body) = self.request(path, headers).await?;
+        // `true` ends the request stream.
         body.send_data(message, true).map_err(|error| Failure::lost(endpoint, &error))?;
         let response = response.await.map_err(|error| Failure::lost(endpoint, &error))?;
         let mut reader = ResponseReader::new(response)?;
@@ -144,6 +146,7 @@ impl Connection {
         Ok(Call::new(Arc::clone(self.endpoint()), active, response, body))
     }
 
+    /// Sends the headers of a request. Returns the future of the response, and the stream for the request's body.
     async fn request(
         &self,
         path: &'static str,

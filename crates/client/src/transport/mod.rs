@@ -1,7 +1,7 @@
 //! Sends gRPC messages over HTTP/2, with one connection for each endpoint.
 //!
 //! This module uses `h2` directly, because only `h2` reports whether a failed request was processed
-//! ([`Failure::unprocessed`]). The client repeats a change only if it was not.
+//! ([`Failure::unprocessed`]). The client retries a request that changes data only if no server has processed it.
 
 mod connection;
 #[doc(hidden)]
@@ -23,24 +23,27 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) error: Error,
-    /// No server has processed the request, so it can be repeated even if it is a change.
+    /// It is certain that no server has processed the request, so it can be retried even if it changes data.
     pub(crate) unprocessed: bool,
 }
 
 impl Failure {
-    /// The server has responded, so it may have processed the request.
+    /// Creates the failure of a call to which the server has responded, so the server may have processed the request.
     fn from_response(error: Error) -> Failure {
         Failure { error, unprocessed: false }
     }
 
+    /// Creates the failure of a call whose stream or connection failed after the request was started.
     fn lost(endpoint: &Arc<str>, cause: &h2::Error) -> Failure {
-        // After a GOAWAY frame, only the streams fail that the server has not processed.
+        // After a GOAWAY frame, h2 fails only those streams that the server has not processed. `REFUSED_STREAM` gives
+        // the same guarantee for a single stream.
         let unprocessed = cause.is_remote()
             && (cause.is_go_away() || cause.reason() == Some(h2::Reason::REFUSED_STREAM));
         let (endpoint, cause) = (Arc::clone(endpoint), cause.to_string().into());
         Failure { error: Error::Lost { endpoint, cause }, unprocessed }
     }
 
+    /// Creates the failure of a call whose request was never sent.
     fn unsent(endpoint: &Arc<str>, cause: &h2::Error) -> Failure {
         Failure { unprocessed: true, ..Failure::lost(endpoint, cause) }
     }

@@ -1,4 +1,4 @@
-//! The reader's side of a watch.
+//! [`Watcher`]: the handle from which the application reads the events of a watch.
 
 use super::queue::Reader;
 use crate::Result;
@@ -23,19 +23,19 @@ impl Watcher {
         Watcher { reader, prefix_len: 0 }
     }
 
-    /// Returns the next events, always with all events of a revision together. Cancel safe: if the future is dropped,
-    /// no event is lost.
+    /// Returns the next response. The events of one revision are never split between responses. Cancel safe: if the
+    /// future is dropped, no event is lost.
     ///
     /// # Errors
-    /// If the watch cannot continue; all later calls return the same error. It is
-    /// [`Error::Compacted`](crate::Error::Compacted) if the reader was too slow, and the next events were compacted.
+    /// If the watch cannot continue; all later calls return the same error. The error is
+    /// [`Error::Compacted`](crate::Error::Compacted) if the next events were compacted before the watch received them.
     pub async fn next(&mut self) -> Result<WatchResponse> {
         poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// Requests the progress of the watch. [`next`](Watcher::next) then returns a response without events, after it has
-    /// returned all events up to the revision of this response. If the connection fails or the server is busy, there
-    /// may be no such response.
+    /// Requests a progress notification, which is a response without events. When [`next`](Watcher::next) returns it,
+    /// all events up to the revision in its header have been returned. If the connection fails or the server is busy,
+    /// the notification may never arrive.
     pub fn request_progress(&self) {
         self.reader.request_progress();
     }

@@ -54,8 +54,8 @@ fn value_text(value: &Value) -> String {
     }
 }
 
-/// Escapes all characters that a terminal does not print literally. Line breaks stay, and the lines after
-/// them are indented, so that they cannot look like new log lines.
+/// Escapes control characters and characters that change the layout, so that the text is safe for a terminal. Tabs and
+/// line breaks stay. The lines after a break are indented, so that they cannot look like new log lines.
 pub(super) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for c in text.chars() {
@@ -72,7 +72,8 @@ pub(super) fn plain(text: &str) -> String {
     plain
 }
 
-/// Returns true for a character that changes the direction or the line breaks of the surrounding text.
+/// Returns true for an invisible character that can disguise the surrounding text: marks and overrides of the writing
+/// direction, line and paragraph separators, and characters of zero width.
 fn changes_layout(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }

@@ -1,4 +1,5 @@
-//! `export` and `edit`: write keys to files. `diff` and `tree` also read keys with [`read_pages`].
+//! `export` prints keys and values as lines of JSON, and `edit` opens the value of a key in an editor. `diff` and
+//! `tree` also read keys with [`read_pages`].
 
 use super::{no_arguments, one_argument};
 use crate::command::Call;
@@ -15,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 limits::limit! {
-    /// Keys that `export`, `diff` and `tree` read with one request. More would need more memory at once, and fewer more
-    /// round trips.
+    /// Maximum number of keys that `export`, `diff` and `tree` read with one request. A higher limit would need more
+    /// memory, and a lower limit more round trips.
     const EXPORT_PAGE_KEYS: i64 = 1000, least 1;
 }
 
@@ -36,6 +37,7 @@ pub(super) async fn read_pages(
         if revision == 0 {
             revision = found.header.unwrap_or_default().revision;
         }
+        // The next page starts at the smallest key after the last one, which is that key with a zero byte appended.
         let next = found.kvs.last().map(|last| [&last.key[..], &[0]].concat());
         page(found.kvs)?;
         match next {
@@ -45,7 +47,8 @@ pub(super) async fn read_pages(
     }
 }
 
-/// Adds a field: text as it is, and other bytes in base64 under the name with the suffix `64`.
+/// Adds `bytes` to a JSON object: as the field `name` if they are valid UTF-8, and otherwise in base64 as the field
+/// with the suffix `64`, such as `value64`.
 fn insert_bytes(line: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => line.insert(name.to_owned(), text.into()),
@@ -76,13 +79,14 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     let editor = editors.into_iter().find(|editor| !editor.is_empty()).unwrap_or("vi").to_owned();
     let client = call.connect().await?;
     let present = client.get(&key[..]).await?.kvs.into_iter().next();
+    // A key that does not exist has an empty value and revision 0.
     let (before, revision) =
         present.map_or_else(Default::default, |kv| (kv.value, kv.mod_revision));
-    // Ctrl-C is a command for the editor, and must not end this process.
+    // Catch Ctrl-C while the editor runs: the keystroke is meant for the editor, and must not end this process.
     let _stop = Stop::new()?;
     let file = create_temporary_file(&std::env::temp_dir(), &before)?;
     let failed = |why: String| Exit::error(format!("{why}; your text is in {}", file.display()));
-    // The variable can include arguments, as in `code --wait`.
+    // `VISUAL` and `EDITOR` can include arguments, as in `code --wait`.
     let mut words: Vec<Vec<u8>> =
         editor.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
     words.push(file.as_os_str().as_encoded_bytes().to_vec());
@@ -98,6 +102,7 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
         "The value has not changed\n"
     } else {
         let mut put = Put::new(&key[..], after);
+        // Keep the lease of an existing key. For a new key, the server would reject `ignore_lease`.
         if revision != 0 {
             put = put.ignore_lease();
         }

@@ -1,7 +1,7 @@
 //! The timeouts of a connection, keepalive pings, and the limit for a client's pings.
 //!
-//! The rules for a client's pings are those of grpc-go, because clients are configured for them. They
-//! react to the text `too_many_pings` by pinging less often.
+//! The rules for a client's pings are those of grpc-go, because clients are configured for these rules. A client that
+//! pings too often receives a GOAWAY frame with the text `too_many_pings`, and reacts by pinging less often.
 
 use super::{Connection, Phase, StreamData};
 use crate::error::Violation;
@@ -16,14 +16,15 @@ pub(super) struct Timeouts {
     last_received: Instant,
     /// The time of the server's keepalive ping, if no frame was received since then.
     ping_sent: Option<Instant>,
-    /// The deadline for the client's preface and SETTINGS.
+    /// The deadline for the client's preface and SETTINGS; `None` once they were received.
     handshake_deadline: Option<Instant>,
-    /// The deadline for the acknowledgement of the server's SETTINGS.
+    /// The deadline for the acknowledgement of the server's SETTINGS; `None` once it was received.
     settings_ack_deadline: Option<Instant>,
-    /// The time since which there have been no calls.
+    /// The time since which there have been no calls; `None` while a call is open, and after the idle timeout.
     idle_since: Option<Instant>,
     last_client_ping: Option<Instant>,
-    /// Client pings before the minimum interval was over. A response resets the count.
+    /// The number of client pings that arrived sooner than the minimum interval after the previous one. The first ping
+    /// after a response resets the count.
     early_pings: u8,
     /// A part of a response was sent since the client's last ping, which permits another ping.
     response_sent: bool,
@@ -75,6 +76,7 @@ impl Timeouts {
 }
 
 impl<T: StreamData> Connection<T> {
+    /// Handles a PING frame from the client. Acknowledges a new ping, and fails if the client pings too often.
     pub(super) fn ping(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id != 0 {
             return Err(Violation::protocol("PING of a stream"));
@@ -119,6 +121,7 @@ impl<T: StreamData> Connection<T> {
         deadlines.into_iter().flatten().min()
     }
 
+    /// Returns the time at which to send a keepalive ping or, if one was sent, the deadline for the client's reply.
     fn keepalive_deadline(&self) -> Option<Instant> {
         match self.timeouts.ping_sent {
             Some(sent) => sent.checked_add(self.options.keepalive_timeout),
@@ -162,9 +165,10 @@ impl<T: StreamData> Connection<T> {
 /// Maximum number of early pings that are allowed. After one more, the connection is closed.
 const EARLY_PINGS_MAX: u8 = 2;
 
-/// Minimum interval between pings that is enforced. A connection reads the clock once for all frames that it processes in
-/// one step, so it would measure no time between two of their pings.
+/// Shortest minimum interval between pings that can be enforced; with a shorter one, no ping counts as early. A
+/// connection reads the clock once for all frames that it processes in one step, so it measures no time between two
+/// pings that are processed in the same step.
 const MEASURABLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
-/// Minimum time between the pings of a client without calls.
+/// Minimum time between the pings of a client without calls, unless `Options::ping_without_calls` is set.
 const IDLE_PING_INTERVAL_MIN: Duration = Duration::from_secs(2 * 60 * 60);

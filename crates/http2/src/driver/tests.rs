@@ -1,4 +1,11 @@
 //! Tests the limits of a connection's task with exact values.
+//!
+//! The test handler (`tests/http2/support`) has these methods: `Echo` returns the request message, `Stream` returns
+//! each message of a stream, `Parts` responds with a message in parts, and `Never` does not respond. A gRPC message has
+//! a prefix of 5 bytes, and a frame a header of 9 bytes.
+//!
+//! `setting(4, 0)` sets the client's `SETTINGS_INITIAL_WINDOW_SIZE` to 0, so that responses stay queued in the server.
+//! Frames of type `0x77` are unknown, and the server ignores them.
 
 mod extremes;
 mod transport;
@@ -31,7 +38,7 @@ use tokio::time::Instant;
 /// A transport with prepared input. It records the size of each read and write.
 #[derive(Default)]
 struct RecordingTransport {
-    /// An empty piece is the end of the input.
+    /// The pieces that reads return. An empty piece is the end of the input. Without pieces, a read is pending.
     input: VecDeque<Vec<u8>>,
     /// The number of bytes that can be written. Unlimited if `None`.
     space: Option<usize>,
@@ -132,7 +139,7 @@ async fn poll_once<H: Handler, F: Service>(driver: &mut Driver<RecordingTranspor
     assert!(polled.is_pending(), "the connection stays open");
 }
 
-/// The first 33 bytes of a connection.
+/// Returns the first 33 bytes that a client sends: the connection preface and an empty SETTINGS frame.
 fn preface() -> Vec<u8> {
     [PREFACE, &frame(SETTINGS, 0, 0, b"")].concat()
 }
@@ -147,7 +154,8 @@ async fn a_busy_connection_yields_to_other_tasks() {
     assert_eq!(driver.stream.reads.len(), 6);
 }
 
-/// The process can be suspended for longer than any timeout, for example with its virtual machine.
+/// The process can be suspended for longer than any timeout, for example with its virtual machine. A client whose reply
+/// has arrived during that time must not be disconnected.
 #[tokio::test(start_paused = true)]
 async fn waiting_input_is_read_before_a_client_times_out() {
     let options = Options::default();
@@ -162,6 +170,7 @@ async fn waiting_input_is_read_before_a_client_times_out() {
     }
 }
 
+/// The driver is first polled with another waker. Its timer must wake the task that polled it last.
 #[tokio::test(start_paused = true)]
 async fn timeouts_wake_the_current_task() {
     let mut driver = driver([preface()]);
@@ -189,7 +198,8 @@ async fn the_read_buffer_grows_when_full_and_shrinks_when_idle() {
 #[tokio::test]
 async fn the_read_buffer_is_extended_if_little_space_remains() {
     let _limits = [READ_BUFFER_BYTES_MIN.set(100), READ_SPACE_BYTES_MIN.set(30)];
-    // In the first case, 30 bytes of the buffer are free after the first read; in the second, 29.
+    // The input has 33 + 9 + `ignored` bytes. So 30 bytes of the buffer are free after the first read in the first
+    // case, and 29 in the second. `second` is the free space in the second read.
     for (ignored, second) in [(28, 30), (29, 100)] {
         let mut driver = driver([[preface(), frame(0x77, 0, 0, &vec![0; ignored])].concat()]);
         poll_once(&mut driver).await;
@@ -238,13 +248,14 @@ async fn window_is_reopened(client: &mut Client, text: &[u8]) -> bool {
 async fn unread_responses_keep_the_window_closed() {
     let _limit = UNREAD_RESPONSE_BYTES_MAX.set(20);
     let options = Options { stream_window: 40, ..Options::default() };
+    // With its prefix, the response has 20 bytes, which is the limit, or 21.
     for (text, opens) in [(15, true), (16, false)] {
         let mut client = Client::open(options.clone()).await;
         client.send(&frame(SETTINGS, 0, 0, &setting(4, 0))).await;
         client.send(&frame(HEADERS, END_HEADERS, 1, &call("/t.T/Stream"))).await;
         assert_eq!(window_is_reopened(&mut client, &vec![b'x'; text]).await, opens, "{text} bytes");
         if !opens {
-            // The client reads one byte, so that 20 remain.
+            // Let the server send one byte, so that 20 remain queued.
             client.send(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])).await;
             let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
             assert_eq!((update.id, update.number(0)), (1, 21), "all that was withheld");
@@ -266,6 +277,7 @@ async fn a_paused_stream_keeps_its_window_closed() {
     assert!(!window_is_reopened(&mut client, &[b'x'; 5]).await, "one pause is left");
     drop(second);
     let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
+    // The update covers the two messages that were sent during the pause: 20 and 10 bytes with their prefixes.
     assert_eq!((update.id, update.number(0)), (1, 30));
 }
 
@@ -308,6 +320,7 @@ async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
     let mut client = Client::open(options).await;
     client.send(&frame(SETTINGS, 0, 0, &setting(4, 0))).await;
     let start = Instant::now();
+    // The message has 6 bytes. Its deadline is the stall timeout plus 3 seconds, for 6 bytes at 2 bytes per second.
     client.call(1, "/t.T/Parts", &ByteSequence::request(6, 6, 6)).await;
     let end = client.wait_for(|frame| frame.kind == RST_STREAM).await;
     assert_eq!((Reason(end.number(0)), start.elapsed().as_secs()), (Reason::CANCEL, 13));
@@ -358,6 +371,8 @@ async fn calls_succeed_with_any_limits() {
     }
 }
 
+/// The server closes a connection whose queued responses exceed `queued_bytes_max`. With its prefix, the response has
+/// 20 bytes, which is the limit, or 21.
 #[tokio::test]
 async fn unread_bytes_are_limited() {
     for (len, is_served) in [(15, true), (16, false)] {
@@ -367,7 +382,7 @@ async fn unread_bytes_are_limited() {
         client.call(1, "/t.T/Echo", &message(&text(len))).await;
         client.send(&frame(PING, 0, 0, &[0; 8])).await;
         let last = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
-        // The reply to the ping can be sent before the response is queued.
+        // The reply to the first ping can be sent before the response is queued, so a second ping is needed.
         client.send(&frame(PING, 0, 0, &[0; 8])).await;
         let next = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
         let is_open = last.kind == PING && next.kind == PING;

@@ -4,12 +4,13 @@
 //! stored in a separate column. A search first reads this column, which needs two or three cache lines. Then it
 //! compares only one or two complete keys.
 
-/// A sorted list of byte strings, each with a number that the owner of the list defines.
+/// A sorted list of byte strings, each with a number that the owner of the list defines. A leaf, for example, stores
+/// the position at which the key's revisions end.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keys {
     /// The keys, one after the other.
     bytes: Vec<u8>,
-    /// Three columns one after the other, see [`Columns`].
+    /// Three columns of equal length, one after the other: all heads, all ends, all key numbers. See [`Columns`].
     numbers: Vec<u32>,
     /// Length of the common prefix of all keys.
     prefix_len: usize,
@@ -19,9 +20,9 @@ pub(crate) struct Keys {
 struct Columns<'a> {
     /// The heads: the first four bytes after the common prefix, big-endian and padded with zeros.
     heads: &'a mut [u32],
-    /// End of the key in `bytes`.
+    /// The offset in `bytes` at which each key ends.
     ends: &'a mut [u32],
-    /// The number of the key.
+    /// The number that the owner of the list has stored with each key.
     key_numbers: &'a mut [u32],
 }
 
@@ -35,7 +36,7 @@ impl Keys {
         &self.bytes
     }
 
-    /// Returns the size of all keys.
+    /// Returns the total length of all keys in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -62,7 +63,7 @@ impl Keys {
         &self.bytes[self.start(index)..self.end(index)]
     }
 
-    /// Returns the number of the key at `index`.
+    /// Returns the number that is stored with the key at `index`.
     #[inline]
     pub(crate) fn number(&self, index: usize) -> u32 {
         self.numbers[2 * self.len() + index]
@@ -73,17 +74,19 @@ impl Keys {
         self.columns().key_numbers
     }
 
-    /// Returns the index of `key`, or the index at which to insert it.
+    /// Returns `Ok` with the index of `key`, or `Err` with the index at which to insert it, like
+    /// `slice::binary_search`.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let heads = &self.numbers[..self.len()];
         let head = head(key, self.prefix_len);
-        // Compare all heads with vector instructions. A binary search would wait for memory several
-        // times.
+        // Count the heads that are less than the key's head. The compiler turns this linear scan into vector
+        // instructions, whereas a binary search would wait for memory several times.
         let mut low = heads.iter().map(|other| u32::from(*other < head)).sum::<u32>() as usize;
         // Most existing keys are found here, without comparing the common prefix.
         if heads.get(low) == Some(&head) && self.get(low) == key {
             return Ok(low);
         }
+        // Heads are only comparable if `key` has the common prefix. Otherwise, `key` sorts before or after all keys.
         let prefix = &self.bytes[..self.prefix_len];
         match key[..key.len().min(self.prefix_len)].cmp(prefix) {
             std::cmp::Ordering::Less => return Err(0),
@@ -113,6 +116,7 @@ impl Keys {
         self.find(key).map_or_else(|index| index, |index| index + 1)
     }
 
+    /// Inserts `key` at `index`, which must be the position that keeps the keys sorted.
     pub(crate) fn insert(&mut self, index: usize, key: &[u8], number: u32) {
         let (start, old_len, len) = (self.start(index), self.bytes.len(), self.len());
         reserve_space(&mut self.bytes, key.len());
@@ -172,7 +176,7 @@ impl Keys {
         self.prefix_len = 0;
     }
 
-    /// Appends the keys of the next node in the tree, and adds `more` to their numbers.
+    /// Appends the keys of `other`, which must all be greater than this list's keys, and adds `more` to their numbers.
     pub(crate) fn append(&mut self, other: &Self, more: u32) {
         let start = u32_of(self.bytes.len());
         reserve_space(&mut self.bytes, other.bytes.len());
@@ -182,6 +186,7 @@ impl Keys {
             let (own, other) = (&self.numbers[column * len..], &other.numbers[column * others..]);
             own[..len].iter().copied().chain(other[..others].iter().map(move |number| number + add))
         };
+        // Join each column: the heads (0), the ends (1), which move by `start`, and the key numbers (2).
         self.numbers = column(0, 0).chain(column(1, start)).chain(column(2, more)).collect();
         // The appended heads were computed for another prefix. This value makes `update_prefix`
         // compute all heads again.
@@ -189,8 +194,8 @@ impl Keys {
         self.update_prefix();
     }
 
-    /// Computes the common prefix after the first or last key has changed. A prefix of both is also a prefix of all
-    /// keys between them.
+    /// Computes the common prefix after the first or last key has changed, and all heads if its length has changed. The
+    /// keys are sorted, so a prefix of the first and the last key is also a prefix of all keys between them.
     fn update_prefix(&mut self) {
         let prefix_len = match self.len().checked_sub(1) {
             None => 0,
@@ -216,8 +221,8 @@ fn head(key: &[u8], prefix_len: usize) -> u32 {
     }
 }
 
-/// Reserves space for at least `more` elements, and for an eighth of the current length. Doubling the capacity, as
-/// `Vec` does, would leave a third of the index's memory unused.
+/// If fewer than `more` elements fit into `vec`, reserves space for `more` elements or for an eighth of the current
+/// length, whichever is larger. Doubling the capacity, as `Vec` does, would leave a third of the index's memory unused.
 pub(crate) fn reserve_space<T>(vec: &mut Vec<T>, more: usize) {
     if vec.capacity() - vec.len() < more {
         vec.reserve_exact(more.max(vec.len() / 8));

@@ -65,7 +65,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Returns the reason why a change cannot be proposed now, if any.
+    /// Returns the reason why a change cannot be proposed now, if any. An earlier change may still be unapplied until
+    /// the log is applied up to `pending_conf_index`.
     fn rejection_reason(&self, change: &ConfChangeV2) -> Option<&'static str> {
         let is_joint = self.tracker.config.is_joint();
         let leaves_joint = change.changes.is_empty();
@@ -76,7 +77,7 @@ impl<S: Storage> Raft<S> {
         } else if !is_joint && leaves_joint {
             Some("there is no joint configuration to leave")
         } else if self.config_after(change).is_err() {
-            // Etcd appends such a change to the log, and all nodes then fail when they apply it.
+            // etcd's raft appends such a change to the log, and all nodes then fail when they apply it.
             Some("it cannot be applied")
         } else {
             None
@@ -97,6 +98,7 @@ impl<S: Storage> Raft<S> {
 
     /// Proposes to leave the current joint configuration.
     pub(super) fn propose_auto_leave(&mut self) {
+        // An entry without data decodes to a change without parts, which means "leave the joint configuration".
         let leave = Entry { r#type: Some(EntryType::EntryConfChangeV2.into()), ..Entry::default() };
         match self.propose(vec![leave]) {
             Ok(()) => info!(id = %Hex(self.id), "leaving the joint configuration"),
@@ -107,12 +109,13 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    /// Applies a committed membership change, and returns the resulting voters and learners.
     pub(crate) fn apply_conf_change(
         &mut self,
         change: &ConfChangeV2,
     ) -> Result<ConfState, ChangeError> {
-        // A snapshot was received while older entries were being applied. Its configuration, which
-        // is already in effect, includes this change.
+        // A snapshot was received while the application was still applying older entries, such as this change. The
+        // snapshot's configuration is already in effect, and includes the change.
         if self.log.unstable.snapshot.is_some() {
             return Ok(self.tracker.conf_state());
         }
@@ -120,7 +123,8 @@ impl<S: Storage> Raft<S> {
         Ok(self.switch_to_config(changed))
     }
 
-    /// Replaces the current configuration.
+    /// Replaces the current configuration, and returns the new voters and learners. A leader also rechecks everything
+    /// that depends on the quorum: the commit index, waiting reads, and a leadership transfer.
     pub(super) fn switch_to_config(&mut self, (config, progress): ConfigAndProgress) -> ConfState {
         self.tracker.config = config;
         self.tracker.progress = progress;
@@ -132,8 +136,8 @@ impl<S: Storage> Raft<S> {
             return conf_state;
         }
         if own.is_none() || self.is_learner {
-            // Without `step_down_on_removal`, the node remains leader until another one is elected
-            // (thesis section 4.2.2), but does not count itself in any quorum.
+            // This leader was removed, or has become a learner. Without `step_down_on_removal`, it remains leader until
+            // another one is elected (thesis section 4.2.2), but does not count itself in any quorum.
             if self.config.step_down_on_removal {
                 self.become_follower(self.term, crate::NONE);
             }
@@ -147,8 +151,8 @@ impl<S: Storage> Raft<S> {
             // Send missing entries to new members without waiting for a heartbeat.
             self.broadcast_entries();
         }
-        // The responses so far may be enough for the new quorum to confirm waiting reads. Do not
-        // wait for another response: if this node is the only voter, there is none.
+        // The heartbeat responses that were already received may be a quorum of the new configuration, and so confirm
+        // waiting reads. Check now instead of at the next response: if this node is the only voter, none will arrive.
         self.serve_confirmed_reads();
         if self.lead_transferee.is_some_and(|id| !self.tracker.config.voters.contains(id)) {
             self.lead_transferee = None;
@@ -209,6 +213,7 @@ mod tests {
     fn changes_of_unknown_types_are_not_appended() {
         let mut node = leader();
         let last = node.last_index();
+        // Type 0 adds a voter. The types 4 and 77 and the transition 3 are not defined.
         let change = |number| ConfChangeSingle { r#type: Some(number), node_id: Some(2) };
         let unknown_type = ConfChange { r#type: Some(4), node_id: Some(2), ..Default::default() };
         let unknown_part =
@@ -219,8 +224,7 @@ mod tests {
         assert_eq!(node.propose_conf_change(&unknown_type), refused);
         assert_eq!(node.propose_conf_change(&unknown_part), refused);
         assert_eq!(node.propose_conf_change(&unknown_transition), refused);
-        // Other entries in the same proposal are not appended either, and do not block later
-        // changes.
+        // A valid change in the same proposal is not appended either, and does not block later changes.
         let entry = |change: &ConfChangeV2| {
             let (kind, data) = change.to_entry();
             Entry { r#type: Some(kind.into()), data: Some(data), ..Entry::default() }

@@ -25,8 +25,8 @@ impl EndOnEvent {
         Self(task.abort_handle())
     }
 
-    /// Ends the stream when there has been no leader for some time, if the client requires a
-    /// leader.
+    /// Starts a task that ends the stream with `NoLeader` when there has been no leader for three election timeouts.
+    /// Returns `None` if the client does not require a leader.
     pub(super) fn leader_lost(
         server: &Server,
         caller: &Caller,

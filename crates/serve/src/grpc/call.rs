@@ -1,6 +1,6 @@
-//! The common checks of all calls: whether a learner serves the method, whether the user may call
-//! it, and whether there is a leader. Only these checks create a [`Call`], which each
-//! implementation of a method requires.
+//! The common checks of all gRPC calls: whether this member, if it is a learner, serves the method; whether there is a
+//! leader, if the client requires one; and whether the user may call the method. The implementation of each method
+//! takes a [`Call`], and only these checks create one, so no method can skip them.
 
 use crate::caller::Caller;
 use crate::grpc::resources::Resources;
@@ -29,8 +29,8 @@ impl Incoming {
         Call::admit(&self.resources, &self.caller, self.method, serializable).await
     }
 
-    /// Makes the checks that are independent of the request and the user. Compat: for some methods,
-    /// they precede the decoding or other checks of the request.
+    /// Runs only the checks for a learner and for a missing leader. Compat: for some methods, etcd reports these errors
+    /// before it decodes or validates the request, so their handlers call this function before [`Incoming::admit`].
     pub(crate) fn check_member(&self) -> Result<(), Status> {
         // `false`: the request is not a serializable range.
         check_member(self.resources.server(), &self.caller, self.method, false)
@@ -38,8 +38,8 @@ impl Incoming {
 }
 
 impl<'a> Call<'a> {
-    /// Checks a call. `serializable` is true for a serializable range, which a learner may serve. Some methods need no
-    /// permission check here ([`Access::CheckedLater`]).
+    /// Runs all common checks. `serializable` is true for a serializable range, which a learner may serve. The user is
+    /// not checked here for methods with [`Access::CheckedLater`], whose permissions depend on the request.
     pub(crate) async fn admit(
         resources: &'a Resources,
         caller: &'a Caller,
@@ -58,8 +58,8 @@ impl<'a> Call<'a> {
         Ok(Self { resources, caller })
     }
 
-    /// Checks a frequent call without waiting. Its permissions are checked when the request is
-    /// applied or read.
+    /// Like [`Call::admit`], but not async, for the frequent calls in `fast_calls`, which must not wait. The method
+    /// must have [`Access::CheckedLater`]: the user's permissions are checked when the request is applied or read.
     pub(crate) fn admit_frequent(
         resources: &'a Resources,
         caller: &'a Caller,
@@ -88,7 +88,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Checks whether this member can serve a call.
+/// Rejects a call if this member is a learner that does not serve the method, or if the client requires a leader and
+/// there is none.
 fn check_member(
     server: &Server,
     caller: &Caller,

@@ -1,7 +1,11 @@
 //! Proposes requests: appends them to the log, and returns the result once this member has applied them.
 //!
-//! A request is rejected before it enters the log if the apply stage lags (`apply_lag.rs`), if it is too large, or if the
-//! member stops. After that, it can be applied even if its client receives an error, such as a timeout.
+//! A request is rejected before it enters the log if the apply stage lags (`apply_lag.rs`), if it is too large, if a
+//! queue is full, or if the member stops. Once a request is in the log, it can be applied even if its client receives
+//! an error, such as a timeout.
+//!
+//! The *driver* (`stages/driver`) is the stage that runs raft. A *waiter* (`waiters.rs`) is the callback that receives
+//! the result of a request.
 
 mod older_members;
 
@@ -21,16 +25,16 @@ impl Server {
     /// Appends a request to the log, and waits until this member has applied it.
     ///
     /// # Errors
-    /// The error of the request when it was applied; [`api::Error::TooManyRequests`], `RequestTooLarge`, `Timeout`,
-    /// `DeadlineExceeded` if there was no leader, `Stopped`.
+    /// The error that applying the request has caused. Otherwise [`api::Error::TooManyRequests`], `RequestTooLarge`,
+    /// `Timeout` or `Stopped`, or `DeadlineExceeded` if there was no leader during the whole wait.
     pub async fn propose(&self, request: InternalRaftRequest) -> Result<Reply, Error> {
         let (waiter, result) = waiter();
         self.submit(request, waiter);
         result_of(result).await
     }
 
-    /// Like [`Server::propose`], for requests that only a leader may propose. Other members reject them, and never
-    /// forward them. Returns the id of the request and its result.
+    /// Like [`Server::propose`], for requests that only a leader may propose. If this member is not the leader, it
+    /// rejects the request instead of forwarding it. Returns the id of the request and its result.
     pub(crate) async fn propose_as_leader(
         &self,
         request: InternalRaftRequest,
@@ -68,7 +72,8 @@ impl Server {
 }
 
 impl Shared {
-    /// Like [`Server::submit`]. Returns the id of the request, or 0 if it was rejected at once.
+    /// Like [`Server::submit`], but without the checks in `older_members.rs`. Returns the id of the request, or 0 if
+    /// it was rejected because the apply stage lags or the request is too large.
     pub(crate) fn submit(&self, request: InternalRaftRequest, waiter: Waiter) -> u64 {
         self.submit_with(request, waiter, |id, data| Input::Propose { id, data })
     }
@@ -83,6 +88,8 @@ impl Shared {
         self.submit_with(request, waiter, |id, data| Input::ProposeAsLeader { id, data })
     }
 
+    /// Assigns an id to the request, encodes it, and sends it to the driver. `input` wraps the id and the encoded
+    /// request.
     fn submit_with(
         &self,
         mut request: InternalRaftRequest,
@@ -99,7 +106,8 @@ impl Shared {
         request.header.get_or_insert_default().id = id;
         let data = apply::encode_request(&request);
         if data.len() > self.config.max_request_bytes {
-            // Compat: counts as a success, like requests that entered the log.
+            // Compat: etcd's request metric counts this rejection as a success (`true`), like a request that entered
+            // the log.
             self.metrics.requests.of(op).record(true, Duration::ZERO);
             let answer = Err(api::Error::RequestTooLarge.into());
             waiter(Outcome { data, ..Outcome::at_once(answer) });
@@ -110,8 +118,11 @@ impl Shared {
         id
     }
 
-    /// Compat: a request that arrives without a leader waits for one, and fails with `DeadlineExceeded` instead of
-    /// `Timeout` if no leader is elected in time. Such a request was never proposed.
+    /// If there is no leader now, wraps `waiter` so that it receives `DeadlineExceeded` instead of `Timeout`, unless a
+    /// leader is elected before the timeout.
+    ///
+    /// Compat: a request that arrives without a leader waits for one. etcd reports `DeadlineExceeded` if no leader is
+    /// elected in time. Such a request was never proposed.
     fn with_leaderless_error(&self, waiter: Waiter) -> Waiter {
         if *self.lead.borrow() != raft::NONE {
             return waiter;
@@ -126,7 +137,8 @@ impl Shared {
         })
     }
 
-    /// Passes an input to the driver, and registers a waiter for its result.
+    /// Registers a waiter for the request `id`, and then passes `input` to the driver. If either step fails, the waiter
+    /// receives the error at once.
     pub(crate) fn register(&self, id: u64, kind: RequestKind, input: Input, waiter: Waiter) {
         let times = (self.now(), self.config.request_timeout());
         if self.waiters.register(id, kind, times, waiter)
@@ -187,13 +199,15 @@ mod tests {
     fn a_request_without_a_leader_has_another_error_than_one_that_was_proposed() {
         let single = SingleMember::start(Config::default());
         let shared = single.member.shared();
+        // Lets a request time out, and returns its error. `lead` is the leader when the request arrives, and
+        // `next_lead` the leader at the timeout; 0 means none.
         let time_out = |lead, next_lead| {
             shared.lead.send_replace(lead);
             let result = single.submit(put("key", "value"));
             if next_lead != lead {
                 shared.metrics.leader_changes.inc();
             }
-            // The member's stages do not run.
+            // The test does not run the member's stages, so the request is still waiting.
             shared.waiters.expire(shared.now() + shared.config.request_timeout());
             result.try_recv().expect("it has timed out").expect_err("it was not applied")
         };
@@ -206,7 +220,8 @@ mod tests {
     fn requests_are_rejected_while_too_many_entries_are_not_applied() {
         let _limit = APPLY_LAG_MAX.set(3);
         let mut single = SingleMember::start(Config::default());
-        // Returns the error of the second of two requests, between which no entry is applied.
+        // Simulates `lag` committed entries that are not applied, submits two requests, and returns the error of the
+        // second. The first one is always accepted, because a lag only counts after it has lasted `APPLY_DELAY_MAX`.
         let mut submit = |lag| {
             let shared = single.member.shared();
             shared.raft.committed.store(shared.applied_index() + lag, Ordering::Release);

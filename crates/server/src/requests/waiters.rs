@@ -2,8 +2,10 @@
 //! linearizable read until it is confirmed.
 //!
 //! A waiter is registered before its request is sent, and called exactly once: with the result, with a timeout, or
-//! because the member stops. The stage that has produced the result calls it on its own thread. So a waiter must never
-//! block.
+//! because the member stops. The stage that has produced the result calls the waiter on the stage's thread, so a waiter
+//! must never block.
+//!
+//! Parameters named `now`, and deadlines, are times on the member's clock, as a `Duration` since the clock's start.
 
 use crate::Error;
 use crate::metrics::{Metrics, StageTimes};
@@ -17,7 +19,7 @@ use std::time::Duration;
 /// The result of a request.
 pub type RequestResult = Result<Reply, Error>;
 
-/// The arguments of a waiter.
+/// The value that a [`Waiter`] is called with.
 #[derive(Debug)]
 pub struct Outcome {
     /// The result of the request.
@@ -31,7 +33,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Creates the result of a request that is complete at once.
+    /// Creates the outcome of a request that never had to wait, with no duration and no data.
     pub(crate) fn at_once(answer: RequestResult) -> Self {
         Self { answer, took: Duration::ZERO, data: Bytes::new(), stages: None }
     }
@@ -76,10 +78,11 @@ struct PendingRequest {
 
 #[derive(Default)]
 struct State {
-    /// The order of the map has no effect: requests are looked up by id, or sorted, or all receive the same error.
+    /// The waiting requests. The iteration order of the map has no effect: requests are looked up by id, or sorted, or
+    /// all receive the same error.
     by_id: FxHashMap<u64, PendingRequest>,
     /// The deadline and the id of each request. They are in ascending order, because all requests have the same
-    /// timeout. Completed requests are removed later: by [`Waiters::expire`], or before the queue would grow.
+    /// timeout. The deadline of a completed request stays until [`Waiters::expire`] reaches it, or the queue is full.
     deadlines: VecDeque<(Duration, u64)>,
     /// Whether new requests are rejected.
     closed: bool,
@@ -108,8 +111,8 @@ impl Waiters {
         Self { state: Mutex::default(), metrics }
     }
 
-    /// Registers a waiter, which receives a timeout error if there is no result until `now + timeout`. If the member
-    /// stops, the waiter receives an error at once, and the method returns false.
+    /// Registers a waiter, which receives a timeout error if there is no result by `now + timeout`. If the member is
+    /// already stopping, the waiter receives an error at once, and the method returns false.
     pub(crate) fn register(
         &self,
         id: u64,
@@ -130,7 +133,7 @@ impl Waiters {
         true
     }
 
-    /// Returns the number of requests for the log that wait for a result.
+    /// Returns the number of proposals that wait for a result, without membership changes.
     pub(crate) fn pending(&self) -> usize {
         let state = self.lock();
         state
@@ -140,7 +143,8 @@ impl Waiters {
             .count()
     }
 
-    /// Returns true if a client of this member waits for the request. Otherwise no reply is needed.
+    /// Returns true if a client of this member waits for the request `id`. If none does, the caller need not build a
+    /// reply.
     pub(crate) fn has_waiter(&self, id: u64) -> bool {
         self.lock().by_id.contains_key(&id)
     }
@@ -183,13 +187,14 @@ impl Waiters {
         has_read
     }
 
-    /// Returns the time before which no request times out. A request that is registered later times out later.
+    /// Returns the earliest deadline in the queue, which can belong to a completed request. No request times out before
+    /// it, including requests that are registered later.
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         self.lock().deadlines.front().map(|(deadline, _)| *deadline)
     }
 
-    /// Fails all requests with ids up to `last`, except for reads. Their leader has failed, so it is unknown whether
-    /// they will be applied.
+    /// Fails all requests with ids up to `last`, except for reads. The leader to which they were proposed has failed,
+    /// so it is unknown whether they will be applied.
     pub(crate) fn fail_lost(&self, now: Duration, last: u64) {
         let mut state = self.lock();
         let is_lost = |id: u64, request: &PendingRequest| {
@@ -220,6 +225,7 @@ impl Waiters {
         requests.into_values().for_each(|request| self.complete_one(request, now, stopped()));
     }
 
+    /// Records the metrics of a request, and calls its waiter. The caller must not hold the lock.
     fn complete_one(&self, request: PendingRequest, now: Duration, answer: RequestResult) {
         let PendingRequest { kind, began, waiter } = request;
         let took = now.saturating_sub(began);
@@ -237,8 +243,8 @@ impl Waiters {
                 if never_entered_log || is_late {
                     self.metrics.proposals_failed.inc();
                 }
-                // Compat: a request that entered the log counts as successful, even if its result
-                // is an error.
+                // Compat: unless a request was rejected before it entered the log, this metric counts it as successful,
+                // even if its result is an error.
                 self.metrics.requests.of(op).record(!never_entered_log, took);
                 if self.metrics.stages.is_slow(took) && answer.is_ok() {
                     let id = apply::request_id(&data);
@@ -262,6 +268,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::{Receiver, sync_channel};
 
+    /// Registers a put at time 0, with a timeout of `deadline` seconds. Returns the receiver of its result.
     fn register(waiters: &Waiters, id: u64, deadline: u64) -> Receiver<RequestResult> {
         register_kind(waiters, id, RequestKind::Entry(Op::Put, Bytes::new()), deadline)
     }
@@ -302,6 +309,8 @@ mod tests {
         assert_eq!(responses()[5], error(api::Error::Timeout));
     }
 
+    /// A request that keeps waiting at the front of the deadline queue must not make the queue grow with the deadlines
+    /// of the requests that complete after it.
     #[test]
     fn completed_requests_need_no_memory() {
         let waiters = Waiters::new(Arc::default());
@@ -344,7 +353,8 @@ mod tests {
         let fourth = register(&waiters, 4, 9);
         let stopped = fourth.try_recv().expect("the waiter was called").expect_err("stopped");
         assert!(matches!(stopped, Error::Api(api::Error::Stopped)));
-        // Compat: only a request that did not enter the log counts as failed.
+        // Compat: only a request that was rejected before it entered the log counts as `bad`. The three registered
+        // requests took 1, 8 and 8 seconds. `proposals_failed` counts the timeout.
         let requests = metrics.requests.of(Op::Put);
         let (good, bad) = (requests.good.read(), requests.bad.read());
         assert_eq!((good.count, good.sum, bad.count), (3, 1.0 + 8.0 + 8.0, 0));

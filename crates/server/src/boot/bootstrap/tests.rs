@@ -1,5 +1,9 @@
-//! Starts on data directories that lack parts or are damaged, each of them twice. A member has all keys
-//! after both starts, or both fail: an error must not make the next start open an older or empty state.
+//! Tests the start of a member on data directories that lack parts or are damaged. Most cases start twice, and both
+//! starts must have the same result: a failed start must not make the next one open an older or empty state.
+//!
+//! A directory of Quorate has a log (`wal`), raft snapshots (`snap`) and a store (`store`). A directory of etcd has a
+//! *database* (`snap/db`) instead of the store, which the first start imports. A *young* member has not taken a
+//! snapshot yet, so its log still has all entries.
 
 use crate::boot::dirs::Dirs;
 use crate::boot::etcd_directory::{database_with_data, find_newer};
@@ -71,7 +75,7 @@ impl Directory {
         self.start_with(&self.config, None)
     }
 
-    /// Starts a new member of an existing cluster, in which it has the id 7.
+    /// Starts a new member of an existing cluster. The member has the id 7, and the cluster the id `0xc1`.
     fn join(&self) -> Result<Member, Fatal> {
         let urls = vec!["http://localhost:2380".to_owned()];
         let own = member::Member { id: 7, ..member::Member::new("", urls, "", None) };
@@ -100,7 +104,9 @@ impl Directory {
         Member::start(config.clone(), &disk, millis, join_response)
     }
 
-    /// Starts the member twice. Returns true if it has all keys, and the error if it does not start.
+    /// Starts and stops the member twice, and asserts that both starts succeed with the same keys, or both fail.
+    /// Returns `Ok(true)` if the member has all keys, `Ok(false)` if it has none, and the first error if it does not
+    /// start.
     fn start_twice(&self, case: &str) -> Result<bool, String> {
         let starts = [1, 2].map(|_| {
             let member = self.start().map_err(|error| report(&error))?;
@@ -146,6 +152,7 @@ impl Directory {
     }
 }
 
+/// Returns the text of an error, followed by the texts of its causes.
 fn report(error: &Fatal) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
@@ -200,6 +207,8 @@ fn with_snapshots() -> Config {
     Config { snapshot_count: 5, snapshot_catch_up_entries: 1, max_wals: 1, ..Config::default() }
 }
 
+/// Removes each combination of the parts of a directory. If any data remains, the member must start with all keys or
+/// fail.
 #[test]
 fn no_empty_cluster_starts_beside_a_part_of_the_data() {
     let native = ["wal", "snap", "store"];
@@ -212,6 +221,7 @@ fn no_empty_cluster_starts_beside_a_part_of_the_data() {
     ];
     let mut outcomes = Vec::new();
     for (name, directory, parts) in &directories {
+        // `kept` is a bit mask of the parts that remain.
         for kept in 0..1_u32 << parts.len() {
             let copy = directory.copy();
             let is_kept = |at: usize| kept & 1 << at != 0;
@@ -227,12 +237,13 @@ fn no_empty_cluster_starts_beside_a_part_of_the_data() {
             has_data |= copy.names("snap").iter().any(|name| name.ends_with(".snap"));
             let case = format!("{name}, only {present:?}");
             let started = copy.start_twice(&case);
+            // With data, the member must not start empty. Without data, it cannot have the keys.
             assert_ne!(started, Ok(!has_data), "{case}");
             outcomes.push(format!("{case}: {started:?}"));
         }
     }
     let with_all = outcomes.iter().filter(|outcome| outcome.ends_with("Ok(true)")).count();
-    // A log from the start, a store, or a database is enough.
+    // Not all starts may fail: a log that has all entries, a store, or a database is enough to recover the keys.
     assert!(with_all >= 13, "{outcomes:#?}");
 }
 
@@ -273,6 +284,7 @@ fn a_damaged_file_is_never_an_older_state_at_the_next_start() {
     }
 }
 
+/// Interrupts the import of etcd's database after each file operation. The next start must have all keys.
 #[test]
 fn an_import_that_ends_anywhere_is_repeated() {
     let with_log = Directory::of_etcd(with_snapshots());
@@ -288,7 +300,8 @@ fn an_import_that_ends_anywhere_is_repeated() {
                 let mut copy = directory.copy();
                 copy.fs.fail_power_after(at);
                 drop(copy.start());
-                // A killed process loses none of its writes. A power failure may lose those not synced.
+                // Seed 0 simulates a killed process, which loses none of its writes. Other seeds simulate a power
+                // failure, which may lose the writes that were not synced.
                 copy.fs = if seed == 0 { copy.fs.duplicate() } else { copy.fs.crash(seed) };
                 let case = format!("{name}, ended after {at} operations, seed {seed}");
                 assert_eq!(copy.start_twice(&case), Ok(true), "{case}");
@@ -307,12 +320,13 @@ fn an_imported_database_gets_another_name_and_etcd_can_return_to_it() {
     };
     assert_eq!(directory.start_twice("the import"), Ok(true));
     assert_eq!(databases(), ["db.imported"]);
-    // Earlier releases left the database in place, and a user may put it back. No copy replaces another.
+    // Earlier releases of Quorate left the database in place, and a user may put it back. The start then renames it
+    // too, and must not overwrite the first `db.imported`.
     directory.write(DATABASE, &database);
     assert_eq!(directory.start_twice("an earlier import"), Ok(true));
     assert_eq!(databases(), ["db.imported", "db.imported-2"]);
     assert_eq!(directory.fs.read(Path::new("/data/member/snap/db.imported-2")).unwrap(), database);
-    // The log reaches back to the database, so the store can be filled from it again.
+    // The log has all entries after the imported database, so the store can be rebuilt from the two.
     directory.remove("store");
     assert_eq!(directory.start_twice("without the store"), Ok(true));
 }
@@ -331,6 +345,7 @@ fn a_database_with_more_than_the_member_has_keeps_its_name() {
         warnings.iter().all(|line| line.starts_with(text) && line.contains(DATABASE)),
         "{warnings:?}"
     );
+    // Each of the two starts logs the warning.
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert_eq!(directory.names("snap"), ["db"]);
 }
@@ -359,7 +374,7 @@ fn a_database_of_several_members_needs_its_log_or_a_flag() {
     assert!(member.raft().leads);
 }
 
-/// The database of a member to whose cluster another was added.
+/// Adds a second member to the cluster of `single`, and returns the resulting database.
 fn with_another_member(single: &Directory) -> Vec<u8> {
     let mut member = single.start().expect("a sound directory");
     let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
@@ -372,9 +387,11 @@ fn with_another_member(single: &Directory) -> Vec<u8> {
     database
 }
 
+/// A member starts once without its log, which is on a missing disk for example, and accepts a write. When the old log
+/// is configured again, the store and the log have different histories, and the start must fail.
 #[test]
 fn a_log_that_comes_back_is_not_mixed_with_what_was_written_without_it() {
-    // The log has later entries than the database, as after a crash.
+    // Build a directory whose log has later entries than its database, as after a crash, and move the log away.
     let mut directory = Directory::of_etcd(Config::default());
     let database = directory.fs.read(Path::new(DATABASE)).unwrap();
     let mut member = directory.start().expect("a directory of etcd");
@@ -526,13 +543,14 @@ fn the_installation_of_a_snapshot_is_completed_after_a_crash() {
     let mut single = SingleMember::start_on(Arc::new(older.fs.clone()), older.config.clone());
     single.log_snapshot(&database, snapshot);
     drop(single);
+    // A start without interruption completes the installation, and shows how many file operations it needs.
     let whole = older.copy();
     assert!(has(&whole.start().expect("a disk that works"), "new"));
     for at in 0..whole.fs.operations() {
         let mut copy = older.copy();
         copy.fs.fail_power_after(at);
         drop(copy.start());
-        // A killed process loses none of its writes.
+        // Every third case simulates a killed process, which loses none of its writes, and the others a power failure.
         copy.fs = if at % 3 == 0 { copy.fs.duplicate() } else { copy.fs.crash(at) };
         let case = format!("ended after {at} operations");
         assert_eq!(copy.start_twice(&case), Ok(true), "{case}");
@@ -549,6 +567,8 @@ fn a_database_is_only_imported_if_the_log_continues_it() {
     let dirs = Dirs { fs, ..Dirs::new(&directory.config, &Arc::default()) };
     let database = database_with_data(&dirs).expect("it can be read");
     let index = database.expect("it has the members, although no keys").index;
+    // The log starts after the entry `log_start`. If the database ends before that entry, there is a gap. The argument
+    // 0 means that the store is empty.
     for (log_start, is_usable) in [(index, true), (index + 1, false)] {
         let newer = find_newer(&dirs, 0, log_start).expect("it can be read");
         assert_eq!(newer.is_some(), is_usable, "{log_start}");

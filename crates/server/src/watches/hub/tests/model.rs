@@ -1,17 +1,22 @@
-//! Random requests and changes, with limits from the same seed: each watcher receives exactly the events of its keys.
+//! A randomized test of the watch hub against a model, which is a plain list of all events. Each seed determines the
+//! limits and a sequence of writes, compactions and watch requests. Each watcher must receive exactly the events of its
+//! keys, in order.
 
 use super::*;
 use mvcc::Progress;
 use std::sync::Mutex;
 use testkit::Rng;
 
+/// The number of clients. Client `n` has the stream with id `10 + n`, because `Watching::start` already opens stream 1.
 const STREAMS: u64 = 3;
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// A client that reads now and then.
 struct Client {
+    /// The responses that the client has not read yet. The stream's [`Outbox`] shares the queue.
     items: Arc<Mutex<VecDeque<WatchItem>>>,
-    /// The watchers that the client has requested, in this order. `None` for a request that must be rejected.
+    /// The watchers that the client has requested and for which it has read no response yet, oldest first. `None` for a
+    /// request that must be rejected.
     requested: VecDeque<Option<WatchOptions>>,
     watchers: BTreeMap<i64, Expected>,
 }
@@ -19,6 +24,7 @@ struct Client {
 /// The events that a watcher must receive.
 struct Expected {
     options: WatchOptions,
+    /// The first revision that the watcher watches.
     from: i64,
     /// The number of its events that were received.
     received: usize,
@@ -50,13 +56,16 @@ impl WatchOutbox for Outbox {
     }
 }
 
+/// The state of the test for one seed.
 struct Run {
     random: Rng,
     watching: Watching,
     clients: Vec<Client>,
+    /// The model: all events so far, including compacted ones.
     history: Vec<Event>,
     /// Changes that were not sent to the watch stage yet.
     unsent: Vec<Arc<Changes>>,
+    /// The revision of the last compaction; 0 if there was none.
     compacted: i64,
 }
 
@@ -74,6 +83,7 @@ impl Run {
         Self { random, watching, clients, history: Vec::new(), unsent: Vec::new(), compacted: 0 }
     }
 
+    /// Performs one random action. The size of each range is the weight of its action.
     fn step(&mut self) {
         match self.random.below(60) {
             0..=19 => self.write(),
@@ -122,7 +132,8 @@ impl Run {
         self.unsent.push(Arc::new(changes));
     }
 
-    /// Sends the transactions as the apply stage does after a batch.
+    /// Sends the unsent changes to the watch stage, as the apply stage does after a batch, and lets the stage process
+    /// them.
     fn send(&mut self) {
         let view = self.watching.stage.views.latest();
         self.watching.changes.send(std::mem::take(&mut self.unsent), self.compacted, || view);
@@ -170,7 +181,8 @@ impl Run {
         self.watching.stage.hub.command(10 + client as u64, Command::Cancel(id));
     }
 
-    /// Compacts at a revision without deletions: whether a watcher receives those is not specified.
+    /// Compacts at a random revision, unless that revision has a deletion. It is not specified whether a watcher
+    /// receives a deletion at exactly the compacted revision.
     fn compact(&mut self) {
         let present = self.watching.mvcc.revision();
         let revision = self.random.between(self.compacted.min(present), present);
@@ -191,7 +203,7 @@ impl Run {
         self.compacted = revision;
     }
 
-    /// Reads responses, and checks each.
+    /// Lets a client read and check up to `items` responses. Returns false if fewer were waiting.
     fn read(&mut self, client: usize, items: usize) -> bool {
         let client = &mut self.clients[client];
         for _ in 0..items {
@@ -204,7 +216,7 @@ impl Run {
         true
     }
 
-    /// Lets all clients read all their responses.
+    /// Lets all clients read all their responses, and checks that no response or event is missing.
     fn finish(&mut self) {
         self.send();
         loop {
@@ -216,7 +228,7 @@ impl Run {
             }
         }
         for client in &self.clients {
-            // `step` closes some streams.
+            // `step` closes some streams. The hub then drops the stream's `Outbox`, the only other owner of the queue.
             let has_ended = Arc::strong_count(&client.items) == 1;
             assert!(has_ended || client.requested.is_empty(), "a request has no response");
             for (id, watcher) in &client.watchers {
@@ -260,11 +272,14 @@ impl Client {
             }
             WatchItem::Canceled { watch_id, compact_revision, .. } => {
                 let watcher = self.watchers.get_mut(&watch_id).expect("it was created before");
+                // `compact_revision` is 0 if the client canceled. Otherwise, the next revision that the watcher needs
+                // must have been compacted.
                 let is_compacted = watcher.complete_to + 1 < compact_revision;
                 assert!(compact_revision == 0 || is_compacted, "its events still exist");
                 watcher.is_canceled = true;
             }
             WatchItem::Progress { watch_id, revision } => {
+                // The watch id -1 addresses all watchers of the stream.
                 let watchers = self.watchers.iter_mut();
                 for (_, watcher) in watchers.filter(|(id, _)| [**id, -1].contains(&watch_id)) {
                     let next = watcher.events(history).get(watcher.received).map(|next| next.0);
