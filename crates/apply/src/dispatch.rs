@@ -1,4 +1,5 @@
-//! Applies a decoded request: checks alarms, permissions and the quota, and calls the store that the request concerns.
+//! Applies a decoded request: checks alarms, permissions and the quota, and passes the request to the part of the state
+//! that it concerns (keys, leases, alarms, members or users).
 
 use crate::image;
 use crate::kv::{self, Failure};
@@ -37,16 +38,17 @@ impl StateMachine {
         let is_over_quota = quota::needs_space(request) && !self.has_space(request);
         let reply = self.route(request, has_waiting_client)?;
         if is_over_quota {
-            // Compat: the change remains applied, although the client receives an error. The quota
-            // is local and must not affect the replicated state.
+            // Compat: as in etcd, the change remains applied, although the client receives an error. Each member has
+            // its own quota and store size, so they must not affect the replicated state. `no_space` makes this member
+            // raise a NOSPACE alarm, after which all members reject such requests.
             self.no_space = true;
             return Err(Error::NoSpace.into());
         }
         Ok(reply)
     }
 
-    /// Calls the store that the request concerns. For a put or a deletion, searches for a waiting client only if the
-    /// response can contain previous values.
+    /// Passes a request to the part of the state that it concerns. Only a waiting client needs the results of reads.
+    /// `has_waiting_client` costs a lookup, so a put or a deletion calls it only if `prev_kv` is set.
     fn route(
         &mut self,
         request: &InternalRaftRequest,
@@ -107,14 +109,14 @@ impl StateMachine {
         } else if let Some(downgrade) = &request.downgrade_info_set {
             self.set_downgrade(downgrade)?;
         } else if !self.change_users(request)? && request.downgrade_version_test.is_none() {
-            // `downgrade_version_test` changes nothing.
+            // The request is of no known kind. `downgrade_version_test` is known, but changes nothing.
             return Err(Failure::Unknown);
         }
         Ok(Reply::Done)
     }
 
-    /// Applies a request about users and roles; returns `false` for other requests. The contents of the response are
-    /// read from [`StateMachine::auth`] afterwards.
+    /// Applies a request about users and roles; returns `false` for other requests. For a request that only reads users
+    /// or roles, the gRPC service builds the response from [`StateMachine::auth`] afterwards.
     fn change_users(&mut self, request: &InternalRaftRequest) -> Result<bool, Error> {
         if let Some(login) = &request.authenticate {
             self.auth.check_login(&login.name)?;
@@ -152,7 +154,8 @@ impl StateMachine {
         Ok(true)
     }
 
-    /// Runs one transaction of the store, and processes its changes.
+    /// Runs one transaction of the store, and processes its changes. `run` receives the transaction, the leases, and
+    /// the counters of operations for the metrics.
     fn write(
         &mut self,
         run: impl FnOnce(&mut mvcc::Txn<'_>, &lease::Lessor, &mut Operations) -> Result<Reply, Failure>,
@@ -172,7 +175,8 @@ impl StateMachine {
                 self.lessor.detach(&change.key);
             } else {
                 // A record can contain the id of a lease that does not exist. The key is then
-                // attached to no lease.
+                // attached to no lease (id 0). `is_ignored` is true only if a test has enabled this
+                // deliberate bug (`planted.rs`).
                 let is_ignored = planted::is(Bug::NewKeyNotAttached) && change.version == 1;
                 let exists = self.lessor.contains(change.lease) && !is_ignored;
                 self.lessor.attach(&change.key, if exists { change.lease } else { 0 });
@@ -183,7 +187,7 @@ impl StateMachine {
 
     fn compact(&mut self, request: &CompactionRequest) -> Result<CompactionResponse, Failure> {
         self.mvcc.compact(&mut self.store, request.revision)?;
-        // Compat: etcd executes a range to find the revision for the response.
+        // Compat: etcd executes a range to find the revision for the response, so its metrics count one range.
         self.operations.add_txn(Operations { ranges: 1, ..Operations::default() });
         Ok(CompactionResponse { header: header(self.mvcc.revision()) })
     }
@@ -203,6 +207,7 @@ impl StateMachine {
         AlarmResponse { header: None, alarms }
     }
 
+    /// Returns true if the store stays below its quota after `request`, which is a put, a transaction or a lease grant.
     fn has_space(&self, request: &InternalRaftRequest) -> bool {
         let Some(quota) = self.settings.quota_bytes else { return true };
         let cost = if let Some(put) = &request.put {
@@ -224,7 +229,7 @@ mod tests {
     #[test]
     fn a_put_can_keep_the_id_of_a_lease_that_does_not_exist() {
         let mut machine = machine();
-        // A database of another release can contain such a key.
+        // Create a key with the lease 9, which does not exist. A database of another release can contain such a key.
         let mut txn = machine.mvcc.begin(&mut machine.store);
         txn.put("a".into(), b"1", 9);
         let changes = txn.end();

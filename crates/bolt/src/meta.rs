@@ -1,5 +1,5 @@
-//! The two meta pages at the start of a file. They contain the root page, the number of pages, and the page size. bbolt
-//! overwrites them alternately, so that one of them is always valid.
+//! The two meta pages at the start of a bbolt file. They contain the id of the root page, the number of pages, and the
+//! page size. bbolt overwrites them alternately, so that one of them stays valid if a crash interrupts a write.
 //!
 //! ```text
 //! page header | magic u32 | version u32 | page size u32 | flags u32 | root u64 | sequence u64
@@ -44,15 +44,15 @@ const _: () = assert!(META_BYTES == 64);
 const MAGIC_NUMBER: u32 = 0xED0C_DAED;
 /// bbolt's `version`.
 const VERSION_NUMBER: u32 = 2;
-/// The file contains no list of free pages. bbolt then determines them by reading all pages. etcd writes its files in
-/// the same way.
+/// The value of the field `freelist` if the file contains no list of free pages. bbolt then finds the free pages by
+/// reading all pages. etcd also writes its files without this list.
 const NO_FREELIST: u64 = u64::MAX;
 
 /// Page sizes that bbolt tries if the first meta page is damaged: 1024 bytes to 16 MiB.
 pub(crate) const PAGE_SIZES: std::ops::RangeInclusive<u32> = 1024..=1024 << 14;
 
 impl Meta {
-    /// Encodes the meta page with the given id. Its size is `self.page_bytes`.
+    /// Encodes the meta page with the page id `id`, which is 0 or 1. The result has `self.page_bytes` bytes.
     pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
         let mut page = vec![0; self.page_bytes as usize];
         let header = Header { id, flags: META_FLAG, count: 0, overflow: 0 };
@@ -144,8 +144,8 @@ fn probe(file: &(impl ReadAt + ?Sized), length: u64) -> Result<Result<Meta>> {
     }
 }
 
-/// Reads the meta page at `offset`. The outer result contains errors of the disk, and the inner one describes an
-/// invalid page.
+/// Reads the meta page at `offset`. `length` is the length of the file, and `page` the page id for error messages. The
+/// outer result contains errors of the disk, and the inner one describes an invalid page.
 fn read(
     file: &(impl ReadAt + ?Sized),
     length: u64,
@@ -227,6 +227,7 @@ mod tests {
         for shift in 0..=14 {
             let meta = Meta { page_bytes: 1024 << shift, ..META };
             let mut file = file(meta, Meta { txid: 1, ..meta });
+            // Destroy the magic number of the first meta page.
             file[HEADER_BYTES] = 0;
             assert_eq!(newest(&file).unwrap(), Meta { txid: 1, ..meta });
         }

@@ -23,6 +23,7 @@ pub(super) fn number(raw: &RawSettings, flag: Flag) -> Result<u64, ConfigError> 
     text.parse().map_err(|_| value_error(flag, &format!("must be a whole number, not {text:?}")))
 }
 
+/// Converts the value of a flag to a smaller integer type.
 pub(super) fn convert<T: TryFrom<u64>>(flag: Flag, number: u64) -> Result<T, ConfigError> {
     T::try_from(number).map_err(|_| value_error(flag, &format!("{number} is too large")))
 }
@@ -33,7 +34,7 @@ pub(super) fn duration(raw: &RawSettings, flag: Flag) -> Result<Duration, Config
         .map_err(|_| value_error(flag, &format!("must not be negative: {}", raw.get(flag))))
 }
 
-/// Returns the nanoseconds of a flag for a duration.
+/// Returns the value of a duration flag in nanoseconds. It can be negative.
 pub(super) fn nanos(raw: &RawSettings, flag: Flag) -> i64 {
     go::parse_duration(raw.get(flag)).expect("the value was checked when it was parsed")
 }
@@ -47,10 +48,12 @@ pub(super) fn optional_listen_urls(raw: &RawSettings, flag: Flag) -> Result<Vec<
     if raw.get(flag).is_empty() { Ok(Vec::new()) } else { listen_urls(raw, flag) }
 }
 
+/// Splits a comma-separated list. Trims the items, and omits empty ones.
 pub(super) fn set_of(text: &str) -> BTreeSet<String> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
+/// Returns the URLs to listen on. The host of a TCP URL must be an IP address, or `localhost`, which means 127.0.0.1.
 pub(super) fn listen_urls(raw: &RawSettings, flag: Flag) -> Result<Vec<Url>, ConfigError> {
     let mut all = Vec::new();
     for text in urls(raw, flag)? {

@@ -1,5 +1,10 @@
-//! The HTTP interface of gofail, by which tests control the failpoints of a running server:
-//! `PUT /name` with terms, `DELETE /name`, `GET /`, `GET /name` and `GET /name/count`.
+//! The HTTP interface of gofail, by which tests control the failpoints of a running server.
+//!
+//! - `PUT /name` enables a failpoint. The body has its terms: the description of its actions, such
+//!   as `sleep("10ms")` (`terms.rs`).
+//! - `DELETE /name` disables a failpoint.
+//! - `GET /name` returns the terms of a failpoint, and `GET /` those of all failpoints.
+//! - `GET /name/count` returns how often the failpoint was triggered.
 //!
 //! Source: gofail `runtime/http.go`.
 
@@ -16,7 +21,7 @@ pub(crate) fn serve(address: &str) -> std::io::Result<()> {
     let listener = TcpListener::bind(address)?;
     let accepting = move || {
         for stream in listener.incoming().flatten() {
-            // Ignore errors, because the client has disconnected.
+            // Ignore errors: they affect only this client, which has usually disconnected.
             thread::spawn(move || drop(handle(stream)));
         }
     };
@@ -56,8 +61,9 @@ fn handle(stream: TcpStream) -> std::io::Result<()> {
 /// The status, the body, and the terms to enable when the response is sent.
 type Response = (&'static str, String, Option<String>);
 
-/// Returns the response to a request. Disables a failpoint at once, but leaves enabling one to the
-/// caller.
+/// Returns the response to a request. A `DELETE` takes effect here. For a `PUT`, the caller enables
+/// the failpoint with `enable_and`, which keeps an action such as `panic` from stopping the process
+/// before the response is sent.
 fn route(method: &str, name: &str, body: &str) -> Response {
     let bad = |text: String| ("400 Bad Request", text + "\n", None);
     match (method, name) {
@@ -112,7 +118,7 @@ mod tests {
             drop(listener);
             serve(&address).map(|()| address)
         };
-        // Another process may use the port first.
+        // Another process may take the port between `drop` and `serve`, so try up to ten times.
         let address = (1..10).fold(start(), |address, _| address.or_else(|_| start()));
         let address = address.expect("the server can listen on a free port");
         let put = "PUT /defragBeforeCopy HTTP/1.1\r\nHost: x\r\nContent-Length: 13\r\n\r\nsleep(\"10ms\")";

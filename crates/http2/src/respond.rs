@@ -1,10 +1,11 @@
-//! The task of a request to the service. `driver/service.rs` starts it. The task waits for the
-//! response of the service, and sends its header fields, body and trailers.
+//! The task of a request that is not a fast call (see `lib.rs`), and therefore goes to the
+//! `Service`. `driver/service.rs` starts the task. It waits for the response of the service, and
+//! sends its header fields, body and trailers.
 //!
 //! - When the stream is closed, the task drops the service's future or the response's body, and
 //!   stops.
-//! - The task reads more of the response's body only after the client has read most of the queued
-//!   part.
+//! - The task reads more of the response's body only while at most `WAITING_BODY_BYTES_MAX` bytes
+//!   are queued for the client.
 
 use crate::error::Reason;
 use crate::hpack::encode;
@@ -19,7 +20,7 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::SystemTime;
 
-/// Sends the response of the service, without its body if the request was a HEAD.
+/// Sends the response of the service. `omit_body` is true for a HEAD request.
 pub(crate) async fn respond<M, R, B>(response: R, mut responder: Responder<M>, omit_body: bool)
 where
     M: ResponseMessage,
@@ -33,8 +34,8 @@ where
         let (parts, body) = response.into_parts();
         send_response(parts, body, &responder, omit_body).await;
     }
-    // If the service panics, this line is not reached, and the drop of `responder` resets the
-    // stream.
+    // A responder that is dropped without `release` resets the stream. That is intended if the
+    // service panics, because this line is then not reached.
     responder.release();
 }
 
@@ -61,7 +62,8 @@ async fn send_response<M, B>(
             false => Poll::Ready(()),
         };
         poll_fn(drained).await;
-        // `until_closed` would continue with a body whose frames are always ready.
+        // `until_closed` checks the stream only while the body is pending. Without this check, a
+        // body whose frames are always ready would be read to its end after the stream is closed.
         if responder.is_closed() {
             return;
         }
@@ -95,7 +97,7 @@ async fn send_response<M, B>(
     }
 }
 
-/// Waits until `poll` returns a result. Returns `None` if the stream is closed before.
+/// Waits until `poll` returns a result. Returns `None` if the stream is closed while `poll` is pending.
 async fn until_closed<M: ResponseMessage, T>(
     responder: &Responder<M>,
     mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
@@ -118,7 +120,7 @@ fn encode_head(mut parts: response::Parts, len: Option<u64>) -> Bytes {
     let mut block = Vec::with_capacity(256);
     encode::field(&mut block, b":status", parts.status.as_str().as_bytes());
     encode_fields(&mut block, headers);
-    // Compat: clients of gRPC receive all fields as metadata, and grpc-go sends no date.
+    // Compat: gRPC responses get no `date`, because grpc-go sends none, and clients would see it as metadata.
     let is_grpc = (headers.get(header::CONTENT_TYPE))
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     if !is_grpc && !headers.contains_key(header::DATE) {
@@ -197,6 +199,8 @@ mod tests {
         let state = call_state();
         let response = std::future::ready(Response::new(body));
         let mut sender = pin!(respond(response, Responder::new(Arc::clone(&state)), false));
+        // Each frame has one byte, and the task stops when 11 bytes are queued, one more than the limit. Each pair has
+        // the bytes that the client reads next, and the number of frames produced in total after that.
         for (read, total) in [(0, 11), (1, 12), (3, 15), (11, 26)] {
             state.remove_queued(read);
             let result = sender.as_mut().poll(&mut Context::from_waker(Waker::noop()));

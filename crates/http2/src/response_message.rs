@@ -18,10 +18,10 @@ pub trait ResponseMessage: Send + 'static {
 /// A message that is produced in parts while the client reads it. Only the part that is being sent
 /// is in memory, so a large message needs no more memory than a small one.
 ///
-/// The connection's task calls [`Parts::next`] after the previous part was sent, when the
-/// connection has its turn ([`crate::Turns`]). `next` must not block for long. The task drops this
-/// value after the last part, or as soon as the call has ended. If a client reads much too slowly,
-/// its call is cancelled, so that this value is not kept for long.
+/// The connection's task calls [`Parts::next`] after the previous part was sent. Connections share
+/// a limited number of permits to produce a part ([`crate::Turns`]), so `next` must not block for
+/// long. The task drops this value after the last part, or as soon as the call has ended. If a
+/// client reads much too slowly, its call is cancelled, so that this value is not kept for long.
 pub trait Parts: fmt::Debug + Send + 'static {
     /// Writes the next part: at least one byte, and at most the rest of the message. The part stays
     /// in memory until the client reads it, so it should have some tens of KiB.

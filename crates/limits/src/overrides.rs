@@ -1,4 +1,8 @@
 //! The values that tests choose for limits. Only builds with debug assertions contain this module.
+//!
+//! A test either sets a limit by its name, or sets a seed from which all limits are derived. It does so for its thread
+//! ([`Limit::set`], [`draw`]), or for a process with the environment variable `QUORATE_LIMITS`. The values of the
+//! thread take precedence over those of the process.
 
 use crate::{Limit, Value};
 use std::cell::{Cell, RefCell};
@@ -16,7 +20,7 @@ struct Overrides {
 }
 
 impl Overrides {
-    /// Parses the variable `QUORATE_LIMITS`.
+    /// Parses the variable `QUORATE_LIMITS`: a seed and `NAME=NUMBER` pairs, all optional, separated by commas.
     fn parse(text: &str) -> Result<Self, String> {
         let mut overrides = Self::default();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -33,7 +37,7 @@ impl Overrides {
         Ok(overrides)
     }
 
-    /// Returns the value for the limit `name`, or `None` if it is not replaced.
+    /// Returns the value for the limit `name`, or `None` if it is not replaced. `value` is its value in release builds.
     fn value_of(&self, name: &str, value: u64, least: u64) -> Option<u64> {
         let named = self.named.get(name).copied();
         named.or_else(|| self.seed.map(|seed| random_limit(seed, name, value, least)))
@@ -47,16 +51,16 @@ static PROCESS_OVERRIDES: LazyLock<Overrides> = LazyLock::new(|| {
     Overrides::parse(&text).unwrap_or_else(|error| panic!("QUORATE_LIMITS: {error}"))
 });
 
-/// A limit and the number by which it is wrong, such as `QUORATE_WRONG_LIMIT=APPENDS_MAX+1`. `cargo xtask limits` uses
-/// it to check that a test notices each wrong limit.
+/// The name of a limit and an offset that is added to it, from a variable such as `QUORATE_WRONG_LIMIT=APPENDS_MAX+1`.
+/// `cargo xtask limits` changes each limit in this way, and checks that a test then fails.
 static WRONG_LIMIT: LazyLock<Option<(String, i64)>> = LazyLock::new(|| {
     let text = std::env::var("QUORATE_WRONG_LIMIT").ok()?;
     let (name, offset) = text.split_at(text.find(['+', '-'])?);
     Some((name.to_owned(), offset.parse().ok()?))
 });
 
-/// The file that receives a line for each limit that a test sets: the limit, the program and the test.
-/// `cargo xtask limits` finds the tests of a limit with it.
+/// The file named by `QUORATE_LIMITS_SET_BY`. Each call of [`Limit::set`] appends a line with the limit, the test
+/// executable and the test. `cargo xtask limits` reads the file to find the tests of each limit.
 static SET_BY_FILE: LazyLock<Option<std::fs::File>> = LazyLock::new(|| {
     let path = std::env::var_os("QUORATE_LIMITS_SET_BY")?;
     std::fs::OpenOptions::new().append(true).create(true).open(path).ok()
@@ -115,7 +119,8 @@ impl<T: Value> Limit<T> {
     }
 }
 
-/// Draws all limits from a seed for the calling thread, until the returned guard is dropped.
+/// Derives pseudo-random values for all limits from a seed, for the calling thread, until the returned guard is
+/// dropped. Limits that the thread has set by name keep their values.
 #[must_use = "the limits return to their former values when the guard is dropped"]
 pub fn draw(seed: u64) -> LimitGuard {
     change(|overrides| overrides.seed = Some(seed))
@@ -131,7 +136,8 @@ fn change(change: impl FnOnce(&mut Overrides)) -> LimitGuard {
     LimitGuard { before, was_set: HAS_THREAD_OVERRIDES.replace(true) }
 }
 
-/// Restores the former limits of the thread when it is dropped. Guards must be dropped in reverse order.
+/// Restores the former limits of the thread when it is dropped. Guards must be dropped in the reverse order of their
+/// creation.
 #[derive(Debug)]
 pub struct LimitGuard {
     before: Overrides,
@@ -145,8 +151,9 @@ impl Drop for LimitGuard {
     }
 }
 
-/// Returns the value of the limit `name` for a seed. For a third of the seeds, this is `value`. For another third, it
-/// is one of the four lowest values. For the others, it has any order of magnitude between `least` and `value`.
+/// Returns the value of the limit `name` for a seed. For a third of the seeds, this is `value`, the value in release
+/// builds. For another third, it is at most `least + 3`. For the rest, it is between `least` and `value`: `least` plus
+/// a random number below a random power of two, so that small values are frequent too.
 fn random_limit(seed: u64, name: &str, value: u64, least: u64) -> u64 {
     // Hash the name with FNV-1a, and mix it with the seed by the finalizer of SplitMix64. So the
     // seed changes each limit independently.

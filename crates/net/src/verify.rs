@@ -1,8 +1,8 @@
 //! Verifies the certificates of clients and servers for rustls.
 //!
-//! `chain.rs` and `names.rs` implement the checks. The error determines the alert that the other side receives
-//! (`go_errors.rs` has the texts). The errors are chosen so that the alert is the same as from Go, because members
-//! of etcd log it.
+//! `chain.rs` and `names.rs` implement the checks. rustls derives the TLS alert for the other side from the returned
+//! error (`go_errors.rs` has the texts). The errors are chosen so that the alert is the one that Go would send, because
+//! members that run etcd log the alert.
 
 use crate::TlsOptions;
 use crate::certificate::{Certificate, Purpose};
@@ -35,7 +35,7 @@ pub(crate) struct Verifier {
     skips_server_verification: bool,
 }
 
-/// The permitted names. A certificate must contain at least one of them.
+/// The names that the other side may have. Unless this is `All`, its certificate must match one of them.
 #[derive(Debug)]
 enum Allowed {
     All,
@@ -70,6 +70,8 @@ impl Verifier {
         Ok(Verifier { roots, hints, algorithms, allowed, skips_server_verification })
     }
 
+    /// Verifies a certificate. `presented` has the leaf and the intermediate certificates. `host` is the name for which
+    /// a server's certificate must be valid; `None` skips this check, as for clients.
     fn verify(
         &self,
         presented: (&CertificateDer<'_>, &[CertificateDer<'_>]),
@@ -103,8 +105,8 @@ impl Verifier {
         if allowed { Ok(()) } else { Err(CertificateError::NotValidForName.into()) }
     }
 
-    /// Verifies the signature of a handshake with TLS 1.2. The function of rustls rejects X.509 certificates of
-    /// version 1.
+    /// Verifies the signature of a handshake with TLS 1.2. This replaces `verify_tls12_signature` of rustls, which
+    /// rejects X.509 certificates of version 1.
     fn signature_12(
         &self,
         message: &[u8],
@@ -138,8 +140,9 @@ impl Verifier {
     }
 }
 
-/// Returns true if these certificates are accepted from a client or from a server, with `authority` as the only root.
-/// `now` is in seconds since 1970. Tests use this function to verify certificates without a connection.
+/// Returns true if the chain `presented` (DER, leaf first) is accepted from a client or from a server, with `authority`
+/// as the only root. Host names are not checked. `now` is in seconds since 1970. Tests use this function to verify
+/// certificates without a connection.
 #[doc(hidden)]
 #[must_use]
 pub fn is_accepted(authority: &[u8], presented: &[&[u8]], now: u64) -> bool {

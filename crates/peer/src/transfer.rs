@@ -14,6 +14,7 @@ pub(crate) struct Transfer {
     began: Instant,
     /// Creates the event for the end of the transfer, from its duration and whether it succeeded.
     end_event: fn(Duration, bool) -> Traffic,
+    /// Whether the transfer has succeeded; false until `finish` is called.
     good: bool,
 }
 
@@ -38,7 +39,7 @@ impl Transfer {
         Self { raft: Arc::clone(raft), peer, began: Instant::now(), end_event, good: false }
     }
 
-    /// Reports the end of the transfer. `good` is true if it succeeded.
+    /// Reports the end of the transfer, by dropping `self`. `good` is true if the transfer succeeded.
     pub(crate) fn finish(mut self, good: bool) {
         self.good = good;
     }

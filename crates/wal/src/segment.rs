@@ -67,7 +67,8 @@ pub(crate) fn sources<'a>(dir: &Path, segments: &'a [Segment]) -> Vec<Source<'a>
     segments.iter().map(source).collect()
 }
 
-/// Returns the segments in a directory in ascending order, or none if the directory does not exist.
+/// Returns the names of the segments in a directory in ascending order. The list is empty if the directory does not
+/// exist.
 pub(crate) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
     let names = match fs.read_dir(dir) {
         Ok(names) => names,
@@ -79,7 +80,7 @@ pub(crate) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
     Ok(names)
 }
 
-/// Returns all segments. Fails if there is a gap between them.
+/// Returns the names of all segments. Fails if there is no segment, or if a sequence number between two is missing.
 pub(crate) fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
     let names = list(fs, dir)?;
     if names.is_empty() {
@@ -89,7 +90,7 @@ pub(crate) fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
 }
 
 /// Returns the segments that contain the entries after `index`: the last one that starts at or before `index`, and all
-/// later ones.
+/// later ones. Fails if no segment starts that early, or if a sequence number after that segment is missing.
 pub(crate) fn from_index(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Vec<Name>> {
     let mut names = list(fs, dir)?;
     let first = names.iter().rposition(|name| name.index <= index);

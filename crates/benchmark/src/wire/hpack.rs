@@ -1,8 +1,8 @@
 //! Encodes and decodes header blocks (RFC 7541), as far as a gRPC client needs it.
 //!
-//! [`Encoder`] writes the seven headers of a request. The first request adds them to the table of the server, so that
-//! the header block of later requests has seven bytes, as with other clients. [`Decoder`] maintains the table of the
-//! client, and returns only the three headers that are needed.
+//! [`Encoder`] writes the seven headers of a request. Two are in the static table, and the first request adds the other
+//! five to the server's dynamic table. So the header block of later requests has seven bytes, as with other clients.
+//! [`Decoder`] maintains the client's dynamic table, and returns only the three headers in [`Head`].
 
 use super::huffman;
 use std::collections::VecDeque;
@@ -22,7 +22,8 @@ pub(crate) struct Head {
 #[derive(Debug)]
 pub(crate) struct Encoder {
     authority: String,
-    /// The headers in the server's table, oldest first, by their numbers (see [`Encoder::block`]).
+    /// The headers in the server's table, oldest first, by their numbers (see [`Encoder::header`]). The encoder assumes
+    /// that the server never evicts them, because the few headers fit into a table of the default size.
     indexed: Vec<usize>,
     /// Whether headers are added to the server's table.
     uses_table: bool,
@@ -35,7 +36,8 @@ impl Encoder {
         Self { authority, indexed: Vec::new(), uses_table: true, sends_table_size: false }
     }
 
-    /// Sets the size of the server's table. Below the default size, the table is not used any more.
+    /// Handles the table size that the server announces in its settings. If it is below the default size, the encoder
+    /// stops using the table for the rest of the connection.
     pub(crate) fn set_table_size(&mut self, bytes: u32) {
         if bytes < TABLE_BYTES && self.uses_table {
             self.uses_table = false;
@@ -44,10 +46,11 @@ impl Encoder {
         }
     }
 
-    /// Appends the header block of a request. `number` identifies the path, and starts at 0.
+    /// Appends the header block of a request. `number` identifies `path`: the caller always passes the same number for
+    /// the same path, and different numbers for different paths.
     pub(crate) fn block(&mut self, number: usize, path: &str, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.sends_table_size) {
-            // The table size 0.
+            // A dynamic table size update to 0 (section 6.3).
             out.push(0x20);
         }
         // `:method: POST` and `:scheme: http` from the static table.
@@ -69,7 +72,8 @@ impl Encoder {
             out.push(0x80 | seven_bits(STATIC_ENTRIES + 1 + age));
             return;
         }
-        // The index has 6 bits if the header is added to the table, and otherwise 4.
+        // A literal (section 6.2). The index of the name has a prefix of 6 bits if the header is added to the table.
+        // Otherwise, the prefix has 4 bits, and an index from 15 on needs a second byte.
         if self.uses_table {
             out.push(0x40 | index);
             self.indexed.push(header);
@@ -85,7 +89,8 @@ impl Encoder {
     }
 }
 
-/// Constant headers: the index of the name in the static table, the name if it has no index, and the value.
+/// Constant headers: the index of the name in the static table (31 is `content-type`, 58 is `user-agent`, 0 is none),
+/// the name if it has no index, and the value.
 const FIXED: [(u8, &str, &str); 3] = [
     (31, "", "application/grpc"),
     (58, "", concat!("quorate-benchmark/", env!("CARGO_PKG_VERSION"))),
@@ -113,7 +118,7 @@ pub(crate) struct Decoder {
     table: VecDeque<Field>,
     /// The sum of the sizes of the entries.
     bytes: usize,
-    /// The maximum of `bytes`, if the server has changed it.
+    /// The maximum of `bytes` that the server has set; `None` for the default, `TABLE_BYTES`.
     limit: Option<usize>,
 }
 
@@ -126,7 +131,7 @@ struct Field {
     name: Name,
     name_bytes: usize,
     value_bytes: usize,
-    /// Only stored for names that are needed.
+    /// Empty if `name` is `Name::Other`, because only the length of such a value is needed.
     value: Box<[u8]>,
 }
 
@@ -144,6 +149,8 @@ impl Decoder {
         let mut head = Head::default();
         let mut rest = block;
         while let Some(&first) = rest.first() {
+            // The first bits select the representation (section 6): 1 is an indexed field, 01 a literal that is added
+            // to the table, 001 an update of the table size, and 000 a literal that is not added.
             if first & 0x80 != 0 {
                 let index = integer(&mut rest, 7)?;
                 self.indexed(index, &mut head)?;
@@ -265,6 +272,7 @@ fn integer(rest: &mut &[u8], bits: u32) -> Result<usize, Malformed> {
     Ok(value)
 }
 
+/// Decodes a string literal, with or without Huffman coding.
 fn text(rest: &mut &[u8]) -> Result<Vec<u8>, Malformed> {
     let is_huffman = rest.first().is_some_and(|first| first & 0x80 != 0);
     let length = integer(rest, 7)?;
@@ -280,9 +288,9 @@ fn text(rest: &mut &[u8]) -> Result<Vec<u8>, Malformed> {
 /// The default size of the tables of the client and of the server.
 const TABLE_BYTES: u32 = 4096;
 
-/// RFC 7541, appendix A.
+/// The number of entries in the static table (RFC 7541, appendix A).
 const STATIC_ENTRIES: usize = 61;
-/// The values of entries 8 to 14.
+/// The values of the static entries 8 to 14, whose name is `:status`.
 const STATIC_STATUS: [u32; 7] = [200, 204, 206, 304, 400, 404, 500];
 /// The length of each name, starting with entry 1.
 const STATIC_NAME_BYTES: [u8; STATIC_ENTRIES] = [
@@ -331,6 +339,7 @@ mod tests {
         block.extend(b"grpc-message\x04a%20");
         let head = Head { http: None, grpc: Some(0), message: "a%20".into() };
         assert_eq!(decoder.block(&block), Ok(head.clone()));
+        // 0x80 plus an index. The two new entries have the indexes 63 and 62. The indexes 64 and 0 do not exist.
         assert_eq!(decoder.block(&[0xbf, 0xbe]), Ok(head));
         assert!(decoder.block(&[0xc0]).is_err());
         assert!(decoder.block(&[0x80]).is_err());

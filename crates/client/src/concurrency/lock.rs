@@ -1,4 +1,5 @@
-//! Locks: the owner of the oldest key with the prefix `<name>/` holds the lock.
+//! Locks. Each client that wants a lock creates a key with the prefix `<name>/`, attached to its lease. These keys form
+//! a queue (`queue.rs`), and the owner of the oldest key holds the lock.
 
 use super::queue::{self, CancelReason, QueueEntry, enter, get, wait};
 use super::session::EntryGuard;
@@ -12,7 +13,7 @@ use std::pin::pin;
 /// Waits for a lock. If the lease has a key in the queue already, this key is used. Returns the entry in the queue, and
 /// the header of the last response.
 ///
-/// `canceled` completes when the caller stops waiting. Its key is then deleted.
+/// `canceled` completes when the caller stops waiting. The caller's key is then deleted.
 ///
 /// # Errors
 /// [`Error::SessionExpired`], [`Error::Gone`], [`Error::LostWatch`], and the errors of the store.
@@ -29,7 +30,8 @@ pub async fn lock<S: Store>(
     wait_or_leave(store, prefix, entered.entry, canceled).await
 }
 
-/// Waits until the key of `entry` is the oldest one with a prefix. Deletes it after an error.
+/// Waits until the key of `entry` is the oldest one with `prefix`. After an error, deletes the key, except after
+/// [`Error::SessionExpired`], which means that the key no longer exists.
 pub(super) async fn wait_or_leave<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -64,7 +66,7 @@ async fn wait_until_first<S: Store>(
 
 impl Session {
     /// Waits for the lock with this name. Dropping the future ends the wait. The lock excludes only other sessions: a
-    /// second call with the same session returns the same lock.
+    /// second call with the same session also succeeds, and releasing either result releases the lock for both.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.
@@ -77,7 +79,7 @@ impl Session {
         waiting.await.map(Lock)
     }
 
-    /// Returns the lock with this name, or `None` if another session holds it.
+    /// Returns the lock with this name, or `None` if another session holds it. Does not wait for the holder.
     ///
     /// # Errors
     /// The errors of the store.
@@ -91,7 +93,7 @@ impl Session {
             session.leave(&entered.entry).await;
             Ok(None)
         });
-        // `RetryingStore` repeats requests without a time limit, but this call must return soon.
+        // The session's store retries requests without a time limit, so apply the timeout of the client here.
         let guard = self.client().caller().with_timeout(async { Ok(attempt.await) }).await??;
         Ok(guard.map(Lock))
     }
@@ -108,7 +110,8 @@ impl Session {
 pub struct Lock(pub(super) EntryGuard);
 
 impl Lock {
-    /// Returns a number that is greater than those of all earlier holders of the lock.
+    /// Returns the revision that created the lock's key. It is greater than the revisions of all earlier holders of the
+    /// lock, so it can serve as a fencing token.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.0.entry().revision
@@ -133,7 +136,7 @@ impl Lock {
         self.held_condition()
     }
 
-    /// Waits until the lease is lost, or may be lost. Stop any work that needs the lock.
+    /// Waits until the session's lease is lost, or may be lost. The caller must then stop any work that needs the lock.
     pub async fn lost(&self) -> crate::Error {
         self.0.session().lost().await
     }

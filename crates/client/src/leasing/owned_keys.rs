@@ -1,5 +1,9 @@
 //! The keys that the client owns, and the cache of their values.
 //!
+//! A client owns a key while it holds the corresponding "owner key" in the store. Another client that wants to change
+//! the key first requests its release. `mod.rs` describes the protocol. In this file, a "change" is a write by this
+//! client.
+//!
 //! Invariants:
 //! - A value is cached only while no change of its key is in progress. Otherwise, a read could return a value that
 //!   another client has already seen replaced.
@@ -14,11 +18,11 @@ use tokio::time::Instant;
 
 limits::limit! {
     /// Time for which this client does not become the owner of a key again after another client has requested the key.
-    /// It is the value of etcd's clients. Without it, two clients would take a key from each other all the time.
+    /// The value is that of etcd's clients. Without the pause, two clients would keep taking a key from each other.
     pub(super) const RELEASED_KEY_PAUSE: Duration = Duration::from_secs(2), least Duration::from_millis(1);
 
-    /// Released keys that a client remembers before it removes those whose pause is over, in addition to twice the number
-    /// that remained after the last removal. A removal therefore costs constant time per release on average.
+    /// `OwnedKeys::released` is cleaned up when its length exceeds twice its length after the previous cleanup, plus
+    /// this number. So the cleanups cost constant time per release on average.
     const RELEASED_KEYS_SPARE: usize = 16, least 1;
 }
 
@@ -37,7 +41,9 @@ struct Entry {
     /// The revision that created the owner key; 0 if this client does not own the key.
     owner_revision: i64,
     value: Option<Value>,
-    /// The number of the latest change or release of the key. Responses to reads that started before are obsolete.
+    /// The value of `OwnedKeys::last_generation` when a change of the key last started or ended, or the key was
+    /// released; 0 if none of this has happened. The response to a read is obsolete if this differs from its value at
+    /// the start of the read.
     generation: u64,
     /// Number of active reads.
     active_reads: usize,
@@ -48,7 +54,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(super) struct OwnedKeys {
     entries: HashMap<Bytes, Entry>,
-    /// The number of the latest change or release of any key.
+    /// A counter that increases at the start and the end of each change, and when a key is released.
     last_generation: u64,
     /// The ranges with a change in progress.
     changing: Vec<KeyRange>,
@@ -65,9 +71,10 @@ pub(super) struct ActiveRead(u64);
 /// A change in progress.
 #[derive(Debug)]
 pub(super) struct ActiveChange {
-    /// The value of the first key before the change, if it was cached.
+    /// The value of the first key of the first range before the change, if it was cached.
     pub(super) previous: Option<Value>,
-    /// The number of this change.
+    /// The generation that the start of this change gave to its keys. A key that has another generation at the end of
+    /// the change was released, or changed concurrently.
     generation: u64,
 }
 
@@ -127,7 +134,8 @@ impl OwnedKeys {
         self.remove_if_unused(key);
     }
 
-    /// Returns true if no task watches for requests of other clients. The caller must then start one.
+    /// Marks the key as watched for release requests of other clients. Returns true if it was not watched before. The
+    /// caller must then start the task that watches it.
     pub(super) fn start_watch(&mut self, key: &Bytes) -> bool {
         let entry = self.entries.entry(key.clone()).or_default();
         !std::mem::replace(&mut entry.is_watched, true)
@@ -202,7 +210,7 @@ impl OwnedKeys {
         }
     }
 
-    /// Discards the cached values of these ranges, and the responses to active reads.
+    /// Discards the cached values of these ranges, and makes the responses to their active reads obsolete.
     fn invalidate(&mut self, ranges: &[KeyRange]) {
         self.last_generation += 1;
         let generation = self.last_generation;
@@ -255,6 +263,7 @@ mod tests {
         let (mut keys, key) = (OwnedKeys::default(), Bytes::from("a"));
         let one = [(key.clone(), Bytes::new())];
         let all = [(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))];
+        // Here and below, 7 is the revision of the owner key. Any positive number means that this client owns the key.
         let read = keys.start_read(&key);
         keys.finish_read(&key, &read, 7, value("1"));
         assert_eq!(cached(&keys).as_deref(), Some(&b"1"[..]));
@@ -325,7 +334,8 @@ mod tests {
             keys.release(&Bytes::from(name.to_owned()), true);
             keys.released.len()
         };
-        // After the first key, the maximum is twice that number plus the spare ones.
+        // The cleanup after "a" keeps one key, so the next one runs above 2 * 1 + 3 keys, at "f". It removes "a" to
+        // "d", whose pause is over by then.
         assert_eq!(["a", "b", "c", "d"].map(&mut release), [1, 2, 3, 4]);
         advance(millis(60_000)).await;
         assert_eq!(["e", "f", "g"].map(&mut release), [5, 2, 3]);

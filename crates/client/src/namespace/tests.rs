@@ -1,4 +1,5 @@
-//! Compares the view of a namespace with a store that has only its keys.
+//! Tests of `Namespace`. The main test sends the same random requests to a namespace in a shared store, and to a
+//! separate store without a prefix, and expects the same responses and events.
 
 use super::*;
 use crate::pb::event::EventType;
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 
 const KEYS: [&[u8]; 5] = [b"\0", b"a", b"ab", b"b", b"\xff"];
 
-/// Selects a key or a range of a request.
+/// Randomly extends a request for one key to a range (a prefix, all later keys, or up to another key), or leaves it.
 macro_rules! select {
     ($request:expr, $random:expr) => {
         match $random.below(5) {
@@ -68,7 +69,8 @@ async fn send(store: &impl Kv, seed: u64) -> String {
     }
 }
 
-/// Puts each of these keys once, and then deletes them or not.
+/// Puts each key, and then deletes all keys in one transaction if `delete` is true, or sets them to "6" otherwise. The
+/// store has the same revision afterwards in both cases, so the responses of two stores can be compared.
 async fn fill(client: &Client, keys: &[Vec<u8>], delete: bool) {
     for key in keys {
         client.put(&**key, "5").await.expect("the server responds");
@@ -80,7 +82,7 @@ async fn fill(client: &Client, keys: &[Vec<u8>], delete: bool) {
     txn.await.expect("the server responds");
 }
 
-/// Returns all events up to the first one of the key `last`.
+/// Returns all events up to the first response with an event for the key "last".
 async fn events(mut watcher: Watcher) -> Vec<crate::pb::Event> {
     let mut all = Vec::new();
     loop {
@@ -98,7 +100,7 @@ async fn a_namespace_behaves_like_a_store_of_its_own() {
         let mut random = Rng::new(seed);
         let prefix = random.pick(&[&b"n/"[..], b"n", b"n\xff", b"\xff\xff"]);
         let [shared, own] = [(); 2].map(|()| connect(&FakeServer::default()));
-        // These keys are outside of the namespace, and two of them are at its limits.
+        // These keys are outside of the namespace. The first and the last one test the boundaries of its key range.
         let others = [prefix.to_vec(), b"a".to_vec(), prefix_end(prefix).to_vec()];
         fill(&shared, &others, false).await;
         fill(&own, &others, true).await;
@@ -123,7 +125,8 @@ async fn a_namespace_behaves_like_a_store_of_its_own() {
     }
 }
 
-/// Such a request could otherwise read the key that is equal to the prefix.
+/// The namespace adds its prefix to each key. So a request with an empty key would otherwise access the key that is
+/// equal to the prefix, which is outside of the namespace.
 #[tokio::test]
 async fn requests_without_a_key_are_rejected_anywhere_in_a_transaction() {
     let server = FakeServer::default();
@@ -139,7 +142,7 @@ async fn requests_without_a_key_are_rejected_anywhere_in_a_transaction() {
         assert!(matches!(error, Error::Refused(EtcdError::EmptyKey)), "{error}");
     }
     assert!(server.requests::<pb::TxnRequest>("Txn").is_empty());
-    // Later versions of the protocol can have other operations, which this client does not know.
+    // Later versions of the protocol can have operations that this client does not know. They are passed on unchanged.
     let responses = vec![pb::ResponseOp::default()];
     let response = pb::TxnResponse { responses, ..pb::TxnResponse::default() };
     server.set_next_outcome("Txn", Outcome::message(&response));

@@ -12,7 +12,8 @@ use std::path::Path;
 /// The socket of `systemd-journald`.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// Sends a line to the journal with this socket.
+/// Sends a line to the journal that listens on `socket`. `caller` is the position in the source code that logged the
+/// line, such as `server/start.rs:9`. Its folder becomes the field `PACKAGE`.
 ///
 /// # Errors
 /// If there is no journal, or if the line is too large for its socket.

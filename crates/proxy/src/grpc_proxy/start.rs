@@ -15,15 +15,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 limits::limit! {
-    /// Shortest time between two pings to a member while calls are active. Members accept one ping every five seconds.
+    /// Default and minimum time between two pings to a member. By default, members accept one ping every five seconds.
     const PROXY_PING_INTERVAL: Duration = Duration::from_secs(10), least Duration::from_secs(6);
 }
 
-/// Time to live in seconds of the lease for the leasing prefix. If a proxy crashes, other clients wait this long until
-/// they can change the keys that it has cached. Compat: the value of etcd's sessions.
+/// Time to live in seconds of the lease with which the proxy owns the keys that it caches
+/// (`--experimental-leasing-prefix`). If the proxy crashes, other clients wait this long until they can change these
+/// keys. Compat: the default of etcd's sessions.
 const LEASING_SECONDS: i64 = 60;
 
-/// The description of flags that have no effect. `start` recognizes them by it, and logs them if they are set.
+/// The help text of flags that have no effect. `run` recognizes such flags by this text, and logs those that are set.
 pub(crate) const NO_EFFECT: &str = "no effect";
 
 /// Runs the command.
@@ -53,8 +54,9 @@ async fn run(call: &mut Call) -> Result<(), Exit> {
     let config = || Config::new(endpoints.iter().cloned());
     let client = connect(config(), &member_options)?;
     let call_client = connect_for_calls(config(), &member_options)?;
-    // All watches of a client share a stream, and members reply to a progress request only if no watch of the stream lags
-    // behind. The registry's watch needs these replies, so it has a client of its own.
+    // All watches of a client share a stream, and members reply to a progress request only if no watch of the stream
+    // lags behind. The proxy needs these replies for the watches of its clients. So the registry's watch gets a client,
+    // and thereby a stream, of its own.
     let registry_client = connect(config(), &member_options)?;
     let keys = key_views(call, client, call_client.clone()).await?;
     let metrics_listener = match metrics_address {
@@ -100,8 +102,8 @@ async fn listen(endpoint: &Endpoint, security: Security) -> Result<Listener, Exi
     Listener::bind(endpoint, SocketOptions::default(), security).await.map_err(failed)
 }
 
-/// Returns the key prefix of the proxies' registry, and the time to live of this proxy's entry in seconds. Returns
-/// `None` if the proxy has no entry.
+/// Returns the key prefix of the registry, and the time to live of this proxy's entry in seconds. The registry is the
+/// list of all proxies, stored as keys in the cluster (`registry.rs`). Returns `None` if this proxy does not register.
 fn registry_flags(call: &Call) -> Result<Option<(String, i64)>, Exit> {
     let (prefix, seconds) = (call.text("resolver-prefix"), call.number("resolver-ttl"));
     if prefix.is_empty() {
@@ -146,14 +148,15 @@ async fn member_addresses(call: &Call, is_secure: bool) -> Result<Vec<Address>, 
     endpoints.iter().map(|text| parse_endpoint(text, is_secure)).collect()
 }
 
-/// Returns the views through which clients access keys.
+/// Returns the layers that the flags put between the proxy's clients and the keys: a namespace, a cache of owned keys
+/// (leasing), and ordered serializable reads.
 async fn key_views(call: &Call, client: Client, call_client: Client) -> Result<KeyViews, Exit> {
     let namespace = call.text("namespace").to_owned();
     let leasing = match call.text("experimental-leasing-prefix") {
         "" => None,
         prefix => {
-            // A change through this view continues after the caller has disconnected. So the view uses `client`, which has
-            // a time limit, and not `call_client`, which has none.
+            // A write through the leasing view continues after the caller has disconnected. So the view uses `client`,
+            // which has a time limit, and not `call_client`, which has none.
             let leasing = Leasing::new(&client, format!("{namespace}{prefix}"), LEASING_SECONDS);
             Some(leasing.await.map_err(|error| Exit::error(error.to_string()))?)
         }
@@ -163,12 +166,12 @@ async fn key_views(call: &Call, client: Client, call_client: Client) -> Result<K
     Ok(KeyViews { client, call_client, namespace, ordered, leasing })
 }
 
-/// Returns the settings of the pings to members. Without an interval, etcd's proxy sends no pings. This proxy sends them
-/// while calls are active, to detect a member whose machine has failed.
+/// Returns the settings of the pings to members. Without `--dial-keepalive-time`, etcd's proxy sends no pings. This
+/// proxy still sends them while calls are active, to detect a member whose machine has failed.
 ///
 /// Compat: as in Go's clients, the minimum interval is ten seconds.
 fn keep_alive(call: &Call) -> KeepAlive {
-    // Compat: 0 means the default of Go's clients.
+    // Compat: a timeout of 0 selects the default of Go's clients, which is 20 seconds.
     let timeout =
         Some(call.duration("dial-keepalive-timeout")).filter(|timeout| !timeout.is_zero());
     KeepAlive {

@@ -10,6 +10,7 @@ use raftpb::{Message, MessageType};
 use tracing::{debug, info, warn};
 
 impl<S: Storage> Raft<S> {
+    /// Advances the leader's timers by one tick.
     pub(super) fn tick_heartbeat(&mut self) {
         self.heartbeat_elapsed += 1;
         self.election_elapsed += 1;
@@ -18,8 +19,8 @@ impl<S: Storage> Raft<S> {
             if self.config.check_quorum {
                 self.check_quorum();
             }
-            // Abort a transfer that takes longer than an election timeout, because proposals are dropped during a
-            // transfer.
+            // Abort a leadership transfer that takes longer than an election timeout, because proposals are dropped
+            // during a transfer.
             self.lead_transferee = None;
         }
         let due = self.heartbeat_elapsed >= self.config.heartbeat_tick;
@@ -51,7 +52,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Processes a message from a member or about a member.
+    /// Processes a message from a member, or a local message about a member: the status of a snapshot, an unreachable
+    /// member, or a request to transfer leadership. In both cases, `message.from()` is the id of that member.
     fn step_about_member(&mut self, message: &Message, kind: MessageType) {
         let from = message.from();
         let Some(member) = self.tracker.progress.get_mut(&from) else {
@@ -73,8 +75,8 @@ impl<S: Storage> Raft<S> {
             MessageType::MsgHeartbeatResp => {
                 member.recent_active = true;
                 member.msg_app_flow_paused = false;
-                // Appends in flight may be lost. The follower rejects the next append if it lacks
-                // earlier entries, even if that append is empty.
+                // Appends in flight may be lost, so send another one, even without entries. If the
+                // follower lacks earlier entries, it rejects that append, and the leader resends them.
                 let behind = member.matched < self.log.last_index();
                 if behind || self.tracker.progress[&from].state == ProgressState::Probe {
                     self.send_append(from);
@@ -90,7 +92,7 @@ impl<S: Storage> Raft<S> {
                 // Wait for the follower's acknowledgement, or for the next heartbeat response.
                 member.msg_app_flow_paused = true;
             }
-            // Appends in flight are probably lost.
+            // The appends in flight are probably lost, so send only one at a time until the member responds.
             MessageType::MsgUnreachable if member.state == ProgressState::Replicate => {
                 member.become_probe();
             }
@@ -106,8 +108,10 @@ impl<S: Storage> Raft<S> {
             id = %Hex(self.id), from = %Hex(from), index = message.index(), hint, hint_term,
             "append rejected"
         );
-        // At the hint, the follower's log has the term `hint_term`, and lower or equal terms before
-        // it. Entries of this log with a higher term cannot match there.
+        // The follower's entry at index `hint` has the term `hint_term`, so its earlier entries have at
+        // most that term. Entries of the leader with a higher term cannot match them. Skip all of
+        // these at once, instead of probing one index per round trip. A `hint_term` of 0 means that
+        // the follower has sent no term.
         let hint = if hint_term > 0 {
             self.log.find_conflict_by_term(hint.min(self.log.last_index()), hint_term).0
         } else {
@@ -141,8 +145,8 @@ impl<S: Storage> Raft<S> {
         }
         match member.state {
             ProgressState::Probe => member.become_replicate(),
-            // The log contains all entries that the follower needs next, whatever happened to the
-            // snapshot.
+            // The leader's log contains all entries that the follower needs next, so replication can
+            // continue whether or not the snapshot has arrived.
             ProgressState::Snapshot if member.matched + 1 >= first_index => {
                 member.become_probe();
                 member.become_replicate();
@@ -155,6 +159,7 @@ impl<S: Storage> Raft<S> {
             self.release_pending_reads();
             self.broadcast_append();
         } else if from != self.id && can_bump_commit {
+            // The commit index has not advanced, but this follower may not know its current value yet.
             self.send_append(from);
         }
         if from != self.id {
@@ -165,6 +170,7 @@ impl<S: Storage> Raft<S> {
         self.finish_transfer(from);
     }
 
+    /// If `from` is the target of a leadership transfer and has all entries, makes it start an election at once.
     fn finish_transfer(&mut self, from: u64) {
         let caught_up = |matched| matched == self.log.last_index();
         if self.lead_transferee == Some(from)

@@ -1,7 +1,7 @@
 //! The in-flight window of one follower: appends that were sent and not yet acknowledged.
 //!
-//! The queue contains the last index and size of each append, oldest first. It grows only when needed, so an idle
-//! follower uses no memory.
+//! The queue contains the last index and size of each append, oldest first. It grows only when needed, so no memory is
+//! reserved for the maximum number of appends.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,7 @@
 //! The service Election, for clients without a library that implements elections.
+//!
+//! Each candidate creates a key with the prefix `<name>/`, attached to its lease. The candidate with the oldest key is
+//! the leader. This is unrelated to the leader of raft.
 
 use super::LeaseStore;
 use super::store::lease_or_new;
@@ -10,7 +13,8 @@ use client::concurrency::{CancelReason, Observer, QueueEntry, Result, steps};
 use futures_util::stream::{self, Stream};
 use std::future::Future;
 
-/// Waits until the lease is the leader. If it already is the leader, proclaims the new value immediately.
+/// Waits until the candidate with the lease of the request is the leader. If the lease already has a key in this
+/// election, the value of that key is replaced first.
 ///
 /// When `canceled` completes, because the client has disconnected, the candidate resigns.
 pub(crate) async fn campaign(
@@ -26,7 +30,7 @@ pub(crate) async fn campaign(
     Ok(CampaignResponse { header, leader: Some(LeaderKey { name, key, rev, lease }) })
 }
 
-/// Changes the value of the leader.
+/// Changes the value of the leader. Fails if the key in the request was deleted.
 pub(crate) async fn proclaim(
     store: &impl LeaseStore,
     request: ProclaimRequest,
@@ -35,7 +39,7 @@ pub(crate) async fn proclaim(
     Ok(ProclaimResponse { header: steps::proclaim(store, &entry, request.value).await? })
 }
 
-/// Resigns as the leader. This succeeds even if the caller is not the leader.
+/// Deletes the leader's key that the request names. This succeeds even if the key no longer exists.
 pub(crate) async fn resign(
     store: &impl LeaseStore,
     request: ResignRequest,
@@ -53,10 +57,10 @@ pub(crate) async fn leader(
     Ok(LeaderResponse { header, kv: Some(kv) })
 }
 
-/// Observes an election: each leader and its values. Intermediate values can be skipped, but never
-/// the latest one.
+/// Returns a stream with a response for each new leader and each new value. Intermediate values can
+/// be skipped, but never the latest one.
 ///
-/// Compat: when the store has failed, the stream ends without an error.
+/// Compat: as in etcd, after an error of the store, the stream ends without an error.
 pub(crate) fn observe(
     store: impl LeaseStore,
     request: LeaderRequest,
@@ -67,8 +71,8 @@ pub(crate) fn observe(
     })
 }
 
-/// Returns the leader in a request, with its lease. Compat: without a lease, a new one is created,
-/// even to resign.
+/// Converts the field `leader` of a request to an entry of the queue of candidates. Compat: as in
+/// etcd, a new lease is granted if the field has none, even for a request to resign.
 async fn leader_entry(store: &impl LeaseStore, leader: Option<LeaderKey>) -> Result<QueueEntry> {
     let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(|| {
         let message = "\"leader\" field must be provided".to_owned();

@@ -1,5 +1,5 @@
-//! The interface of the services to the store, and the conversion of errors. `grpc/direct.rs` implements the interface
-//! with this member.
+//! The interface through which the services Lock and Election access the store, and the conversion of their errors.
+//! `grpc/direct.rs` implements the interface for the store of this member.
 
 use api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, WatchResponse};
 use client::Code;
@@ -19,7 +19,7 @@ pub(crate) trait LeaseStore: Store {
 /// Time to live, in seconds, of the lease that is created for a request without a lease. Nothing renews this lease.
 const SESSION_TTL: i64 = 60;
 
-/// Returns the lease of a request, or a new one for 0.
+/// Returns the lease id `lease` of a request. If it is 0, grants a new lease and returns the id of that lease.
 pub(super) async fn lease_or_new(store: &impl LeaseStore, lease: i64) -> client::Result<i64> {
     if lease != 0 {
         return Ok(lease);
@@ -28,8 +28,8 @@ pub(super) async fn lease_or_new(store: &impl LeaseStore, lease: i64) -> client:
     Ok(store.lease_grant(request).await?.id)
 }
 
-/// Returns a watch response with events, or the error of a response that ends the watch. Returns `None` for all other
-/// responses.
+/// Returns `Ok` for a watch response with events, and `Err` for a response that ends the watch. Returns `None` for all
+/// other responses, such as progress notifications.
 pub(crate) fn events_or_error(response: WatchResponse) -> Option<client::Result<WatchResponse>> {
     if !response.events.is_empty() {
         return Some(Ok(response));
@@ -46,8 +46,9 @@ pub(crate) fn events_or_error(response: WatchResponse) -> Option<client::Result<
     Some(Err(error))
 }
 
-/// Converts an error to the status that the client receives. Compat: etcd implements these services with its own client
-/// library, which replaces the status of a known error by a type without a code. So the client receives the code Unknown.
+/// Converts an error to the status that the client receives. Compat: an error that etcd defines (`Refused`) gets the
+/// code Unknown instead of its usual code. The reason is that etcd implements these services with its own client
+/// library, which converts such an error to a Go type without a gRPC status.
 pub(crate) fn to_status(error: &Error) -> Status {
     let code = match error {
         Error::Gone(CancelReason::Canceled) => Code::Cancelled,

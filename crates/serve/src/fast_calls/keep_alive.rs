@@ -1,8 +1,8 @@
 //! Lease renewals: a stream of lease ids, and a stream of responses in the same order.
 //!
-//! A renewal that does not have to wait gets its response immediately. From the first renewal that
-//! must wait, a task handles the rest of the stream, because responses have the order of the
-//! requests.
+//! If this member is the only voter and authentication is disabled, a renewal usually does not have
+//! to wait, and gets its response immediately. From the first renewal that must wait, a task
+//! handles the rest of the stream, because responses must have the order of the requests.
 
 use super::end_on_event::EndOnEvent;
 use super::request_queue::RequestQueue;
@@ -23,9 +23,12 @@ pub(crate) struct KeepAlive {
     server: Server,
     headers: Headers,
     caller: Caller,
+    /// `None` after `end` has sent the status.
     responder: Option<Responder<CallResponse>>,
-    /// The queue of the task that handles renewals; `None` before the task is started.
+    /// The lease ids for the task that handles renewals; `None` before the task is started, and
+    /// after the client has closed its side of the stream.
     queue: Option<RequestQueue<i64, PauseGuard<CallResponse>>>,
+    /// If the client requires a leader: ends the stream when there has been none for some time.
     _end_without_leader: Option<EndOnEvent>,
 }
 
@@ -54,7 +57,7 @@ impl KeepAlive {
             && !self.server.is_auth_enabled()
             && let Some(responder) = &self.responder
         {
-            // Compat: the header has the revision from before the renewal.
+            // Compat: as in etcd, the header has the revision from before the renewal.
             let header = Some(self.headers.at(self.server.revision()));
             if let Some(ttl) = self.server.try_lease_renew(id) {
                 responder.send(CallResponse::KeepAlive(LeaseKeepAliveResponse { header, id, ttl }));
@@ -65,6 +68,7 @@ impl KeepAlive {
             self.queue = self.start_task();
         }
         if let (Some(queue), Some(responder)) = (&self.queue, &self.responder) {
+            // If many renewals wait, `pause` keeps the flow-control window of the stream closed.
             queue.push(id, || responder.pause());
         }
     }
@@ -124,7 +128,8 @@ mod tests {
         (member, LeaseKeepAliveRequest { id: 1 }.encode_to_vec().into())
     }
 
-    /// Requests can arrive before the client knows that the stream has ended.
+    /// A malformed request ends the stream. Further requests can arrive before the client knows this, and must not
+    /// renew a lease.
     #[tokio::test]
     async fn requests_after_the_end_of_the_stream_are_ignored() {
         let (member, renewal) = member_with_lease().await;
@@ -139,7 +144,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Otherwise, many waiting requests would keep the leases of a client that has crashed.
+    /// The task drops queued renewals once the client has disconnected. Otherwise, they would keep the leases of a
+    /// crashed client alive.
     #[tokio::test]
     async fn a_disconnected_client_renews_no_leases() {
         let (member, renewal) = member_with_lease().await;

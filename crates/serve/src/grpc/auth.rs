@@ -1,4 +1,4 @@
-//! Users, roles and authentication.
+//! The gRPC service Auth: users, roles and logins.
 //!
 //! Requests go through the log, and are evaluated when they are applied, with the same result on
 //! every member. Only the password of a login is checked by one member. For a request that reads
@@ -32,8 +32,9 @@ async fn propose(call: Call<'_>, request: InternalRaftRequest) -> Result<(), Sta
     call.server().propose(request).await.map(drop).map_err(status)
 }
 
-/// Returns the hash that the log contains instead of a password, and removes the password. Members
-/// of etcd 3.4 ignore the hash, so the password stays if the cluster may have such members.
+/// Returns the hash of a password in base64, and clears `password`, so that the log contains only
+/// the hash. If the cluster may have members of etcd 3.4, `password` is kept, because they ignore
+/// the hash.
 async fn take_password_hash(call: Call<'_>, password: &mut String) -> Result<String, Status> {
     let for_older_members = call.server().has_older_members().then(|| password.clone());
     let hash = call.server().hash_password(std::mem::take(password)).await.map_err(status)?;
@@ -76,13 +77,14 @@ header_only! {
         AuthRoleRevokePermissionResponse;
 }
 
-/// Compat: goes through the log, like all requests about users and roles.
+/// Returns whether authentication is enabled, and the auth revision. Compat: as in etcd, the
+/// request goes through the log although it changes nothing, unless a member may run etcd 3.4.
 pub(crate) async fn auth_status(
     call: Call<'_>,
     request: AuthStatusRequest,
 ) -> Result<AuthStatusResponse, Status> {
     if call.server().has_older_members() {
-        // Members of etcd 3.4 panic at this entry.
+        // Members of etcd 3.4 would panic at such an entry, so use a linearizable read instead.
         call.server().identify(&call.caller().credentials).await.map_err(status)?;
         call.server().linearizable().await.map_err(status)?;
     } else {

@@ -63,7 +63,8 @@ impl CallResponse {
     }
 }
 
-/// Tags: a field number with the wire type 2 (with a length) or 0 (varint).
+// Protobuf tags. A tag is `field number << 3 | wire type`, where the wire type is 2 (with a length) or 0 (varint). All
+// these field numbers are below 16, so each tag has one byte.
 const HEADER: u8 = 1 << 3 | 2;
 const RANGE_KVS: u8 = 2 << 3 | 2;
 const RANGE_MORE: u8 = 3 << 3;
@@ -73,6 +74,7 @@ const WATCH_EVENTS: u8 = 11 << 3 | 2;
 const EVENT_TYPE: u8 = 1 << 3;
 const EVENT_KV: u8 = 2 << 3 | 2;
 const EVENT_PREV_KV: u8 = 3 << 3 | 2;
+/// The value of `EventType::Delete`; not a tag.
 const DELETE: u8 = 1;
 
 impl http2::ResponseMessage for CallResponse {
@@ -114,7 +116,7 @@ impl http2::ResponseMessage for CallResponse {
     }
 }
 
-/// Encodes a range response as one piece.
+/// Encodes a range response into one contiguous buffer, which copies the records.
 pub(crate) fn range_bytes(response: EncodedRange) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(range_len(&response));
     put_header(&response.header, &mut bytes);
@@ -127,6 +129,7 @@ pub(crate) fn range_bytes(response: EncodedRange) -> Vec<u8> {
 
 pub(crate) fn range_len(EncodedRange { header, result }: &EncodedRange) -> usize {
     let records_len: usize = result.records.iter().map(|record| field_len(record.len())).sum();
+    // The tag and the value 1.
     let more_len = if result.more { 2 } else { 0 };
     field_len(header.encoded_len()) + records_len + more_len + number_len(result.count)
 }
@@ -175,6 +178,7 @@ pub(crate) fn events_bytes(events: &Arc<WatchEvents>) -> Bytes {
 }
 
 fn event_len(event: &WatchEvent) -> usize {
+    // The tag and the value `DELETE`. A put has the type 0, which is not encoded.
     let type_len = if event.tombstone { 2 } else { 0 };
     let previous_len = event.previous.as_ref().map_or(0, |previous| field_len(previous.len()));
     type_len + field_len(event.record.len()) + previous_len
@@ -197,6 +201,7 @@ fn put_field(tag: u8, bytes: &[u8], out: &mut impl BufMut) {
     out.put_slice(bytes);
 }
 
+/// Returns the length of a varint field including its tag, or 0 for the value 0, which is not encoded.
 fn number_len(number: i64) -> usize {
     if number == 0 { 0 } else { 1 + encoded_len_varint(number.cast_unsigned()) }
 }

@@ -1,5 +1,5 @@
-//! The standard health service of gRPC. Compat: only the whole server, with the name "", is known,
-//! and its status is always SERVING.
+//! The standard health service of gRPC. Compat: as in etcd, the only known service name is the
+//! empty string, which stands for the whole server. Its status is always SERVING.
 
 use crate::grpc::call::Call;
 use api::healthpb::health_check_response::ServingStatus;

@@ -22,8 +22,8 @@ enum Check {
     NonLearner,
 }
 
-/// The checks of `/livez` and `/readyz`. Compat: any order is valid, because etcd runs them in
-/// random order.
+/// The checks of `/livez`; `READY` has those of `/readyz`. Compat: clients cannot depend on the
+/// order, because etcd runs the checks in random order.
 const LIVE: &[Check] = &[Check::SerializableRead];
 const READY: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
@@ -55,7 +55,7 @@ impl Check {
     }
 }
 
-/// Returns the checks of `livez` or `readyz`, and `kind` as a static string for metrics.
+/// Returns `kind` as a static string for metrics, and its checks. `kind` is `livez` or `readyz`.
 fn checks(kind: &str) -> (&'static str, &'static [Check]) {
     if kind == "livez" { ("livez", LIVE) } else { ("readyz", READY) }
 }
@@ -87,8 +87,8 @@ pub(super) async fn run_all(
     run(server, metrics, (kind, &format!("/{kind}")), &checks, query).await
 }
 
-/// Responds to `/livez/NAME` and `/readyz/NAME`: runs one check. Returns `None` if it does not
-/// exist.
+/// Responds to `/livez/NAME` and `/readyz/NAME`: runs one check. Returns `None` if `kind` has no
+/// check with this name.
 pub(super) async fn run_one(
     server: &Server,
     metrics: &Metrics,
@@ -130,7 +130,7 @@ async fn run(
         return error(StatusCode::SERVICE_UNAVAILABLE, &report);
     }
     tracing::debug!(path, reason = report, status_code = 200, "Health check OK");
-    // The parameter `verbose` may have any value.
+    // The response lists the checks only if the query has the parameter `verbose`, with any value.
     let mut text = if values(query, "verbose").is_empty() { String::new() } else { report };
     text += "ok\n";
     let mut response = respond(StatusCode::OK, PLAIN, text);
@@ -170,7 +170,8 @@ pub(super) async fn health(
     }
 }
 
-/// Returns the reason why the member is not healthy, if there is one.
+/// Returns the reason why the member is not healthy, if there is one. `excluded` has the names of
+/// alarms to ignore. If `serializable` is true, the member needs neither a leader nor a quorum.
 async fn unhealthy_reason(
     server: &Server,
     excluded: &[String],
@@ -198,7 +199,7 @@ async fn unhealthy_reason(
     None
 }
 
-/// Reads a key that does not exist.
+/// Checks that the member can serve a read. Reads the empty key, which never exists.
 async fn read(server: &Server, serializable: bool) -> Result<(), String> {
     let query = RangeQuery { limit: 1, keys_only: true, ..RangeQuery::default() };
     let mut timer = ReadTimer::start();
@@ -257,6 +258,7 @@ mod tests {
     #[tokio::test]
     async fn a_member_with_an_unknown_alarm_is_not_healthy() {
         let (member, metrics) = (Member::start().await, Metrics::new(false));
+        // 9 is not a defined alarm type.
         activate(&member, 9).await;
         let unhealthy = unhealthy_reason(&member.server, &[], false).await;
         assert_eq!(unhealthy.as_deref(), Some("ALARM UNKNOWN"));
@@ -285,7 +287,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Kubernetes restarts a member that fails its liveness probe. This does not help a cluster without a quorum.
+    /// `/livez` must succeed without a leader. Kubernetes restarts a member that fails its liveness probe, and a
+    /// restart does not help a cluster without a quorum.
     #[tokio::test]
     async fn without_a_leader_a_member_is_alive_but_not_healthy() {
         let heartbeat_interval = Duration::from_millis(10);

@@ -1,4 +1,5 @@
-//! Counts the fast calls of one connection: those that `fast_calls` handles.
+//! Counts the fast calls of one connection. These are the frequent gRPC calls (keys, watches and
+//! lease renewals), which the module `fast_calls` handles in the connection's task.
 //!
 //! Frequent events are counted in the connection's own counters (`connection_counts.rs`), so that
 //! processors do not compete for the same memory. Rare events are counted in [`RequestMetrics`],
@@ -18,9 +19,10 @@ use std::time::Instant;
 pub(crate) struct ConnectionCounter {
     metrics: Arc<RequestMetrics>,
     counts: Arc<ConnectionCounts>,
-    /// The number of the connection in `metrics`.
+    /// The id under which `counts` is registered in `metrics`.
     number: u64,
-    /// The API version that the client sent with the last call, and its index.
+    /// The API version that the client sent with the last call (`None` if it sent none), and the
+    /// id of that version. The outer `None` means that there was no call yet.
     version: Option<(Option<Box<[u8]>>, VersionId)>,
 }
 
@@ -38,8 +40,8 @@ impl ConnectionCounter {
         Self { metrics, counts, number, version: None }
     }
 
-    /// Returns the index of a client's API version. Most clients send the same version with all
-    /// calls, so this remembers the last one.
+    /// Returns the id of a client's API version. Most clients send the same version with all calls,
+    /// so the last result is cached.
     pub(crate) fn version(&mut self, name: Option<&[u8]>) -> VersionId {
         if let Some((last, version)) = &self.version
             && last.as_deref() == name
@@ -55,7 +57,8 @@ impl ConnectionCounter {
     /// Counts a request by the API version of its client, even if the call does not start.
     pub(crate) fn count_request(&self, method: Method, version: VersionId) {
         if !self.counts.count_request(method, version) {
-            // Clients with different versions share the connection, for example through a proxy.
+            // The connection's counters are only for the version of its first request. Clients with
+            // different versions can share a connection, for example through a proxy.
             self.metrics.count_request(method, version);
         }
     }
@@ -66,7 +69,7 @@ impl ConnectionCounter {
         StartedCall { method, started: self.metrics.measures_duration().then(Instant::now) }
     }
 
-    /// See [`RequestMetrics::span`].
+    /// Starts the tracing span of a call, if the call is sampled. See [`RequestMetrics::span`].
     pub(crate) fn span<'a>(
         &self,
         method: Method,
@@ -81,7 +84,7 @@ impl ConnectionCounter {
         self.counts.received(method, 1, bytes as u64);
     }
 
-    /// Counts the end of a client's stream. Compat: it counts as a message.
+    /// Counts the end of a client's stream. Compat: as in etcd, the end counts as a received message.
     pub(crate) fn received_all(&self, method: Method) {
         self.counts.received(method, 1, 0);
     }
@@ -113,6 +116,7 @@ mod tests {
 
     #[test]
     fn the_duration_of_each_call_is_measured_on_request() {
+        // `true`: measure the duration of every call.
         let metrics = Arc::new(RequestMetrics::new(true));
         let counter = ConnectionCounter::new(Arc::clone(&metrics));
         for code in [Code::Ok, Code::Ok, Code::Unavailable] {

@@ -1,4 +1,5 @@
-//! Counts a call that is not a fast call, for `grpc/service.rs`. It also logs the call if it is slow.
+//! Counts a call that `grpc/service.rs` executes, and logs it if it is slow. The frequent gRPC calls that the module
+//! `fast_calls` handles ("fast calls") are counted by `connection_counter.rs` instead.
 
 use super::requests::RequestMetrics;
 use crate::budget::Connection;
@@ -10,7 +11,7 @@ use http::{HeaderMap, HeaderValue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// An open call. If it is dropped before its end, because the client does not wait for it, it counts as cancelled.
+/// An open call. If it is dropped before `finish`, because the client stopped waiting, it counts as cancelled.
 #[derive(Debug)]
 pub(crate) struct CountedCall {
     metrics: Arc<RequestMetrics>,
@@ -62,8 +63,9 @@ impl CountedCall {
         if let Some(span) = self.span.take() {
             span.end(code);
         }
-        // The unary fast calls are requests for keys. `grpc` logs the slow ones with more details, where it executes
-        // them. The client chooses the duration of `UsageActivity`.
+        // The first `FAST_METHODS` methods get here too, for example from the JSON gateway. The unary ones are requests
+        // for keys, which the module `grpc` already logs with more details if they are slow. `UsageActivity` is slow on
+        // purpose: it measures the load for a period that the client chooses.
         let is_excluded =
             self.method.index() < FAST_METHODS || self.method == Method::UsageActivity;
         if let Some(started) = self.started.filter(|_| self.method.is_unary() && !is_excluded) {
@@ -125,12 +127,15 @@ mod tests {
         {
             let lines = member.grpc.metrics.lines(&[&format!("{prefix}{label}")]);
             assert!(lines.iter().all(|line| line.ends_with(" 1")), "{lines:?}");
+            // Only the metric `handled` has the label `grpc_code`. A prefix with the wrong labels matches no line.
             let has_code = label.contains("grpc_code");
             assert_eq!(lines.len(), usize::from(has_code == prefix.contains("handled")));
         }
         member.server.stop().await;
     }
 
+    /// With a threshold of zero, every request is slow. The module `grpc` logs the range, so `CountedCall` must not log
+    /// it again. Only `CountedCall` logs the member list.
     #[tokio::test]
     async fn a_slow_request_is_logged_once() {
         let config = Config { warning_request: Duration::ZERO, ..Config::default() };

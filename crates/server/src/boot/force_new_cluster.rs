@@ -1,15 +1,16 @@
 //! `--force-new-cluster`: a member whose cluster has permanently lost its quorum continues alone, with all entries that
 //! it knows to be committed.
 //!
-//! Entries that remove all other members are appended to the log and marked as committed. The member applies them like
-//! other entries, so that the store, snapshots and raft agree. They have a new term, and replace entries that are not
-//! known to be committed, which the other members may or may not have.
+//! This module appends entries that remove all other members to the log, and marks them as committed. The member
+//! applies them like other entries, so that the store, snapshots and raft agree. The new entries have a new term. They
+//! replace the entries that are not known to be committed, which the other members may or may not have.
 //!
 //! This is not safe while other members run: they have the same cluster id, and may have acknowledged entries that this
 //! member never received.
 //!
 //! Source: etcd `server/etcdserver/bootstrap.go: bootstrapWALFromSnapshot`. Compat: in etcd, a learner that is listed
-//! in a snapshot remains a member, and a learner that is started with this flag gets no vote.
+//! in a snapshot remains a member, and a learner that is started with this flag does not become a voter. Quorate
+//! removes the former and promotes the latter.
 
 use crate::{Config, Fatal};
 use apply::StateMachine;
@@ -32,6 +33,7 @@ pub(crate) fn remove_others(
     id: u64,
 ) -> Result<bool, Fatal> {
     let hard_state = contents.hard_state;
+    // Applied entries are committed, even if the saved commit index is lower.
     let commit = hard_state.commit().max(machine.consistent_index()).min(wal.last_index());
     let members = members_at(machine, &contents.entries, commit);
     let Some(is_learner) = members.get(&id) else {
@@ -80,8 +82,9 @@ pub(crate) fn remove_others(
     Ok(true)
 }
 
-/// Returns the members after all entries up to `commit` are applied, and whether each is a learner. The result can
-/// contain members whose addition was rejected; their removal has no effect.
+/// Returns the members after all entries up to `commit` are applied, and whether each is a learner. This function does
+/// not validate the changes, so the result can contain a member whose addition will be rejected when it is applied. An
+/// entry that removes such a member has no effect.
 fn members_at(machine: &StateMachine, entries: &[Entry], commit: u64) -> BTreeMap<u64, bool> {
     let stored = machine.cluster().members().map(|member| (member.id, member.is_learner));
     let mut members: BTreeMap<u64, bool> = stored.collect();
@@ -134,7 +137,7 @@ mod tests {
             (AddLearner, 3),
             (Add, 3),
             (AddLearner, 4),
-            // A repeated addition does not end the promotion.
+            // Member 3 was promoted above. Adding it as a learner again does not demote it.
             (AddLearner, 3),
             (Remove, 2),
             (Update, 4),
@@ -154,7 +157,8 @@ mod tests {
             })
             .collect();
         single.member.with_machine(|machine| {
-            // The first entry is applied, and the last one is not committed.
+            // The entry at `applied` would remove this member, but counts as already applied. The invalid entry and the
+            // eight changes follow. So `applied + 8` excludes only the last change, which removes this member.
             let members = members_at(machine, &entries, applied + 8);
             assert_eq!(members, BTreeMap::from([(own, false), (3, false), (4, true)]));
             let members = members_at(machine, &entries, applied + 9);
@@ -176,12 +180,13 @@ mod tests {
         let removed = format_id(other.id);
         single.member.change(&Change::Add(other), Box::new(drop));
         single.settle();
-        // The other member does not accept these entries.
+        // The added member never runs, so these two entries are not committed.
         let lost = [(); 2].map(|()| single.submit(put("lost", "value")));
         single.settle();
         assert!(lost.iter().all(|lost| lost.try_recv().is_err()), "there is no quorum");
         drop(single);
         let logs = Logs::record("quorate_server");
+        // The first start removes the other member. Later starts, with or without the flag, keep all data.
         for (number, force_new_cluster) in [true, true, false].into_iter().enumerate() {
             let mut single = start(force_new_cluster);
             assert!(single.member.raft().leads);

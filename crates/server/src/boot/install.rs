@@ -4,11 +4,17 @@
 //! <snap-dir>/<index>.snap.db    the received database, durable before raft receives the snapshot's message
 //! <member>/store.new/           the new store, filled from the database and synced
 //! <member>/store/               the old store until the renames, then the new one
+//! <member>/store.old/           the old store, from the first rename until it is removed
 //! ```
-//! Order of durable steps: the database; the `.snap` file and its record in the log; the new store; the renames; the
-//! removal of the database. The peer transport does the first step, the log stage the second, and the apply stage the
-//! others. After a crash at any point, the next start finds the database, and a store that lags behind the log's
-//! snapshot. It then repeats the remaining steps ([`complete_replacement`]).
+//! The steps become durable in this order:
+//!
+//! 1. The peer transport saves the database.
+//! 2. The log stage writes the `.snap` file, and the snapshot's record in the log.
+//! 3. The apply stage fills `store.new`, renames `store` to `store.old` and `store.new` to `store`, and removes the
+//!    database.
+//!
+//! After a crash between step 2 and the last rename, the next start finds the database, and a store that lags behind
+//! the log's snapshot. The member then repeats step 3 ([`complete_replacement`]).
 
 use crate::Fatal;
 use crate::boot::dirs::Dirs;
@@ -23,7 +29,7 @@ use std::time::Instant;
 use vfs::{File, Fs, OpenMode};
 use wal::snap::Snapshotter;
 
-/// Receives the database of the snapshot at `index`. Deletes it again if it is invalid.
+/// Saves the database of the snapshot at `index`, which is read from `from`. Deletes the file if it is invalid.
 pub(crate) fn receive_database(
     metrics: &Metrics,
     dirs: &Dirs,
@@ -41,7 +47,7 @@ pub(crate) fn receive_database(
         snapshotter.release_snap_dbs(index)?;
     }
     if checked.is_err() {
-        // Otherwise, the next database with this index would count as already received.
+        // `save_db_from` keeps an existing file, so an invalid file would block a valid database with the same index.
         dirs.fs.remove(&path).map_err(Fatal::disk(&path))?;
     }
     checked
@@ -92,8 +98,11 @@ pub(crate) fn remove_databases(snapshotter: &Snapshotter, index: u64) {
     }
 }
 
-/// Completes a replacement that a crash interrupted: if the store is behind the snapshot with which the log starts, it
-/// is replaced with the database of that snapshot. `index` and `term` are those of the snapshot.
+/// Completes a replacement that a crash interrupted, and returns the store to use. `index` and `term` are those of the
+/// snapshot with which the log starts.
+///
+/// If the store `opened` includes that snapshot, only leftover files are removed. Otherwise, the store is replaced with
+/// the database of the snapshot. If that database does not exist, `opened` is returned unchanged.
 pub(crate) fn complete_replacement(
     dirs: &Dirs,
     snapshotter: &Snapshotter,
@@ -163,7 +172,7 @@ mod tests {
         let single = SingleMember::start(crate::Config::default());
         let (mut image, mut damaged) = (single.member.with_machine(|its| its.image()), Vec::new());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut damaged).unwrap();
-        // The two pages that describe the database are intact.
+        // Keep the two meta pages, so that the database can be opened and only its check fails.
         damaged[2 * 4096..].fill(0);
         for bytes in [&b"no database"[..], &[0; 16384], &damaged] {
             let error = receive_database(&Metrics::default(), &dirs, &mut &*bytes, 7).unwrap_err();

@@ -2,12 +2,12 @@
 //!
 //! The leader hashes the changes since its last comparison, or only the newest ones if there are many, and requests the
 //! same hash from the other members. So it detects within a minute that members have applied the log differently. This
-//! costs some thousand reads per minute, which do not delay the apply stage. The other comparisons hash all keys, which
-//! requires a scan of the whole store, and are disabled by default. Differences are logged and counted, but never raise
-//! an alarm.
+//! costs up to 10,000 reads per minute, which do not delay the apply stage. In contrast, etcd's corruption checks (also
+//! in `corruption/`) hash all keys, which requires a scan of the whole store, and are disabled by default. A difference
+//! that this module finds is logged and counted, but never raises an alarm.
 //!
-//! Members that run etcd do not support this request, and are skipped. So are members that lag behind or have compacted
-//! further, until the next comparison.
+//! Members that run etcd do not support this request, and are skipped. A member that has not yet applied the revisions,
+//! or has already compacted them, is skipped too. These revisions are not compared again later.
 
 use crate::Server;
 use crate::join_few::join_few;
@@ -23,8 +23,8 @@ limits::limit! {
     const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60), least Duration::from_millis(1);
     /// Time that other members have to apply a revision before the leader requests its hash.
     const HISTORY_CHECK_DELAY: Duration = Duration::from_secs(1), least Duration::from_millis(1);
-    /// Maximum number of changes that the members hash and compare at once. A minute with more writes is compared in
-    /// part, because each change costs a read.
+    /// Maximum number of changes that the members hash in one comparison, because each change costs a read. If there
+    /// were more changes since the previous comparison, some of them are not compared.
     pub(crate) const HISTORY_CHANGES_MAX: usize = 10_000, least 1;
     /// Maximum size in bytes of a member's reply with the hash of its latest changes. It contains two numbers or an
     /// error text.
@@ -70,6 +70,8 @@ async fn compare_latest(server: &Server, history: &mut History) {
     }
 }
 
+/// Requests the hash of the changes in the revisions `from..=to` from the member `id`, and returns it with `id`.
+/// Returns `None` after any error.
 async fn request_hash(server: &Server, id: u64, from: i64, to: i64) -> Option<(u64, PastHash)> {
     let request = PeerRequest::get(
         &Path::History(format!("{from}-{to}")).to_string(),
@@ -91,7 +93,7 @@ struct History {
 
 impl History {
     /// Returns the first revision of the next comparison, or `None` if there are no new changes. `to` is the last
-    /// revision to compare, and `compacted` the compact revision.
+    /// revision to compare, and `compacted` the compact revision, or -1 if there was no compaction.
     fn next(&self, to: i64, compacted: i64) -> Option<i64> {
         let newest = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
         // Revision 1 contains no changes.

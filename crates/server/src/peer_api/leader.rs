@@ -1,4 +1,5 @@
-//! Responses to requests that other members send to the leader: renewals and times of leases, and promotions.
+//! Responses to requests that other members send to the leader: to renew leases, to read the time to live of a lease,
+//! to promote a learner, and to admit a member without data.
 
 use super::bodies::JSON;
 use crate::{Error, NOT_A_LEARNER, RenewBatchRequest, RenewBatchResponse, Server};
@@ -14,8 +15,8 @@ use peer::{ResponseBody, http_error, http_response, method_not_allowed};
 use prost::Message;
 
 limits::limit! {
-    /// Maximum size in bytes of a request that another member sends to the leader. Renewals of many leases need 8 bytes
-    /// for each.
+    /// Maximum size in bytes of a request that another member sends to the leader. A batch of renewals needs 8 bytes
+    /// per lease.
     pub(super) const LEADER_REQUEST_BYTES_MAX: usize = 64 << 10, least 64;
 }
 
@@ -49,7 +50,7 @@ pub(super) async fn renew_many(
     }
 }
 
-/// Returns the times of a lease.
+/// Returns the remaining and the granted time to live of a lease, and its keys if they are requested.
 pub(super) async fn lease_times(
     server: &Server,
     request: Request<Incoming>,
@@ -78,7 +79,7 @@ pub(super) async fn lease_times(
     }
 }
 
-/// Promotes a learner. Compat: the id is decimal, unlike in all other places.
+/// Promotes a learner. Compat: as in etcd, the id in the path is decimal, and not hexadecimal as usual.
 pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Response<ResponseBody> {
     if method != Method::POST {
         return method_not_allowed("POST");
@@ -111,7 +112,9 @@ pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Respo
     }
 }
 
-/// Admits a member without data. Only members that run Quorate send this request (`boot/auto_join/admission.rs`).
+/// Admits a member without data to the cluster, and returns all members. If this member is not the leader, the status
+/// is 421, and the body has the id of the leader if it is known. Only members that run Quorate send this request
+/// (`boot/auto_join/admission.rs`).
 pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
     let body = match read_body(request).await {
         Ok(body) => body,
@@ -144,7 +147,7 @@ async fn read_message<M: Message + Default>(
 /// Reads the body of a POST request.
 async fn read_body(request: Request<Incoming>) -> Result<Bytes, Response<ResponseBody>> {
     if request.method() != Method::POST {
-        // Compat: without the header that lists the allowed methods.
+        // Compat: as in etcd, this response has no `Allow` header.
         return Err(http_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed"));
     }
     let collected =

@@ -2,8 +2,8 @@
 //! versions, hashes of the keys and the state of a downgrade, and forward requests of clients to the leader.
 //!
 //! This module defines the requests for both sides, so that they always match: [`Path`] has the paths, and `bodies.rs`
-//! writes and reads the JSON bodies. `responses.rs` and `leader.rs` respond. The requests are sent by `join.rs`,
-//! `auto_join/`, `versions.rs`, `forward.rs`, `renewals.rs` and `corruption/`.
+//! writes and reads the JSON bodies. `responses.rs` and `leader.rs` respond. The requests are sent by `boot/join.rs`,
+//! `boot/auto_join/`, `requests/{versions,forward,renewals}.rs` and `corruption/`.
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/peer.go`, `server/etcdserver/corrupt.go`,
 //! `server/lease/leasehttp/http.go`.
@@ -23,13 +23,16 @@ use std::fmt;
 /// The path for renewals of many leases at once. Only leaders that run Quorate support it.
 pub const RENEWALS_PATH: &str = "/quorate/leases";
 
-/// The path for the hash of changes, followed by two revisions: `2-9`. Only members that run Quorate support it.
+/// The prefix of the path for the hash of the changes in a range of revisions. The first and the last revision follow,
+/// as in `/quorate/history/2-9`. Only members that run Quorate support it.
 pub const HISTORY_PATH: &str = "/quorate/history/";
 
-/// The path for the admission of a member without data. Only leaders that run Quorate support it.
+/// The path on which a member without data requests to join the cluster (`--initial-cluster-state auto`). Only leaders
+/// that run Quorate support it.
 const JOIN_PATH: &str = "/quorate/join";
 
-/// The path for the cluster that a member without data would create. Only such members support it.
+/// The path on which a member without data reports the id of the cluster that it would create. Only members that run
+/// Quorate and have no data yet support it.
 const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
 const PROMOTE: &str = "/members/promote/";
@@ -47,13 +50,14 @@ pub(crate) enum Path {
     DowngradeEnabled,
     /// Renews a lease.
     Renew,
-    /// Returns the times of a lease.
+    /// Returns the remaining and the granted time to live of a lease.
     LeaseTimes,
-    /// Promotes the learner with this id. Compat: the id is decimal, unlike in all other places.
+    /// Promotes the learner with this id. Compat: as in etcd, the id is decimal here, and not hexadecimal as usual.
     Promote(String),
-    /// Renews many leases. Only members that run Quorate support this request and [`Path::History`].
+    /// Renews many leases. Only members that run Quorate support this request.
     RenewMany,
-    /// The hash of the changes between two revisions.
+    /// The hash of the changes in a range of revisions, such as `2-9`. Only members that run Quorate support this
+    /// request.
     History(String),
     /// Adds a member that starts without data. Only members that run Quorate support this request.
     Join,

@@ -1,9 +1,9 @@
 //! Log retention for followers that receive a snapshot.
 //!
-//! It takes time to send and install a large store. If the log were compacted during that time, as it is at intervals,
-//! the follower would need another snapshot as soon as it has installed the first one, and so on while clients write.
-//! (etcd does not compact the log while it sends a snapshot, and for half a minute afterwards:
-//! `releaseDelayAfterSnapshot`.)
+//! It takes time to send and install a large store, and the leader compacts its log at intervals. If it removed the
+//! entries after the snapshot during that time, the follower would need another snapshot as soon as it has installed
+//! the first one. This could repeat for as long as clients write. (For the same reason, etcd does not compact the log
+//! while it sends a snapshot, and for half a minute afterwards: `releaseDelayAfterSnapshot`.)
 //!
 //! Invariant: the size of the retained entries is limited, because they are in memory. They are also dropped if a
 //! follower is silent for a while after the transfer. The transfer itself has no time limit.
@@ -12,11 +12,11 @@ use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 
 limits::limit! {
-    /// Maximum number of bytes of entries that the log keeps for followers that receive a snapshot. They are in memory;
-    /// a large store with many writes needs as much while a slow network transfers it.
+    /// Maximum number of bytes of entries that the log keeps for followers that receive a snapshot. The entries are in
+    /// memory. A lower limit may not suffice while a slow network transfers a large store and clients write a lot.
     const RETAINED_LOG_BYTES_MAX: u64 = 1 << 30, least 1;
-    /// Maximum number of election timeouts of silence before the log keeps nothing for a follower: 5 s by default.
-    /// After a short interruption, a follower needs no second snapshot.
+    /// Number of election timeouts without a message from a follower after which the log keeps no entries for it: 5 s
+    /// by default. A follower that is interrupted for a shorter time needs no second snapshot.
     const SILENT_TIMEOUTS_MAX: u64 = 5, least 1;
 }
 
@@ -24,8 +24,9 @@ limits::limit! {
 #[derive(Debug)]
 pub(crate) struct LogRetention {
     followers: FxHashMap<u64, Follower>,
-    /// The entries that only these followers need. Each compaction of the log adds an element: the last index that it
-    /// could have removed, and the bytes of the entries since the previous element.
+    /// The sizes of the entries that only these followers need, oldest first. Each compaction that retains entries adds
+    /// a pair: the last index that it could have removed, and the bytes of the entries since the previous pair. A pair
+    /// counts in full until no follower needs any of its entries, so the sum can exceed the actual size.
     retained: VecDeque<(u64, u64)>,
     /// Ticks of silence after which no entries are retained for a follower.
     silence_ticks_max: u64,
@@ -33,9 +34,9 @@ pub(crate) struct LogRetention {
 
 #[derive(Debug)]
 struct Follower {
-    /// The follower needs no entries up to this index.
+    /// The last index that the follower has, or will have with the snapshot. It needs only later entries.
     matched: u64,
-    /// The tick of the last message from the follower.
+    /// The tick of the last message from the follower, or of the start or end of the transfer if that is later.
     last_message: u64,
     /// Whether the snapshot is being sent.
     sending: bool,
@@ -47,7 +48,7 @@ impl LogRetention {
         Self { followers: FxHashMap::default(), retained: VecDeque::new(), silence_ticks_max }
     }
 
-    /// Records that a snapshot at `index` is being sent since tick `now`.
+    /// Records that the transfer of the snapshot at `index` to the follower `to` starts at tick `now`.
     pub(crate) fn transfer_started(&mut self, to: u64, index: u64, now: u64) {
         self.followers.insert(to, Follower { matched: index, last_message: now, sending: true });
     }
@@ -66,9 +67,12 @@ impl LogRetention {
         }
     }
 
-    /// Returns the index up to which the log can be compacted. Without these followers, this would be `index`.
-    /// `matched` returns the last matching index of a follower, if this member leads and the follower exists. `bytes`
-    /// returns the size of the entries after one index and up to another.
+    /// Returns the index up to which the log can be compacted at tick `now`. `index` is the index up to which the
+    /// caller wants to compact; the result is lower if a follower still needs entries. Stops tracking the followers
+    /// that have caught up, are silent, or need too many entries.
+    ///
+    /// `matched` returns the last matching index of the follower with an id, or `None` if this member does not lead or
+    /// the follower was removed. `bytes(after, last)` returns the size of the entries in `after + 1..=last`.
     pub(crate) fn compactable_index(
         &mut self,
         index: u64,
@@ -88,7 +92,7 @@ impl LogRetention {
             self.retained.clear();
             return index;
         }
-        // The entries since the last compaction, or since the first one that a follower needs.
+        // Add the size of the entries since the previous compaction, or since the first entry that a follower needs.
         let from = self.retained.back().map_or(compactable, |(last, _)| *last);
         self.retained.push_back((index, bytes(from, index)));
         // While the retained entries exceed the limit, give up the followers that need the oldest
@@ -130,6 +134,7 @@ impl LogRetention {
 mod tests {
     use super::*;
 
+    /// Returns the size of a range of entries, each of which has one byte.
     fn entries_of_a_byte(from: u64, to: u64) -> u64 {
         to - from
     }
@@ -151,6 +156,8 @@ mod tests {
         assert_eq!(compactable(150, 4, 130), 150, "from then on, no entries are retained for it");
     }
 
+    /// During a transfer, entries are retained for any length of time. Afterwards, the follower must send a message
+    /// every 30 ticks (3 election timeouts of 10 ticks). The arguments 50 to 90 are the indexes of compactions.
     #[test]
     fn silence_after_a_transfer_ends_the_retention() {
         const SILENT_MAX: u64 = 30;
@@ -179,6 +186,8 @@ mod tests {
         );
     }
 
+    /// Followers 2 and 3 receive snapshots at the indexes 10 and 60. Follower 3 is given up at index 151 and not 161,
+    /// because the entries 51 to 110 were counted together.
     #[test]
     fn retained_bytes_are_limited() {
         let _limit = RETAINED_LOG_BYTES_MAX.set(100);

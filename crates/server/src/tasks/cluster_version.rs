@@ -18,12 +18,14 @@ limits::limit! {
     const DOWNGRADE_CHECK_PERIOD: Duration = Duration::from_secs(5), least Duration::from_millis(1);
 }
 
-/// Sets the cluster's version when this member becomes the leader, and checks it periodically.
+/// While this member leads, sets the cluster's version to the lowest version of all members, or to the target of a
+/// downgrade. Only a downgrade lowers the version. The check runs when the leader changes, and periodically.
 pub(crate) async fn decide(server: Server) {
     let shared = &server.shared;
     loop {
         let mut lead = shared.lead.subscribe();
-        // A new leader must first apply the decisions of earlier terms, or it could revert a downgrade.
+        // A new leader must first apply the entries of earlier terms, which `linearizable` waits for. Otherwise, it
+        // could miss that a downgrade has started, and raise the version again.
         if shared.leads() && server.linearizable().await.is_ok() {
             let versions = members_versions(&server).await;
             let has_older = older_members::any_older(&versions);
@@ -66,7 +68,8 @@ pub(crate) async fn end_downgrade(server: Server) {
     }
 }
 
-/// Compat: etcd's log texts and fields, because users search for them. These versions have no patch number.
+/// Logs a change of the cluster's version. Compat: the texts and fields are those of etcd, because users search for
+/// them. As in etcd, the versions are logged without a patch number.
 fn log_version(before: Option<Version>, decided: Version) {
     let short = |version: Version| format!("{}.{}", version.major, version.minor);
     match before {
@@ -149,7 +152,8 @@ mod tests {
         let _limit = VERSION_CHECK_PERIOD.set(Duration::from_millis(1));
         let own = member::SERVER_VERSION;
         let older = own.downgrade_target().expect("there is an earlier version");
-        // The member does not reply, replies with its old version, and is then replaced.
+        // The other member answers every second request for its version with an error. It reports the older version
+        // until `is_upgraded` is set.
         let (requests, is_upgraded) =
             (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
         let (count, upgraded) = (Arc::clone(&requests), Arc::clone(&is_upgraded));
@@ -165,6 +169,7 @@ mod tests {
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: older.to_string() });
         let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
         server.propose(request).await.expect("the version is valid");
+        // After four more requests, the leader has seen both an error and the older version, and changed nothing.
         let before = requests.load(Ordering::Relaxed);
         while requests.load(Ordering::Relaxed) < before + 4 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -177,6 +182,8 @@ mod tests {
         server.stop().await;
     }
 
+    /// The test lowers the cluster's version to 3.3, and the leader raises it to 3.4. The metrics must count only the
+    /// test's own `ClusterVersionSet` request, because the leader uses the v2 API.
     #[tokio::test]
     async fn members_of_etcd_3_4_receive_the_version_of_the_cluster_with_the_old_api() {
         let _limit = VERSION_CHECK_PERIOD.set(Duration::from_millis(1));
@@ -252,6 +259,7 @@ mod tests {
         InternalRaftRequest { downgrade_info_set: Some(set), ..InternalRaftRequest::default() }
     }
 
+    /// Only the previous minor version is a valid target. For `MIN_VERSION`, the leader logs an error instead.
     #[tokio::test]
     async fn an_impossible_downgrade_does_not_change_the_version() {
         let own = member::SERVER_VERSION;

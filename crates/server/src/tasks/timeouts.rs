@@ -5,7 +5,8 @@ use go::format_duration;
 use std::time::Duration;
 
 limits::limit! {
-    /// The shortest time between two checks for requests that have timed out. A request can wait this much longer.
+    /// The shortest time between two checks for requests that have timed out. A request can therefore fail up to this
+    /// long after its deadline.
     pub(super) const TIMEOUT_CHECK_PERIOD: Duration = Duration::from_millis(200), least Duration::from_millis(1);
 }
 
@@ -17,7 +18,8 @@ pub(crate) async fn expire_waiters(server: Server) {
     loop {
         let now = shared.now();
         let have_reads_expired = shared.waiters.expire(now);
-        // Reads that share a request for the read index time out at about the same time. Count and log them once.
+        // Reads that share a request for the read index time out at about the same time. So count and log at most one
+        // such event per `timeout`.
         if have_reads_expired && last_report.is_none_or(|last_report| last_report + timeout <= now)
         {
             last_report = Some(now);
@@ -27,7 +29,7 @@ pub(crate) async fn expire_waiters(server: Server) {
                 "timed out waiting for read index response (local node might have slow network)"
             );
         }
-        // Requests that arrive during the pause have later deadlines.
+        // A request that arrives during the pause has a later deadline, so it never needs an earlier wake-up.
         let next_deadline = shared.waiters.next_deadline().unwrap_or(now + timeout);
         let pause = next_deadline.saturating_sub(now).max(TIMEOUT_CHECK_PERIOD.get());
         tokio::time::sleep(pause).await;

@@ -1,8 +1,9 @@
-//! Keys for signed tokens, in the file formats that users have.
+//! Loads the keys for signed tokens (JWT) from the files in the options `pub-key` and `priv-key`, and creates and
+//! verifies signatures with them. A "method" is the name of a signing algorithm, such as `RS256`.
 //!
-//! More files are accepted than by etcd: a file can contain text, parameters and other keys before the key, the lines
-//! can be indented, and all formats that OpenSSL and ssh-keygen write are supported. A key that cannot be used causes
-//! an error at the start, and not at the first login.
+//! This module accepts more files than etcd does. A PEM file can contain text, parameters and other keys before the
+//! key, and its lines can be indented. A private key can be in PKCS#8, PKCS#1 or SEC1, and a public key in SPKI, in
+//! PKCS#1 or in a certificate. A key that cannot be used causes an error at the start, and not at the first login.
 //!
 //! The cryptography is that of `aws-lc-rs`, which is also used for TLS.
 
@@ -13,7 +14,7 @@ use aws_lc_rs::signature::{self as signing, KeyPair as _, ParsedPublicKey};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
-/// The least size of an RSA key, in bits.
+/// The minimum size of an RSA key, in bits.
 const RSA_BITS_MIN: usize = 2048;
 
 /// The algorithm of a signing method with a private and a public key (RFC 7518, section 3.1).
@@ -78,15 +79,16 @@ fn algorithm(method: &str) -> Option<Algorithm> {
 }
 
 impl Keys {
-    /// Loads the keys for a method from the contents of the files.
+    /// Loads the keys for a method from the contents of the files. `None` means that the option is not set. For the
+    /// HMAC methods, `private` is the shared secret, and `public` is ignored.
     pub(super) fn load(
         method: &str,
         public: Option<&[u8]>,
         private: Option<&[u8]>,
     ) -> Result<Self, JwtError> {
         if let Some(algorithm) = hmac_algorithm(method) {
-            // Compat: every byte of the file is part of the secret, including the end of the last
-            // line.
+            // Compat: as in etcd, every byte of the file is part of the secret, including a trailing
+            // newline.
             let secret = private.ok_or(JwtError::MissingKey("priv-key"))?;
             let key = || Box::new(hmac::Key::new(algorithm, secret));
             return Ok(Self { private: Some(Private::Hmac(key())), public: Public::Hmac(key()) });
@@ -102,8 +104,8 @@ impl Keys {
                 Self { private: Some(private), public: Public::Key(public) }
             }
         };
-        // For all types of keys, the two belong together if the public key verifies a signature of
-        // the private key.
+        // Check that the two keys form a pair: the public key must verify a signature of the private
+        // key. This works for all types of keys, and with any text.
         let signature = keys.sign(method.as_bytes()).unwrap_or_default();
         if keys.can_sign() && !keys.verify(method.as_bytes(), &signature) {
             return Err(JwtError::Mismatch);
@@ -177,12 +179,13 @@ impl Algorithm {
         key.map_err(|_| format!("it is not {}", self.description()))
     }
 
-    /// Reads a public key in DER, also from a certificate, or in the raw format that a private key returns.
+    /// Reads a public key: a key or a certificate in DER, or the raw bytes that `public_key()` of a key pair returns.
     fn public(self, der: &[u8]) -> Result<ParsedPublicKey, String> {
         let certificate = X509Certificate::from_der(der).ok();
         let der = certificate.as_ref().map_or(der, |(_, found)| found.public_key().raw);
         let key = match self {
             Self::Rsa(_, algorithm) => {
+                // If the size is unknown, the bytes are no RSA key, which `ParsedPublicKey::new` reports.
                 let bits = rsa_bits(der).unwrap_or(RSA_BITS_MIN);
                 if bits < RSA_BITS_MIN {
                     return Err(format!(
@@ -210,7 +213,8 @@ fn rsa_bits(der: &[u8]) -> Option<usize> {
     RSAPublicKey::from_der(der).ok().map(|(_, key)| key.key_size())
 }
 
-/// Returns the first usable key in a PEM file.
+/// Returns the first key in a PEM file that `parse` accepts. An encrypted block before that key is an error. `option`
+/// is the name of the option with this file, for errors.
 fn first_key<K>(
     file: &[u8],
     option: &'static str,
@@ -232,7 +236,7 @@ fn first_key<K>(
     Err(error(last_reason))
 }
 
-/// Keys in all formats that programs write.
+/// Generates keys for tests, for all methods and in all supported formats.
 #[cfg(test)]
 pub(super) mod key_formats {
     use super::*;
@@ -271,7 +275,7 @@ pub(super) mod key_formats {
         let key = KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap();
         let pkcs8 = pem::parse(key.serialize_pem()).unwrap();
         let pair = signing::RsaKeyPair::from_pkcs8(pkcs8.contents()).unwrap();
-        // The PKCS#1 key follows the version, the algorithm, and the length.
+        // In PKCS#8, the PKCS#1 key starts after 26 bytes: the version, the algorithm, and two DER headers.
         let pkcs1 = Pem::new("RSA PRIVATE KEY", &pkcs8.contents()[26..]);
         let public_pkcs1 = Pem::new("RSA PUBLIC KEY", pair.public_key().as_ref());
         ([pkcs8, pkcs1], [pem::parse(key.public_key_pem()).unwrap(), public_pkcs1])
@@ -281,7 +285,8 @@ pub(super) mod key_formats {
     pub(super) fn ec() -> ([Pem; 2], Pem) {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let pkcs8 = pem::parse(key.serialize_pem()).unwrap();
-        // The SEC1 key is a sequence: two bytes, the version, and a string of 32 bytes.
+        // Find the SEC1 key inside PKCS#8. It starts with a DER header of two bytes, followed by `start`: the version
+        // (the integer 1), and the header of an octet string of 32 bytes.
         let start = [2, 1, 1, 4, 32];
         let version = pkcs8.contents().windows(5).position(|bytes| bytes == start).unwrap();
         let sec1 = Pem::new("EC PRIVATE KEY", &pkcs8.contents()[version - 2..]);
@@ -324,6 +329,7 @@ mod tests {
     fn key_files_are_found_with_surrounding_text() {
         let ([_, sec1], public) = key_formats::ec();
         let key = pem::encode(&sec1).replace("\r\n", "\n");
+        // The bytes are the object identifier of the curve P-256.
         let parameters =
             pem::encode(&Pem::new("EC PARAMETERS", [6, 8, 42, 134, 72, 206, 61, 3, 1, 7]));
         let saved = |text: String| text.into_bytes();

@@ -1,4 +1,5 @@
-//! Tests of a client whose locks and elections are in a namespace.
+//! Tests that a proxy with a namespace adds the namespace to the names and keys in Lock and Election requests, and
+//! removes it from the responses.
 
 use super::super::proxy::Port;
 use super::super::testing::{open, proxy};
@@ -10,15 +11,16 @@ use h2::client::SendRequest;
 use std::sync::Arc;
 use tokio::io::{DuplexStream, duplex};
 
-/// A call: its path, the frames of the client's request and of the request at the member, and the frames of the member's
-/// response and of the response at the client.
+/// The path of a call, and its four gRPC frames: the request as the client sends it, the request as the member must
+/// receive it, the response as the member sends it, and the response as the client must receive it.
 type Conversion = (&'static str, [Bytes; 4]);
 
 fn header() -> Option<ResponseHeader> {
     Some(ResponseHeader { revision: 7, ..ResponseHeader::default() })
 }
 
-/// Returns a value for a client, and for the member, whose keys and names start with `ns/`.
+/// Returns two frames of a message: as the client sees it, and as the member sees it, with the prefix `ns/`. `message`
+/// builds the message for a prefix.
 fn both<M: Message>(message: impl Fn(&'static str) -> M) -> [Bytes; 2] {
     [frame(&message("")), frame(&message("ns/"))]
 }
@@ -70,7 +72,7 @@ fn conversions() -> Vec<Conversion> {
     };
     let request = || both(|prefix| LeaderRequest { name: key(prefix, "a") });
     add("/v3electionpb.Election/Leader", request(), both(|prefix| response(prefix, "1")));
-    // This method returns any number of messages.
+    // `Observe` returns a stream, so its response here consists of two messages.
     let [first, second] = ["1", "2"].map(|value| both(|prefix| response(prefix, value)));
     let joined = [0, 1].map(|nth| Bytes::from([&*first[nth], &*second[nth]].concat()));
     add("/v3electionpb.Election/Observe", request(), joined);
@@ -86,7 +88,7 @@ async fn read(body: &mut RecvStream) -> Bytes {
     all.into()
 }
 
-/// A member that expects the converted requests.
+/// Runs a mock member, which checks that each request has the namespace, and sends the prepared response.
 async fn member(stream: DuplexStream, conversions: Arc<Vec<Conversion>>) {
     let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
     while let Some(call) = member.accept().await {
@@ -109,6 +111,7 @@ fn compress(message: &[u8]) -> Bytes {
     let message = &message[grpc::PREFIX_LEN..];
     let compressed = gzip::compress([message].into_iter()).expect("the message fits into memory");
     let mut frame = grpc::frame(&[&compressed]).to_vec();
+    // The first byte of a gRPC frame is the flag for a compressed message.
     frame[0] = 1;
     frame.into()
 }

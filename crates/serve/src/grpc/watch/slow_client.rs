@@ -1,4 +1,4 @@
-//! A client of gRPC that sends many requests and reads the responses late.
+//! Tests a gRPC client that creates many watchers and reads the responses late.
 
 use crate::config::Http2Limits;
 use crate::testing::Member;
@@ -18,10 +18,11 @@ use tonic::transport::{Channel, Endpoint};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// More than the thread of the watches sends or receives at once.
+/// The number of watchers of the slow client. It exceeds what the member's watch thread handles in one batch.
 const WATCHERS: usize = 5000;
 
-/// Serves the member, and returns a connection with small windows.
+/// Serves the member on a new port, and returns a connection to it. The streams of the connection have a small
+/// flow-control window, so that unread responses soon block the member's side.
 async fn connect(member: &Member) -> Channel {
     let limits = Http2Limits {
         max_concurrent_streams: u32::MAX,
@@ -42,18 +43,19 @@ async fn connect(member: &Member) -> Channel {
     endpoint.connect().await.expect("the member listens")
 }
 
+/// Returns a request that creates a watcher. A `start_revision` of 0 watches only future changes.
 fn create(key: &'static str, start_revision: i64) -> WatchRequest {
     let create = WatchCreateRequest { key: key.into(), start_revision, ..<_>::default() };
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-/// Opens a watch stream with this request. Returns the sender of further ones.
+/// Opens a watch stream with the request `first`. Returns the sender for further requests, and the responses.
 async fn open(
     channel: &Channel,
     first: WatchRequest,
 ) -> (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>) {
     let (sender, requests) = mpsc::channel(WATCHERS);
-    // The call returns after the first response.
+    // `client.watch` returns only after the first response, so the first request must be queued before.
     sender.try_send(first).expect("the queue has space");
     let requests =
         stream::unfold(requests, |mut requests| async { Some((requests.recv().await?, requests)) });
@@ -76,7 +78,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
     timeout(TIMEOUT, reached).await.expect("the member processes the requests");
 }
 
-/// In etcd, too, the requests and events of such a client wait.
+/// A client that does not read loses no responses or events, and does not delay other clients. etcd also delays the
+/// responses and events of such a client until it reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reads_late_receives_all_responses_and_events() {
     let member = Member::start().await;
@@ -85,7 +88,8 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
     let (_other_requests, mut other_responses) = open(&other, create("small", 0)).await;
     assert!(next(&mut other_responses).await.created);
 
-    // These events fill the stream, so the responses to all later requests must wait.
+    // The events of these puts (revisions 2 and 3) fill the slow client's stream, so the responses to all its later
+    // requests must wait.
     for _ in 0..2 {
         member.put("large", 700_000).await;
     }
@@ -99,7 +103,7 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
     let sent = metrics.control_sends.read().count;
     assert_eq!(sent, 2, "only the first watcher of each client was confirmed");
 
-    // Another client receives each change at once.
+    // The other client receives each change at once. These puts have the revisions 4 to 23.
     let changes = 4..24;
     for revision in changes.clone() {
         member.put("small", 1).await;
@@ -111,6 +115,7 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
     wait_until(|| metrics.behind.get() == watchers - 1).await;
 
     let mut received = BTreeMap::<i64, Vec<i64>>::new();
+    // The first watcher has the two large events, and each other watcher has all small ones.
     let expected = 2 + (WATCHERS - 1) * changes.clone().count();
     let mut events = 0;
     while events < expected {

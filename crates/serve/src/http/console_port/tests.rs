@@ -1,4 +1,5 @@
-//! Requests to a console port, with their expected statuses.
+//! Tests of the port that serves the console (the user interface in the browser): which requests the port accepts, and
+//! how it connects to another member (`Remote`) when a call names that member.
 
 use super::*;
 use crate::testing::Member;
@@ -17,7 +18,8 @@ fn port(member: &Member, url: &str, settings: &ConsoleSettings) -> ConsolePort {
     ConsolePort::new(member.grpc.clone(), TlsOptions::default(), &url, settings)
 }
 
-/// Sends a request with lines of header fields, and returns the status and the text of the response.
+/// Sends a request, and returns the status and the body of the response. `request` is a method and a path, and `fields`
+/// has one header field per line. The body of the request always names the key "a", in base64.
 async fn send(port: &ConsolePort, request: &str, fields: &str) -> (u16, String) {
     let (method, path) = request.split_once(' ').expect("a method and a path");
     let mut builder = Request::builder().method(method).uri(path);
@@ -33,9 +35,11 @@ async fn send(port: &ConsolePort, request: &str, fields: &str) -> (u16, String) 
 
 const CALL: &str = "POST /v3/kv/range";
 
-/// The header fields of the console's script.
+/// The header fields that the console's own script sends with each call.
 const CONSOLE: &str = "host: localhost:1\norigin: http://localhost:1\nsec-fetch-site: same-origin\nx-quorate-console: 1";
 
+/// A page of another site must not be able to call the API through the user's browser. With DNS rebinding, such a site
+/// lets its own name resolve to this server, so the port rejects unknown host names with 421 (Misdirected Request).
 #[tokio::test]
 async fn only_the_console_reaches_the_calls() {
     let member = Member::start().await;
@@ -81,7 +85,8 @@ async fn only_the_console_reaches_the_calls() {
     member.server.stop().await;
 }
 
-/// The table of the methods decides what a user may do, as on the client port.
+/// The console port checks permissions as the client port does. A token in a cookie does not identify a user, because
+/// browsers also add cookies to requests of other sites.
 #[tokio::test]
 async fn a_cookie_is_no_login() {
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
@@ -98,6 +103,8 @@ async fn a_cookie_is_no_login() {
     member.server.stop().await;
 }
 
+/// While authentication is disabled, a console port that other machines can reach rejects requests with 403 and logs a
+/// warning, unless `--console-allow-without-auth` is set. Loopback addresses and Unix sockets are not restricted.
 #[tokio::test]
 async fn other_machines_need_authentication() {
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
@@ -124,6 +131,8 @@ async fn other_machines_need_authentication() {
     member.server.stop().await;
 }
 
+/// When the console forwards a call to another member, it presents the separate client certificate if there is one, and
+/// otherwise the server certificate. `generated` stands for `--auto-tls`, whose certificates cannot be verified.
 #[test]
 fn other_members_receive_the_certificate_for_clients() {
     let path = |name: &str| Some(name.into());
@@ -169,7 +178,7 @@ async fn calls_to_a_member_without_a_response_have_a_timeout() {
     let _limit = remote::REMOTE_CALL_TIMEOUT.set(Duration::from_millis(700));
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
-    // The system accepts connections for the listener, and nothing reads from them.
+    // The kernel completes connections to this listener, but nothing reads from them, so the call gets no response.
     let _listener = UnixListener::bind(&path).expect("the path is free");
     let remote = Remote { id: 1, tls: TlsOptions::default() };
     let client = remote.connect(vec![format!("unix://{}", path.display())], "token");
@@ -181,6 +190,8 @@ async fn calls_to_a_member_without_a_response_have_a_timeout() {
     assert_eq!(start.elapsed(), Duration::from_millis(700));
 }
 
+/// The header `x-quorate-member` selects the member that executes a call. It accepts only the id of a member, so a
+/// caller cannot make the server connect to an arbitrary address.
 #[tokio::test]
 async fn only_members_of_the_cluster_can_be_named() {
     let member = Member::start().await;
