@@ -17,9 +17,9 @@ const CONF_STATE_KEY: &[u8] = b"confState";
 impl StateMachine {
     /// Applies an entry that changes members. The caller must pass the result to raft, also if nothing has changed.
     ///
-    /// An entry at or below the consistent index was applied before, and has no effect. Its result contains no change,
-    /// because raft was started with the members in the store, which include the change. It also contains no rejection,
-    /// because the store does not record whether the change was rejected.
+    /// An entry at or below the consistent index was applied before a restart, and has no effect now. In its result,
+    /// `change` is `None`, because raft was started with the members in the store, which already reflect the entry.
+    /// `rejected` is `None` too, because the store does not record whether the change was rejected.
     ///
     /// # Errors
     /// [`ApplyError::Entry`] if the entry is invalid. Correct members do not write such entries. The caller must then
@@ -51,8 +51,8 @@ impl StateMachine {
         }
     }
 
-    /// Sets the cluster version outside of the log, and cancels a downgrade. For a copy of the data that servers of
-    /// another release will use.
+    /// Sets the cluster version without a log entry, and cancels a downgrade that is in progress. This is meant for
+    /// preparing a copy of the data that servers of another release will use.
     ///
     /// # Errors
     /// [`member::Error::ClusterTooNew`].
@@ -96,8 +96,9 @@ pub(crate) fn apply_attributes(
     request: &ClusterMemberAttrSetRequest,
 ) -> Result<(), member::Error> {
     let attributes = request.member_attributes.clone().unwrap_or_default();
-    // The text can represent a name that is not valid UTF-8 (`crates/auth/src/names.rs`). Compat: etcd stores members
-    // as JSON, and Go's JSON encoder replaces the invalid bytes of such a name.
+    // `attributes.name` can be the escaped form of a name that is not valid UTF-8 (`crates/auth/src/names.rs`).
+    // Compat: etcd stores members as JSON, and Go's JSON encoder replaces the invalid bytes of such a name with U+FFFD.
+    // So they are replaced here too.
     let name = String::from_utf8_lossy(&auth::name_to_bytes(&attributes.name)).into_owned();
     cluster.set_attributes(store, request.member_id, name, attributes.client_urls).map(drop)
 }

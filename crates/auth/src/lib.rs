@@ -8,7 +8,9 @@
 //! Invariants:
 //! - There is no clock, randomness or unordered map: all members, including etcd's, accept and reject the same entries.
 //! - A rejected request changes nothing.
-//! - Every change increases the auth revision by one. Only enabling authentication does not change it.
+//! - Every change increases the auth revision by one, except for enabling authentication. The auth revision is a
+//!   counter of these changes, separate from the revision of the keys. A request whose user was authenticated at an
+//!   older auth revision is rejected.
 //!
 //! Tokens are not part of this crate, because each member has its own.
 //!

@@ -1,4 +1,7 @@
-//! Planted bugs, to prove that the tests notice missing permission checks. Except in tests, `is` always returns false.
+//! Planted bugs: deliberate errors that a test can enable, to prove that the tests notice missing permission checks.
+//!
+//! The macro generates the function `is(bug)`, which returns true if a bug is enabled. Outside of tests, it always
+//! returns false.
 
 failpoint::planted_bugs! {
     cfg(test),

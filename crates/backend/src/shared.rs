@@ -25,10 +25,10 @@ const NO_SEGMENT: u32 = u32::MAX;
 #[derive(Debug)]
 pub(crate) struct Shared {
     state: RwLock<State>,
-    /// The segment to which the flusher appends (upper half), and its synced length in bytes (lower half).
+    /// The segment to which the flusher appends (upper 32 bits), and its synced length in bytes (lower 32 bits).
     durable: AtomicU64,
-    /// The segment in which a commit starts whose last frame is not synced, or [`NO_SEGMENT`]. After a crash, the store
-    /// continues from this segment.
+    /// A large commit can span several segments. Until its last frame is synced, this is the segment in which the
+    /// commit starts; otherwise it is [`NO_SEGMENT`]. After a crash, the store continues from this segment.
     unfinished_commit: AtomicU32,
     /// The raft index up to which the files are synced.
     synced_index: AtomicU64,
@@ -88,9 +88,11 @@ impl MovedOffsets {
 #[derive(Debug)]
 pub(crate) struct UnwrittenFrame {
     pub segment: u32,
+    /// The offset in bytes at which the frame will start in the segment's file.
     pub offset: u32,
     pub kind: FrameKind,
     pub position: RaftPosition,
+    /// The number of records in the frame.
     pub records: u32,
     pub bytes: Vec<u8>,
 }
@@ -117,11 +119,11 @@ pub struct Usage {
     pub files: u64,
     /// Size of their frames in bytes, without footers.
     pub file_bytes: u64,
-    /// Size of the records of live revisions in sealed segments.
+    /// Size of the records of live revisions in sealed segments, which are those with a footer.
     pub live_bytes: u64,
     /// Size of the frames that are only in memory.
     pub overlay_bytes: u64,
-    /// Size of the segments that have no footer yet, without the records known to be unused.
+    /// Size of the segments that have no footer yet or contain no revisions, without the records known to be unused.
     pub unsealed_bytes: u64,
 }
 
@@ -134,6 +136,7 @@ impl Usage {
 }
 
 impl Shared {
+    /// Creates the state for the files in `slots`, which are synced up to the raft index `index`.
     pub(crate) fn new(slots: BTreeMap<u32, Slot>, index: u64) -> Self {
         let state = State {
             slots: Arc::new(slots),
@@ -166,8 +169,8 @@ impl Shared {
         self.write().overlay.push_back(Arc::new(frame));
     }
 
-    /// Returns the next frames to write: those at the start of the overlay that belong to one segment, have a raft
-    /// index of at most `index_max`, and have a total size of about `bytes_max`.
+    /// Returns the next frames to write: those at the start of the overlay that belong to one segment and have a raft
+    /// index of at most `index_max`. The list ends with the frame with which its size reaches `bytes_max`.
     pub(crate) fn writable(&self, index_max: u64, bytes_max: usize) -> Vec<Arc<UnwrittenFrame>> {
         let state = self.read();
         let Some(first) = state.overlay.front() else { return Vec::new() };
@@ -271,7 +274,7 @@ impl Shared {
         self.synced_index.load(Ordering::Acquire)
     }
 
-    /// Returns the synced length of `segment`, or 0 if unknown.
+    /// Returns the synced length of `segment` in bytes, or 0 if it is not the segment to which the flusher appends.
     pub(crate) fn durable_in(&self, segment: u32) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
         let low = u32::try_from(packed & u64::from(u32::MAX)).expect("the lower half");
@@ -282,6 +285,8 @@ impl Shared {
     /// earlier segment.
     pub(crate) fn checkpointed(&self) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
+        // The first frame of a segment is its checkpoint. While only the head is synced, the checkpoint of the previous
+        // segment is the last synced one.
         let has_frames = packed & u64::from(u32::MAX) > HEAD_BYTES as u64;
         let segment = u32::try_from(packed >> 32).expect("the upper half");
         let checkpointed = if has_frames { segment } else { segment.saturating_sub(1) };
@@ -297,7 +302,8 @@ impl Shared {
         self.read().clone()
     }
 
-    /// Returns the value of [`Usage::file_bytes`] from a counter, while [`Shared::usage`] has to visit all files.
+    /// Returns the value of [`Usage::file_bytes`] from a counter. This is cheaper than [`Shared::usage`], which visits
+    /// all files.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.file_bytes.load(Ordering::Relaxed)
     }
@@ -343,6 +349,8 @@ impl State {
         location: Location,
     ) -> Option<(Arc<UnwrittenFrame>, usize)> {
         let at = (location.segment, location.offset);
+        // The overlay continues the files without gaps, so it has the record unless the record precedes its first
+        // frame.
         self.overlay.front().filter(|first| (first.segment, first.offset) <= at)?;
         let after = self.overlay.partition_point(|frame| (frame.segment, frame.offset) <= at);
         let frame = &self.overlay[after - 1];

@@ -2,10 +2,12 @@
 //!
 //! All leases of a client are renewed on one stream, each after a third of its time to live. If the stream fails, or a
 //! renewal has no response, the client renews all of them at once on another stream, at the next member. It keeps
-//! reading the previous streams until one of them responds, because a member can be slow.
+//! reading the previous streams too, because a member may only be slow. It continues with the first stream that
+//! responds, and closes the other streams.
 //!
-//! Invariant: a lease counts as lost when its time has passed without a renewal, even if the cluster may still have it.
-//! Otherwise, two clients could believe that they own the same lock.
+//! Invariant: a lease counts as lost when its time to live has passed without a confirmed renewal, even if the cluster
+//! may still have the lease. Otherwise, two clients could believe that they own the same lock. If the client does not
+//! know the time to live yet, it uses `FIRST_RENEWAL_TIMEOUT` instead.
 
 use crate::call::{Caller, jittered};
 use crate::command_queue::CommandQueue;
@@ -25,11 +27,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 limits::limit! {
-    /// Time limit of the first renewal of a lease whose time to live is not known yet. It is the value of etcd's clients.
+    /// Time limit of the first renewal of a lease whose time to live is not known yet, as in etcd's clients.
     const FIRST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_secs(2);
 
-    /// Pause before renewals continue at the next member after a stream has ended. Leases last for seconds, so this
-    /// costs them little.
+    /// Pause before renewals continue at the next member after a stream has ended. It is short compared with a time to
+    /// live, which is measured in seconds.
     const RENEWAL_RETRY_DELAY: Duration = Duration::from_millis(50), least Duration::from_millis(1);
 
     /// Shortest time between two renewals of a lease. Without it, the client would repeat an unanswered renewal ever
@@ -51,7 +53,8 @@ enum LeaseState {
 #[derive(Debug)]
 #[must_use = "the lease is renewed only until this value is dropped: keep it in a variable"]
 pub struct KeepAlive {
-    // Must be dropped before `registration`, whose `drop` makes the task look for closed channels.
+    // Must be dropped before `registration`, so it is declared first. Dropping `registration` makes the background task
+    // remove the closed channels of the lease, and this channel must be closed by then.
     state: watch::Receiver<LeaseState>,
     registration: Registration,
 }
@@ -110,8 +113,10 @@ impl Drop for Registration {
 /// A request to the background task.
 #[derive(Debug)]
 enum Command {
-    /// Renews a lease, which counts as lost at this time without a renewal.
+    /// Starts to renew a lease. The fields are its id, the time at which it counts as lost unless a renewal succeeds,
+    /// and the channel to the [`KeepAlive`].
     Renew(i64, Instant, watch::Sender<LeaseState>),
+    /// Reports that a [`KeepAlive`] of this lease was dropped. The renewals stop if it was the last one.
     Stop(i64),
 }
 
@@ -120,12 +125,12 @@ enum Command {
 pub(crate) struct Renewals {
     caller: Caller,
     commands: CommandQueue<Command>,
-    /// The latest leases that this client has requested, and when they expire without a renewal.
+    /// The leases that were last granted to this client, newest first, and when they expire without a renewal.
     grants: Mutex<VecDeque<(i64, Instant)>>,
 }
 
-/// Maximum number of leases whose expiry the client remembers until it renews them. Programs usually do this right
-/// after the grant.
+/// Maximum number of granted leases whose expiry the client remembers until their renewals start. A small number is
+/// enough, because programs usually start the renewals right after the grant.
 const GRANTS_MAX: usize = 64;
 
 impl Renewals {
@@ -161,7 +166,8 @@ impl Renewals {
     /// Renews a lease until the returned value is dropped.
     pub(crate) fn start(&self, lease: i64) -> KeepAlive {
         let now = Instant::now();
-        // The lease may exist even after this time, because another client or a new leader has renewed it.
+        // Ignore an expiry in the past. The lease may still exist, because another client or a new leader can have
+        // renewed it.
         let expires_at = self.remove_grant(lease).filter(|at| *at > now);
         let deadline = expires_at.unwrap_or_else(|| now + FIRST_RENEWAL_TIMEOUT.get());
         let (sender, state) = watch::channel(LeaseState::Alive(0, deadline));
@@ -190,8 +196,8 @@ struct LeaseEntry {
 #[derive(Debug)]
 struct Stream {
     call: Call,
-    /// When the renewals without a response were sent, by lease. A time to live counts from then, because the response
-    /// can take long to arrive.
+    /// By lease: when the renewal was sent that has no response yet. The time to live in the response counts from that
+    /// moment, and not from the arrival of the response, which can be much later than the renewal at the server.
     sent: HashMap<i64, Instant>,
 }
 
@@ -204,8 +210,8 @@ struct Leases {
     entries: HashMap<i64, LeaseEntry>,
     /// The next time at which each lease needs attention: its renewal or its deadline, whichever is earlier.
     due: BTreeSet<(Instant, i64)>,
-    /// Whether a renewal has had no response for long. The client then opens another stream: if the present one leads
-    /// to a proxy, the proxy may have lost its member.
+    /// Whether the client must open another stream, because the newest stream has ended, or a renewal has had no
+    /// response for long. A stream can be useless although it is open: it may lead to a proxy that has lost its member.
     needs_new_stream: bool,
 }
 
@@ -248,8 +254,8 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
                 let mut stream = streams.swap_remove(index);
                 let sent_at = stream.sent.remove(&response.id);
                 if !streams.is_empty() {
-                    // This stream works, so the others are not needed. Responses to the renewals on them will not
-                    // arrive.
+                    // This stream works, so close the other streams. The responses on those are then lost, so renew all
+                    // leases again, except those that wait for a response on this stream.
                     streams.clear();
                     leases.renew_all(&stream.sent);
                 }
@@ -264,13 +270,14 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
             }
             Event::Message(index, ended) => {
                 streams.remove(index);
+                // The removed stream was the last in the list if it was the one on which the client sends renewals.
                 leases.needs_new_stream |= index == streams.len();
                 ended.err()
             }
         };
         if let Some(error) = ended {
             tracing::debug!(%error, "the stream of renewals ended");
-            // A learner may be promoted before the lease expires.
+            // A learner rejects renewals, but it may be promoted before the lease expires.
             let is_retryable = caller.is_stream_retryable(&error)
                 || matches!(error, Error::Refused(api::Error::NotSupportedForLearner));
             if !caller.renew_token(&error) && !is_retryable {
@@ -312,7 +319,8 @@ impl Leases {
             Command::Renew(lease, deadline, subscriber) => match self.entries.get_mut(&lease) {
                 Some(entry) => {
                     let until = entry.deadline;
-                    // The new channel must not report this as a renewal.
+                    // Store the known deadline in the new channel. Returning false prevents a notification, which
+                    // `KeepAlive::renewed` would report as a renewal.
                     subscriber.send_if_modified(|state| {
                         *state = LeaseState::Alive(0, until);
                         false
@@ -393,10 +401,11 @@ impl Leases {
             }
             self.schedule(lease, next.max(now + RENEWAL_INTERVAL_MIN.get()), deadline);
         }
+        // There are no leases, so any distant time will do.
         now + Duration::from_secs(3600)
     }
 
-    /// Renews all leases at once, except those in `sent`, whose responses can still arrive.
+    /// Makes the renewal of all leases due now, except for those in `sent`, whose responses can still arrive.
     fn renew_all(&mut self, sent: &HashMap<i64, Instant>) {
         let now = Instant::now();
         let all = self.entries.iter().filter(|(lease, _)| !sent.contains_key(lease));
@@ -406,7 +415,8 @@ impl Leases {
         }
     }
 
-    /// Processes the response to a renewal from `sent_at`.
+    /// Processes the response to a renewal that was sent at `sent_at`. If `sent_at` is `None`, the stream had no
+    /// pending renewal of this lease, and the response can only end the lease.
     fn handle_response(&mut self, response: &LeaseKeepAliveResponse, sent_at: Option<Instant>) {
         let LeaseKeepAliveResponse { id: lease, ttl, .. } = *response;
         // The time to live is 0 if the lease does not exist.

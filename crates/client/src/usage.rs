@@ -1,5 +1,5 @@
-//! The load of a member and the space in its store. Only members of Quorate have these calls. Others reject them with the
-//! code `Unimplemented`.
+//! Calls that report the load of a member and the space used in its store. Only members that run Quorate have these
+//! calls. Members that run etcd reject them with the code `Unimplemented`.
 
 use crate::method::Method;
 use crate::{Client, Result};
@@ -9,9 +9,11 @@ const ACTIVITY: Method = Method::repeatable("/quoratepb.Usage/Activity");
 const STORAGE: Method = Method::repeatable("/quoratepb.Usage/Storage");
 
 impl Client {
-    /// Returns the clients, prefixes or users that cause the load of the contacted member, which [`Client::at`] selects.
+    /// Returns the clients, prefixes or users that cause the load of one member. Use [`Client::at`] to select the
+    /// member.
     ///
-    /// The member responds after [`pb::ActivityRequest::period`]. The timeout of the client must be longer.
+    /// The member measures for [`pb::ActivityRequest::period`] milliseconds before it responds, so the timeout of the
+    /// client must be longer than that. With a period of 0, it reports the load since its start.
     ///
     /// # Errors
     /// The errors of every call.

@@ -45,7 +45,8 @@ pub enum FlagError {
         /// The reason.
         reason: String,
     },
-    /// A flag together with its variable. Compat: etcd rejects this, with this text and its surplus bracket.
+    /// A setting that is given both as a flag and as an environment variable. Compat: etcd rejects this too, with the
+    /// same text, including the surplus closing bracket.
     #[error(
         "conflicting environment variable is shadowed by corresponding command-line flag (either \
          unset environment variable or disable flag))"
@@ -57,7 +58,8 @@ pub enum FlagError {
     /// A configuration file that cannot be read or parsed. Compat: etcd's text.
     #[error("{0}")]
     File(String),
-    /// Invalid URLs in a configuration file. Compat: etcd's text, which names one of the keys incorrectly.
+    /// Invalid URLs in a configuration file. Compat: etcd's text, which names the key `advertise-peer-urls` also for an
+    /// error in `advertise-client-urls`.
     #[error("unexpected error setting up {key}: {reason}")]
     FileUrls {
         /// The key in etcd's error message.
@@ -75,14 +77,14 @@ pub enum FlagError {
         /// The reason, and what to use instead if there is a replacement.
         fix: &'static str,
     },
-    /// An argument or an environment variable that is not valid UTF-8, with its secrets hidden. It is
-    /// rejected because a lossy conversion would name a different file.
+    /// An argument or an environment variable that is not valid UTF-8. The field is its text, with secrets hidden. Such
+    /// input is rejected because it can be a path, which would name a different file after a lossy conversion.
     #[error("{0:?} is not valid UTF-8: names and paths have to be written in UTF-8")]
     Encoding(String),
 }
 
 impl FlagError {
-    /// Returns true for an error in the command line itself, which is printed with the usage and not logged.
+    /// Returns true for the errors of Go's flag parser. They are printed together with the usage text, and not logged.
     #[must_use]
     pub fn is_usage(&self) -> bool {
         use FlagError::{Boolean, NoValue, Syntax, Unknown, Value};

@@ -4,8 +4,8 @@ use crate::Exit;
 use net::Service;
 
 /// Returns the client URLs of the members in the SRV records of `domain`. If the domain has several clusters, `suffix`
-/// selects one: it is the end of the service's name in the records. URLs without TLS are omitted unless `takes_plain`
-/// is true.
+/// selects one: the service is then named `etcd-client-ssl-<suffix>` or `etcd-client-<suffix>`. Otherwise, `suffix` is
+/// empty. URLs without TLS are omitted unless `takes_plain` is true.
 ///
 /// # Errors
 /// If the lookup fails, or returns no member.

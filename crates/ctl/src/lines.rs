@@ -8,18 +8,20 @@ fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | b'\x0c')
 }
 
-/// Splits a line at white space. Text in single quotes is literal, and text in double quotes has Go's escapes.
+/// Splits a line at white space. Text in single quotes is literal, and text in double quotes has Go's escapes. A quote
+/// opens quoted text only at the start of a word.
 pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some((&first, after)) = rest.split_first() {
+        // The length of the word at the start of `rest`, including its quotes.
         let end = match first {
             b'\'' => after.iter().position(|byte| *byte == b'\'').map(|end| end + 2),
             b'"' => quoted_end(after).map(|end| end + 1),
             _ if is_space(first) => None,
             _ => Some(rest.iter().position(|byte| is_space(*byte)).unwrap_or(rest.len())),
         };
-        // An opening quote without a closing one is skipped.
+        // No word starts here: skip the white space, or the opening quote that has no closing one.
         let Some(end) = end else {
             rest = after;
             continue;

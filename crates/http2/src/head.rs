@@ -1,6 +1,7 @@
 //! The header fields of a request, and the checks before a handler receives them.
 //!
-//! - A [`Head`] borrows the decoded header block, so a fast call copies no text.
+//! - A [`Head`] borrows the decoded header block. So a fast call, which a handler processes inside the connection's
+//!   task, copies no text.
 //! - A handler never receives a request that is malformed according to RFC 9113.
 //! - Invalid gRPC requests are rejected with the code and text of grpc-go.
 
@@ -10,7 +11,8 @@ use grpc::{Code, Status, gzip};
 use std::str;
 use std::time::Duration;
 
-/// The header fields of a request.
+/// The header fields of a request. The methods that return `&str` return an empty string if the field is missing or is
+/// not UTF-8.
 #[derive(Debug, Clone, Copy)]
 pub struct Head<'a> {
     fields: &'a Fields,
@@ -68,7 +70,7 @@ impl<'a> Head<'a> {
     /// Returns true if the client may compress its messages, and expects compressed responses.
     #[must_use]
     pub fn is_compressed(&self) -> bool {
-        // Any other encoding was rejected before.
+        // `check_grpc` rejects all compressions other than gzip.
         self.fields.value(Name::GRPC_ENCODING) == Some(gzip::NAME.as_bytes())
     }
 
@@ -190,11 +192,12 @@ fn parse_timeout(value: &[u8]) -> Result<Duration, String> {
         }
         count = count * 10 + u32::from(digit - b'0');
     }
-    // Go's longest duration, 292 years.
+    // As in grpc-go, the result is limited to the longest duration that Go can represent, 292 years.
     Ok(unit.saturating_mul(count).min(Duration::from_nanos(i64::MAX as u64)))
 }
 
-/// Returns the unit at the end of a `grpc-timeout`, such as `S` for a second.
+/// Returns the duration for the letter at the end of a `grpc-timeout`, such as a second for `S`. Returns `None` for an
+/// unknown letter.
 #[must_use]
 pub fn timeout_unit(unit: u8) -> Option<Duration> {
     Some(match unit {
@@ -234,6 +237,7 @@ mod tests {
     #[test]
     fn requests_need_their_pseudo_header_fields() {
         assert_eq!(malformed_request(&call_with(&[("te", "trailers")])), None);
+        // The fourth field of `CALL`, `:authority`, is optional.
         for missing in 0..3 {
             let mut pairs = CALL.to_vec();
             pairs.remove(missing);

@@ -1,19 +1,20 @@
 //! Decodes text files according to their byte-order mark.
 //!
 //! Editors and shells on Windows save UTF-16, and add a byte-order mark to UTF-8 too. Text without a mark must be
-//! UTF-8. Other encodings are rejected with the position of the first invalid byte, because a wrong guess would change
-//! names in the file.
+//! UTF-8, and is otherwise rejected with the line of the first invalid byte. The encoding is not guessed, because a
+//! wrong guess would change names in the file.
 
 use std::borrow::Cow;
 
 /// Decodes a file to text, without its byte-order mark.
 ///
 /// # Errors
-/// The position of the first invalid byte, or the unsupported encoding, and how to correct the file.
+/// If the file is not valid text. The message names the first invalid byte and its line, or the encoding, and says how
+/// to correct the file.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let bytes = decode_bom(bytes)?;
     let bad = match std::str::from_utf8(&bytes) {
-        // Text does not contain zero bytes, but UTF-16 without a mark does.
+        // UTF-16 without a mark can be valid UTF-8 by accident. It is recognized by its zero bytes.
         Ok(text) => match text.find('\0') {
             None => return Ok(text.to_owned()),
             Some(at) => at,
@@ -31,7 +32,7 @@ const SAVE: &str = "save the file as UTF-8";
 /// certificate file can contain other text in any encoding around its blocks.
 ///
 /// # Errors
-/// For UTF-32 and invalid UTF-16, with the correction.
+/// If the file is UTF-32 or invalid UTF-16. The message says how to correct the file.
 pub fn decode_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();

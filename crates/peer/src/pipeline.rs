@@ -19,14 +19,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Maximum number of messages that wait to be posted to one member, as in etcd; further ones are dropped, and raft
-    /// repeats them, except proposals.
+    /// Maximum number of messages that wait to be posted to one member, as in etcd. Further messages are dropped. Raft
+    /// repeats dropped messages, except for proposals.
     pub(crate) const PIPELINE_MESSAGES_MAX: usize = 64, least 1;
     /// Maximum number of messages that are posted to one member at the same time, each on its own connection, as in
     /// etcd.
     const PIPELINE_POSTS_MAX: usize = 4, least 1;
-    /// Time for posting a message. If the machine of the peer fails, TCP would report this up to 15 minutes later, and
-    /// a few such messages would block all others.
+    /// Time limit for posting a message. If the machine of the peer fails, TCP can take 15 minutes to report it.
+    /// Without this limit, `PIPELINE_POSTS_MAX` such requests would block all later messages for that long.
     const PIPELINE_POST_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(20);
 }
 
@@ -62,13 +62,15 @@ pub(crate) async fn run_pipeline(peer: Arc<PeerState>, mut queue: mpsc::Receiver
     while posts.join_next().await.is_some() {}
 }
 
+/// Posts one message, and updates the state of the peer. Reports to raft a lost message, the outcome of a snapshot, and
+/// a response which says that this member was removed.
 async fn post_and_report(peer: Arc<PeerState>, message: Message) {
     let snapshot = message.r#type() == MessageType::MsgSnap;
     let Some(url) = peer.pick_url() else { return peer.drop_messages(1, snapshot) };
     let body = Bytes::from(message.encode_to_vec());
     let bytes = body.len() as u64;
     let Ok(result) = timeout(PIPELINE_POST_TIMEOUT.get(), post(&peer, &url, body)).await else {
-        // The peer may respond on other connections, so it remains active.
+        // The request has timed out. The peer may still respond on other connections, so it is not marked as inactive.
         return peer.drop_messages(1, snapshot);
     };
     match result {
@@ -208,6 +210,7 @@ mod tests {
         drop(sender);
         let start = Instant::now();
         run_pipeline(Arc::clone(&member), queue).await;
+        // The first two messages time out together, and then the third one is posted and times out.
         assert_eq!((member.dropped(), start.elapsed()), (3, 2 * limit));
     }
 }

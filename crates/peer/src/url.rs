@@ -18,7 +18,7 @@ impl PeerUrl {
     /// Parses a URL.
     ///
     /// # Errors
-    /// Contains the reason.
+    /// If the text has none of the forms that [`PeerUrl`] lists.
     pub fn parse(url: &str) -> Result<PeerUrl, UrlError> {
         Ok(PeerUrl { address: Address::parse(url)? })
     }
@@ -26,7 +26,7 @@ impl PeerUrl {
     /// Parses a URL for a member that supports neither TLS nor unix sockets.
     ///
     /// # Errors
-    /// Contains the reason.
+    /// If the text is not of the form `http://host:port`.
     pub fn parse_plain(url: &str) -> Result<PeerUrl, UrlError> {
         let parsed = PeerUrl::parse(url)?;
         match parsed.address {
@@ -65,10 +65,11 @@ impl std::fmt::Display for PeerUrl {
     }
 }
 
-/// A member's URLs. One of them is used until it fails.
+/// The URLs of a peer. All requests use the current URL until it fails, and then the next one.
 #[derive(Debug)]
 pub(crate) struct UrlPicker {
     urls: Vec<PeerUrl>,
+    /// The position of the current URL in `urls`.
     picked: usize,
 }
 
@@ -88,7 +89,8 @@ impl UrlPicker {
         [from_current, before].concat()
     }
 
-    /// Switches to the next URL, if `failed` is still the current one.
+    /// Switches to the next URL, if `failed` is still the current one. So no URL is skipped if several tasks report the
+    /// same failure.
     pub(crate) fn unreachable(&mut self, failed: &PeerUrl) {
         if self.urls.get(self.picked) == Some(failed) {
             self.picked = (self.picked + 1) % self.urls.len();

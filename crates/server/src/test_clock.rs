@@ -1,6 +1,8 @@
-//! Measures times on tokio's paused clock. Timers expire only at full milliseconds of this clock, and it is usually
-//! paused between two of them. A timer then takes up to a millisecond longer, so tests compare with the time of a
-//! `sleep`.
+//! Assertions about durations on tokio's paused clock.
+//!
+//! Tokio's timers expire only at full milliseconds, and a test usually pauses the clock between two full milliseconds.
+//! A timer then takes up to a millisecond longer than requested. So these functions compare a measured duration with
+//! the measured duration of a `sleep`, and not with the expected duration itself.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,7 +18,8 @@ pub(crate) async fn assert_takes(time: Duration, future: impl Future) {
     assert_eq!(took, time_of_sleep(time).await);
 }
 
-/// Checks that a task first waits, and continues after this time.
+/// Checks that `task` is pending at its first poll, and is woken after `time`. It is not polled again, so it can be a
+/// loop that never finishes.
 pub(crate) async fn assert_waits(time: Duration, task: impl Future) {
     let (mut task, mut waits) = (pin!(task), false);
     let first_wait = poll_fn(|context| {

@@ -1,5 +1,5 @@
-//! Converts encoded messages to Go's text format: `put:{key:"a" value:"1"}`. Go's library separates
-//! fields with one or two spaces, depending on the build. Here it is always one.
+//! Converts encoded messages to the text format of Go's protobuf library: `put:{key:"a" value:"1"}`. That library
+//! separates fields with one or two spaces, depending on the build. This module always writes one space.
 
 use crate::to_json::low_32_bits;
 use crate::wire::{Fields, WireValue, varint};
@@ -17,6 +17,7 @@ pub fn to_text(message: &'static Message, bytes: &[u8]) -> Result<String, Malfor
     Ok(text)
 }
 
+/// Appends the fields of a message. `depth` is the number of levels of nesting that remain, including this message.
 fn write_message(
     message: &'static Message,
     bytes: &[u8],
@@ -52,6 +53,7 @@ fn write_message(
             Ok(())
         };
         match value {
+            // Bytes in a numeric field are a packed list. Each item is written with the name of the field.
             WireValue::Bytes(mut packed)
                 if !matches!(field.kind, Kind::Message(_) | Kind::String | Kind::Bytes) =>
             {
@@ -80,8 +82,8 @@ fn format_number(kind: Kind, value: u64) -> String {
     }
 }
 
-/// Appends text in double quotes. Unlike `go::quote`, the text format has no short escapes such as
-/// `\a`, and contains invisible characters unescaped, except for control characters.
+/// Appends text in double quotes. Unlike `go::quote`, it has short escapes for only three control characters (`\n`,
+/// `\r` and `\t`), and it does not escape invisible characters other than control characters.
 fn quote(bytes: &[u8], text: &mut String) {
     text.push('"');
     let hex = |text: &mut String, byte: u32| {

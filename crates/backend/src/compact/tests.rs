@@ -1,4 +1,9 @@
-//! Tests of the conditions for a rewrite, and of the size of its parts.
+//! Tests of rewrites, which copy the live records of segments to a new file: when a rewrite starts, how it handles
+//! errors, and what it writes.
+//!
+//! `store.put(n)` commits a record of `n` bytes with the next revision, starting at 1. `store.mark_unused(r)` marks the
+//! record of revision `r` as unused. The last segment is never rewritten, so most tests end their puts with a record
+//! that starts a new segment.
 
 use super::*;
 use crate::options::REWRITE_PERCENT;
@@ -12,6 +17,7 @@ use std::time::Duration;
 const OPTIONS: Options =
     Options { segment_bytes: 1000, commit_part_bytes: 1 << 20, rewrite_percent: 50 };
 
+/// Runs one step of the compactor. `bytes` limits the work of the step.
 fn step(store: &mut TestStore, bytes: u64) -> Step {
     store.opened.compactor.step(&UnusedRevisions(&store.unused), bytes).unwrap()
 }
@@ -54,6 +60,7 @@ fn a_failed_compaction_skips_some_steps() {
     store.put(100);
     store.flush();
     store.mark_unused(1);
+    // The first step cannot write the new file, and the next three steps are skipped.
     store.fs.fail_nth(1);
     let steps = [0; 5].map(|_| step(&mut store, 1) == Step::Waiting);
     assert_eq!(steps, [true, true, true, true, false]);
@@ -74,7 +81,7 @@ fn damage_in_an_old_file_is_reported() {
         let mut step = || compactor.step(&UnusedRevisions(&store.unused), 10_000).unwrap_err();
         let pin = store.opened.reader.pin();
         let by_pin = pin.for_each(|_, _| Ok::<_, Error>(())).unwrap_err();
-        // The error is final for the compactor.
+        // The compactor returns the same error in every later step.
         for error in [step(), step(), by_pin] {
             let expected = format!(
                 "corrupt segment {} at {FIRST_FRAME}: expected a frame, found {found}",
@@ -94,6 +101,7 @@ fn a_record_without_a_revision_is_reported() {
     store.flush();
     store.mark_unused(1);
     let mut frame = FrameBuilder::new();
+    // This record replaces the first one and has the same size: a head of 12 bytes, the key and the value.
     let (_, record_bytes) = frame.push(Kind::Revision, b"key", &[0; 885]);
     assert_eq!(record_bytes, 900);
     let start = (0, u32::try_from(FIRST_FRAME).unwrap());
@@ -122,6 +130,8 @@ fn a_thorough_rewrite_is_finished_after_the_mode_has_changed() {
     assert!((0..10).any(|_| matches!(step(&mut store, 1), Step::Done { .. })));
 }
 
+/// A rewrite keeps an unused deletion while an older file can contain the deleted value. A sweep removes these
+/// deletions by rewriting the files from the oldest on. It is due if they use `SWEEP_PERCENT` of the store.
 #[test]
 fn kept_deletions_are_swept_if_they_are_enough_of_the_store() {
     let _limit = SWEEP_PERCENT.set(10);
@@ -132,6 +142,8 @@ fn kept_deletions_are_swept_if_they_are_enough_of_the_store() {
         store.flush();
         let state = store.opened.compactor.shared.snapshot();
         let files: Vec<_> = state.files().collect();
+        // The store has 1000 bytes. The second file was cleaned up to revision 5, and has `kept_bytes` of deletions.
+        // The last argument of `next_of_sweep` is the compacted revision, and the result is an index into `files`.
         files[0].set_frames_end(600);
         files[1].set_frames_end(400);
         files[1].set_cleaned(5, kept_bytes);
@@ -165,6 +177,7 @@ fn copied_records_are_written_in_frames_of_limited_size() {
     let writes = store.accesses(Operation::Write);
     // The writes are a head, frames with 44 bytes in addition to their records, and a footer.
     let frames: Vec<_> = writes[1..writes.len() - 1].iter().map(|(_, bytes)| bytes - 44).collect();
+    // A frame is written once it reaches the limit. The second one has 100 + 99 + 90 bytes, as record 5 is unused.
     assert_eq!(frames, [200, 289, 224, 50][..]);
     let mut left = Vec::new();
     let pin = store.opened.reader.pin();
@@ -251,6 +264,7 @@ fn replaced_files_are_closed_after_their_last_reader() {
     while step(&mut store, 1000) != Step::Idle {}
     let mut read = 0;
     records.read(0..1, |value| read = value.len()).unwrap();
+    // The value is the record without its head and key, which have 29 bytes.
     assert_eq!((read, old.strong_count()), (100 - 29, 1), "the records use the old file");
     drop(records);
     assert_eq!(old.strong_count(), 0);
@@ -312,7 +326,8 @@ fn records_are_found_after_any_number_of_rewrites() {
     }
 }
 
-/// The small buckets are restored from the last checkpoint that is synced, and the changes after it.
+/// After a crash, the small buckets are restored from the last synced checkpoint and the changes after it. A rewrite
+/// keeps only revisions, so it must not touch a segment before the checkpoint of a later segment is synced.
 #[test]
 fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     let mut store = TestStore::new(OPTIONS);
@@ -324,6 +339,7 @@ fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     }
     assert_eq!(store.opened.reader.usage().overlay_bytes, 0);
     (1..=2).for_each(|main| store.mark_unused(main));
+    // Returns the first segment, the last segment and the generation of each file. Generation 0 was never rewritten.
     let rewrite_all = |store: &mut TestStore| {
         while step(store, 10_000) != Step::Idle {}
         let state = store.opened.compactor.shared.snapshot();
@@ -340,7 +356,8 @@ fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     assert_eq!(rewrite_all(&mut store), [(0, 1, 2), (2, 2, 0)]);
 }
 
-/// Otherwise, the deleted key would exist again after a restart.
+/// If a rewrite dropped the deletion (revision 4) while an older file has the deleted value (revision 1), the key would
+/// exist again after a restart.
 #[test]
 fn a_deletion_is_kept_while_any_older_file_has_the_value() {
     struct Compacted;

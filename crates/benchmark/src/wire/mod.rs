@@ -1,9 +1,11 @@
 //! The connections to the servers, with an HTTP/2 and gRPC client that uses little CPU time.
 //!
-//! The load generator often shares a machine with the servers, so that its CPU time would slow them down. A call costs
+//! The load generator often shares a machine with the servers, where any CPU time it uses slows them down. A call costs
 //! a few hundred nanoseconds in addition to the system calls. No code is shared with `crates/http2`, the server side,
 //! because an error in common code would remain unnoticed. Nothing here uses threads. During a run, only [`Pool::wait`]
 //! blocks.
+//!
+//! The caller starts each call with a *token*, a number of its choice. The events of the call contain this token.
 
 mod conn;
 mod event;
@@ -34,7 +36,7 @@ pub(crate) struct Pool {
     /// Connections with data to write, as a list and as a flag for each connection.
     to_flush: Vec<usize>,
     needs_flush: Vec<bool>,
-    /// Connections whose socket buffer was full at the last write.
+    /// For each connection: whether its socket buffer was full at the last write.
     full: Vec<bool>,
     /// Tokens and errors of calls that failed outside of `receive`. The next call of `receive` reports them.
     ended: Vec<(u32, Failure)>,
@@ -57,10 +59,11 @@ const READY_MAX: usize = 1024;
 const PREPARATION_TOKEN: u32 = u32::MAX;
 
 impl Pool {
-    /// Opens `count` connections, distributed over the endpoints, and waits for the settings of the servers.
+    /// Opens `count` connections, distributed over the endpoints, and waits for the HTTP/2 settings of the servers.
     pub(crate) fn connect(endpoints: &[String], count: usize, timeout: Duration) -> Result<Self> {
         ensure!(!endpoints.is_empty() && count > 0, "there are no endpoints");
-        // The default timer slack of 50 us would distort the latencies of open loads.
+        // Set the timer slack to 1 ns. By default, Linux can fire a timer 50 us late, which would distort the latencies
+        // of open loads (loads that send requests on a schedule, without waiting for responses).
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))
             .context("setting the timer slack")?;
         let mut pool = Self {
@@ -143,7 +146,7 @@ impl Pool {
     }
 
     /// Starts a call that can send more messages. Returns `None` if the connection is lost, or the server's limit of
-    /// concurrent streams is reached. The end of the call is then reported as an event.
+    /// concurrent streams is reached. In both cases, the next `receive` reports the failure as an event of the call.
     pub(crate) fn open(
         &mut self,
         conn: usize,
@@ -177,7 +180,8 @@ impl Pool {
         self.mark_for_flush(stream.conn);
     }
 
-    /// Waits for data, and returns the number of ready connections.
+    /// Waits until a connection is ready, for at most `timeout` (`None`: no limit). Returns the number of ready
+    /// connections. The caller must then call `receive` with each `nth` below this number.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<usize> {
         let timeout = if self.ended.is_empty() { timeout } else { Some(Duration::ZERO) };
         let timeout = timeout.map(|timeout| Timespec {
@@ -192,7 +196,8 @@ impl Pool {
         }
     }
 
-    /// Returns 1 if ended calls must be reported, as they count as one ready connection.
+    /// Returns 1 if `ended` has failures to report, otherwise 0. `wait` returns at least this number, so that its
+    /// caller calls `receive` even if no connection is ready.
     fn ended_calls(&self) -> usize {
         usize::from(!self.ended.is_empty())
     }
@@ -218,7 +223,7 @@ impl Pool {
         self.mark_for_flush(number);
     }
 
-    /// Writes all pending data.
+    /// Writes as much pending data as the sockets accept. For a full socket, `wait` reports when it has space again.
     pub(crate) fn flush(&mut self) {
         while let Some(number) = self.to_flush.pop() {
             self.needs_flush[number] = false;
@@ -300,7 +305,7 @@ impl Pool {
     }
 }
 
-/// The time limit of [`Pool::call`], which can list all keys from a slow disk.
+/// The time limit of [`Pool::call`]. It is long because such a call can list all keys from a slow disk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the address of an endpoint: `host:port`, optionally after `http://`.

@@ -1,4 +1,4 @@
-//! Formats a log line in the formats of zap, and collects the fields of an event.
+//! Formats a log line as zap (etcd's logging library) does, and collects the fields of a `tracing` event.
 
 use super::{Format, Severity};
 use crate::secrets::without_user_info;
@@ -14,6 +14,7 @@ use tracing::field::{Field, Visit};
 /// The content of a log line.
 pub(super) struct Line<'a> {
     pub level: Severity,
+    /// The position in the source code, such as `server/start.rs:9`.
     pub caller: String,
     pub message: &'a str,
     /// The fields, in the order in which they were added.
@@ -28,7 +29,7 @@ impl Line<'_> {
         self.level >= Severity::Warn && self.target != super::DEFAULTS
     }
 
-    /// Returns the formatted line with its timestamp and a final line break.
+    /// Returns the formatted line with its timestamp and a final line break. Names and passwords in URLs are hidden.
     pub(super) fn text(&self, format: Format, time: &DateTime<FixedOffset>) -> String {
         self.text_at(format, &timestamp(time))
     }
@@ -87,7 +88,7 @@ fn quoted(text: &str) -> Value {
     text.into()
 }
 
-/// Returns the position in the source code with its folder, as in `server/start.rs:9`.
+/// Returns a position in the source code, starting at the crate's folder and without `src`, as in `server/start.rs:9`.
 pub(super) fn caller(file: &str, line: u32) -> String {
     match file.rsplit_once("/src/") {
         Some((before, file)) => {
@@ -112,7 +113,7 @@ fn moment(time: SystemTime) -> Option<DateTime<Utc>> {
     }
 }
 
-/// Formats a time with its time zone.
+/// Formats a time with microseconds and its offset from UTC, such as `+0100`. An offset of zero is written as `Z`.
 fn timestamp(time: &DateTime<FixedOffset>) -> String {
     let zone = if time.offset().local_minus_utc() == 0 { "Z" } else { "%z" };
     time.format(&format!("%Y-%m-%dT%H:%M:%S%.6f{zone}")).to_string()

@@ -1,4 +1,4 @@
-//! The stored keys and bytes by prefix.
+//! The output of the command `usage`: the stored keys and bytes by prefix.
 
 use super::{Json, Printable, Rows, TextOutput, align};
 use crate::key_text::key_text;
@@ -17,8 +17,8 @@ fn cells(row: &Storage, name: String) -> Vec<String> {
 }
 
 impl StorageList {
-    /// Returns the cells of all rows. At the end, "(other)" sums up the rows that the limit omits, and "(total)" all
-    /// rows.
+    /// Returns the cells of all rows. Two sums follow the rows of the response: "(other)" for the prefixes that the
+    /// server has omitted because of the request's limit, if there are any, and "(total)" for all prefixes.
     fn cells(&self) -> Vec<Vec<String>> {
         let rows = self.0.rows.iter().map(|row| cells(row, key_text(&row.prefix)));
         let mut all: Vec<Vec<String>> = rows.collect();
@@ -43,6 +43,7 @@ impl Printable for StorageList {
     fn simple(&self, out: &mut TextOutput) {
         let head = HEAD.iter().map(|name| name.to_uppercase()).collect();
         let rows: Vec<Vec<String>> = std::iter::once(head).chain(self.cells()).collect();
+        // All columns except the last one are numbers, which are aligned to the right.
         align(&rows, HEAD.len() - 1).iter().for_each(|line| out.line(format_args!("{line}")));
     }
 

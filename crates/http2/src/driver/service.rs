@@ -1,5 +1,6 @@
-//! Requests for the service, which are all requests except for fast calls. The [`Driver`] converts
-//! the header fields to an `http::Request`, and starts a task that sends the response.
+//! Passes requests to the [`Service`]. These are all requests except for *fast calls*, which a [`Handler`] processes
+//! inside the connection's task. The [`Driver`] converts the header fields to an `http::Request`, and starts a task
+//! that sends the response.
 
 use super::{Call, Driver};
 use crate::body::{Body, BodyEnd, BodyQueue, Window};
@@ -55,11 +56,12 @@ pub(super) struct ServiceCall<M> {
 }
 
 impl<M> ServiceCall<M> {
-    /// Adds a part of the body. Returns false if the service has dropped the body.
+    /// Adds a part of the request's body; `end` is true for the last part. Returns false if there is data, but the
+    /// service has dropped the body.
     pub(super) fn push(&self, data: &[u8], end: bool) -> bool {
         let body_queue = self.body_queue();
-        // Copies the part, because the service can keep it for long, for example the name of a lock while the request
-        // waits. It would keep the connection's read buffer in memory.
+        // Copy the data, because the service can keep it for long, for example the name of a lock while the request
+        // waits. A shared slice would keep the connection's whole read buffer in memory for that time.
         let is_accepted = data.is_empty() || body_queue.push(Bytes::copy_from_slice(data));
         if end {
             body_queue.end(BodyEnd::NoTrailers);
@@ -91,7 +93,8 @@ where
     H: Handler,
     F: Service,
 {
-    /// Passes a request to the service.
+    /// Passes the request whose header fields were just decoded to the service. `end` is true if the request has no
+    /// body. `timeout` is the value of `grpc-timeout`.
     pub(super) fn call_service(&mut self, key: Key, end: bool, timeout: Option<Duration>) {
         let Some(request) = request(&self.connection.fields) else {
             self.connection.reset(key, Reason::PROTOCOL_ERROR);
@@ -132,8 +135,8 @@ fn request(fields: &Fields) -> Option<Request<()>> {
         Ok(authority) => {
             uri = uri.scheme(Scheme::try_from(value(Name::SCHEME)).ok()?).authority(authority);
         }
-        // Compat: clients of etcd 3.4 send a whole URL, such as `http://127.0.0.1:2379`, in calls to one endpoint. Go
-        // accepts any text.
+        // Compat: clients of etcd 3.4 send a whole URL, such as `http://127.0.0.1:2379`, as the authority of calls to
+        // one endpoint. Go accepts any text there. A `Uri` does not, so the text is passed in the field `host`.
         Err(_) if !authority.is_empty() && !headers.contains_key(header::HOST) => {
             headers.insert(header::HOST, HeaderValue::from_bytes(authority).ok()?);
         }
@@ -163,7 +166,8 @@ fn headers(fields: &Fields) -> Option<HeaderMap> {
 }
 
 /// Maximum number of different field names in a header block for the service. A `HeaderMap` panics if it cannot grow
-/// further: at 24,576 names, or from 6,554 names on if their hashes collide. The service can add some names.
+/// further: at 24,576 names, or from 6,554 names on if their hashes collide. The limit leaves a margin for names that
+/// the service adds.
 const FIELD_NAMES_MAX: usize = 4096;
 
 #[cfg(test)]

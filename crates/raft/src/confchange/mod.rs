@@ -1,7 +1,7 @@
 //! Computes the configuration after a membership change (raft section 6, thesis chapter 4).
 //!
 //! A [`Changer`] borrows the tracker, changes a copy, and returns the new configuration with its progress, or an error.
-//! The tracker itself is never changed.
+//! The tracker, which has the current configuration and the replication progress of each member, is never changed.
 
 mod restore;
 
@@ -62,10 +62,12 @@ pub type Changed = ConfigAndProgress;
 
 impl Changer<'_> {
     /// Enters a joint configuration: the current voters become the outgoing set, and the current voters with `changes`
-    /// become the incoming set.
+    /// become the incoming set. With `auto_leave`, the leader later proposes to leave the joint configuration by
+    /// itself.
     ///
     /// # Errors
-    /// If the configuration is already joint or has no voters, or the new one would have none.
+    /// If the configuration is already joint or has no voters, the new one would have none, or a change has an unknown
+    /// type.
     pub fn enter_joint(
         &self,
         auto_leave: bool,
@@ -85,7 +87,7 @@ impl Changer<'_> {
     }
 
     /// Leaves the joint configuration. The incoming voters remain. An outgoing voter in `learners_next` becomes a
-    /// learner, and all other outgoing voters are removed.
+    /// learner. The other members that are only in the outgoing set are removed.
     ///
     /// # Errors
     /// If the configuration is not joint.
@@ -111,7 +113,8 @@ impl Changer<'_> {
     /// Applies changes that add or remove at most one voter.
     ///
     /// # Errors
-    /// If the configuration is joint, more than one voter would change, or no voter would remain.
+    /// If the configuration is joint, more than one voter would change, no voter would remain, or a change has an
+    /// unknown type.
     pub fn simple(&self, changes: &[ConfChangeSingle]) -> Result<ConfigAndProgress, ChangeError> {
         let (mut config, mut progress) = self.copy();
         if config.is_joint() {
@@ -188,7 +191,7 @@ impl Changer<'_> {
     }
 
     fn new_progress(&self, is_learner: bool) -> Progress {
-        // Probing starts at the end of the log, and the member's rejection contains a better index.
+        // Probing starts at the end of the log. If the member lacks entries, its rejection says where to continue.
         // The member counts as active, because otherwise a leader that checks its quorum could step
         // down before the new member has responded.
         let next = self.last_index.max(1);
@@ -204,7 +207,7 @@ fn remove(config: &mut Config, progress: &mut ProgressMap, id: u64) {
     config.voters.incoming.remove(id);
     config.learners.remove(&id);
     config.learners_next.remove(&id);
-    // An outgoing voter still counts for commits.
+    // An outgoing voter still counts for commits, so it keeps its progress until the joint configuration is left.
     if !config.voters.outgoing.contains(id) {
         progress.remove(&id);
     }

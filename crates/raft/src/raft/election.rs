@@ -43,7 +43,7 @@ impl<S: Storage> Raft<S> {
         voter && self.log.unstable.snapshot.is_none()
     }
 
-    /// Starts an election, if this node is allowed to campaign.
+    /// Starts an election, if this node is allowed to campaign. The name is that of etcd-io/raft (`MsgHup`).
     pub(super) fn hup(&mut self, campaign: Campaign) {
         if self.state == StateType::Leader {
             debug!(id = %Hex(self.id), "ignored a call to campaign: already leader");
@@ -55,7 +55,7 @@ impl<S: Storage> Raft<S> {
         }
         // A committed change could have removed this node from the voters.
         if self.has_unapplied_conf_changes() {
-            // Normal after a restart.
+            // This is normal after a restart, so it is not logged as a warning.
             debug!(
                 id = %Hex(self.id), term = self.term,
                 "cannot campaign: membership changes to apply"
@@ -70,6 +70,7 @@ impl<S: Storage> Raft<S> {
         self.log.any_unapplied(|entry: &Entry| entry.r#type() != EntryType::EntryNormal)
     }
 
+    /// Becomes a candidate or pre-candidate, and requests the votes of all voters. Unlike `hup`, it checks nothing.
     pub(super) fn campaign(&mut self, campaign: Campaign) {
         let (kind, term) = if campaign == Campaign::PreElection {
             self.become_pre_candidate();
@@ -81,8 +82,8 @@ impl<S: Storage> Raft<S> {
         let last = self.log.last_entry_id();
         for id in self.tracker.config.voters.ids() {
             if id == self.id {
-                // The node's own vote counts once it is durable, so it is delivered like a
-                // response.
+                // The node's own vote may count only once it is durable. So the node sends the vote to itself as a
+                // response: responses are delivered after the state is stored.
                 let mut vote = message_to(id, response_to(kind));
                 vote.term = Some(term);
                 self.send(vote);
@@ -102,6 +103,8 @@ impl<S: Storage> Raft<S> {
     /// Responds to a vote request whose term is not lower than this node's.
     pub(super) fn cast_vote(&mut self, message: &Message, kind: MessageType) {
         let from = message.from();
+        // This node can repeat its vote, or vote if it has neither voted nor a leader in this term. A pre-vote for a
+        // future term is always possible, because it is not recorded. `SecondVote` is a bug that only tests enable.
         let can_vote = self.vote == from
             || (self.vote == NONE && self.lead == NONE)
             || planted::is(Bug::SecondVote)

@@ -1,5 +1,5 @@
-//! The lines of all calls other than those for keys: leases, users, members and maintenance. Their requests are decoded
-//! again, because these calls are rare.
+//! The lines in the audit log for calls about leases, users, members and maintenance, and for the less common reads of
+//! keys (`RangeStream`, `Explore`). These calls are rare, so this module can afford to decode their requests again.
 
 use crate::audit::buffer::Importance;
 use crate::audit::line::Fields;
@@ -22,12 +22,13 @@ use grpc::{Code, Status};
 use prost::Message;
 use server::{Identity, Revocation};
 
-/// A call that waits for its result. If it is dropped, because the client does not wait any longer, its result is
-/// unknown.
+/// A call whose line is added when its result is known. If the client stops waiting, this value is dropped before
+/// `completed` is called, and the line reports the call as cancelled.
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     requester: Requester,
-    /// The user before the call, which can delete the user. `None` if this member must first apply more entries.
+    /// The user, determined before the call runs, because the call can delete that user. `None` if this member does not
+    /// know the client's token yet because it must first apply more entries. `add` then tries again.
     identity: Option<Identity>,
     method: Method,
     request: Bytes,
@@ -51,7 +52,7 @@ struct GrantedLease {
     id: i64,
 }
 
-/// The first field of requests about users and roles. The others are not decoded, because the second can be a password.
+/// The first field of requests about users and roles. Further fields are not decoded, because they can hold a password.
 #[derive(Clone, PartialEq, Message)]
 struct Name {
     #[prost(string, tag = "1")]
@@ -108,10 +109,12 @@ impl PendingCall {
         self.add(result.as_ref().map(|result| || response(result)));
     }
 
+    /// Adds the line of this call, if the rules of the audit log select it. `Ok` has a function that encodes the
+    /// response.
     fn add(&self, result: Result<impl FnOnce() -> Vec<u8>, &Status>) {
         let identity = self.identity.clone().or_else(|| self.requester.identity());
         let identity = identity.unwrap_or_default();
-        // A login has no user yet.
+        // The client of a login is not authenticated yet, so the line has the user name from the request.
         let login =
             (self.method == Method::Authenticate).then(|| decode::<Name>(&self.request).name);
         let user = login.as_deref().unwrap_or(identity.info().username);
@@ -134,8 +137,8 @@ impl PendingCall {
         if self.method == Method::LeaseRevoke
             && matches!(&result, Err(status) if may_take_effect(status))
         {
-            // The revocation can still delete keys. Their names are unknown, so the rules consider the range of all
-            // keys.
+            // Despite the error, such as a timeout, the revocation can still take effect and delete keys. These keys
+            // are unknown, so the rules consider the range of all keys, which is written as `\0` to `\0`.
             decision.add_key(b"\0", b"\0");
         }
         if !decision.is_logged() {
@@ -311,7 +314,8 @@ fn describe(method: Method, request: &[u8], fields: &mut Fields<'_>) {
     }
 }
 
-/// Returns the range of keys that a call reads, for the rules.
+/// Returns the key and the range end that a call reads, so that rules about keys can match the call. Returns `None` for
+/// methods whose requests name no keys to read.
 fn read_range(method: Method, request: &[u8]) -> Option<(Bytes, Bytes)> {
     Some(match method {
         Method::RangeStream => {

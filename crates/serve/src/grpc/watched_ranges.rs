@@ -1,4 +1,4 @@
-//! The ranges of a stream's watchers, whose permissions are checked repeatedly.
+//! Tracks the key ranges of a stream's watchers, to check periodically that their users may still read them.
 
 use bytes::Bytes;
 use server::{Identity, Server, WatchItem};
@@ -22,8 +22,8 @@ pub(crate) struct RecheckedRanges(Arc<Mutex<Ranges>>);
 
 #[derive(Default)]
 struct Ranges {
-    /// The ranges of the create requests without a response, in order; `None` for a rejected
-    /// request.
+    /// The ranges of the create requests that have no response yet, oldest first. `None` stands for a request that is
+    /// already known to be rejected, for example for a missing permission.
     requested: VecDeque<Option<WatchedRange>>,
     /// The ranges of the current watchers, by watch id.
     watched: BTreeMap<i64, WatchedRange>,
@@ -46,7 +46,9 @@ impl RecheckedRanges {
         server.config().recheck_watches.then(Self::default)
     }
 
-    /// Records a create request before it is passed to the member. Each gets one response.
+    /// Records a create request before it is passed to the member. `range` is `None` if the request will be rejected.
+    /// Each request gets exactly one response, `Created` or `Refused`, in the order of the requests. `record_response`
+    /// relies on this to find the range of a new watcher.
     pub(crate) fn record_request(&self, range: Option<WatchedRange>) {
         self.lock().requested.push_back(range);
     }
@@ -122,6 +124,7 @@ mod tests {
         ranges.record_request(Some(WatchedRange { identity, key, range_end: Bytes::new() }));
         tokio::time::pause();
         let revoked = ranges.wait_until_revoked(member.server.clone());
+        // Long enough for four checks.
         let checks = WATCH_PERMISSION_INTERVAL.get() * 9 / 2;
         assert!(tokio::time::timeout(checks, revoked).await.is_err());
         tokio::time::resume();
@@ -136,12 +139,13 @@ mod tests {
         let ranges = RecheckedRanges::default();
         let (identity, key) = (Identity::default(), Bytes::from_static(b"a"));
         ranges.record_request(Some(WatchedRange { identity, key, range_end: Bytes::new() }));
+        // The watcher has no user, so it loses its permission when authentication is enabled.
         member.enable_auth().await;
         tokio::time::pause();
         let began = tokio::time::Instant::now();
         ranges.wait_until_revoked(member.server.clone()).await;
         let revoked = tokio::time::Instant::now();
-        // Both timers end at a full millisecond of the clock.
+        // Tokio rounds a timer up to a full millisecond, so compare with a `sleep`, and not with `interval` itself.
         tokio::time::sleep(interval).await;
         assert_eq!(revoked - began, revoked.elapsed());
         tokio::time::resume();

@@ -1,8 +1,11 @@
 //! Membership changes: the checks before a proposal, and the proposals.
 //!
 //! With `strict_reconfig_check`, a change that could cost the cluster its quorum is rejected. These checks use the
-//! members that this member has applied, and the connections that it has. The final decision is that of the state
-//! machine (`member::Cluster::validate`), which is the same on all members.
+//! local view of this member: the membership that it has applied so far, and its own connections. The final decision is
+//! that of the state machine (`member::Cluster::validate`), which is the same on all members.
+//!
+//! A voter is *started* once it has published its name. It is *healthy* if it is connected to this member, and has been
+//! so either for `HEALTHY_TIME` or without any interruption.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
@@ -30,11 +33,11 @@ pub const NOT_A_LEARNER: &str = "membership: can only promote a learner member";
 const DISCONNECT_PERIOD: Duration = Duration::from_millis(10);
 
 limits::limit! {
-    /// Time for which a member must have been connected to count as healthy, if its connection was ever interrupted, as
-    /// in etcd. A membership change waits at most this long for enough healthy members.
+    /// Time after which a member that has reconnected counts as healthy again. The value is etcd's. A membership change
+    /// also waits at most this long for enough healthy members.
     const HEALTHY_TIME: Duration = Duration::from_secs(5), least Duration::from_millis(1);
-    /// Time that a promotion waits for a learner that was started just now. A member that forwards the request waits
-    /// longer for the reply.
+    /// Maximum time that a promotion waits for the learner to catch up, as the learner may have started just now. A
+    /// member that forwards the request to the leader waits longer than this for the reply.
     const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2), least Duration::from_secs(1);
 }
 
@@ -140,8 +143,8 @@ impl Server {
         self.configure(promotion(id)).await
     }
 
-    /// Transfers the leadership to another voter before this member stops, so that the others need not detect that
-    /// the leader is gone. If several members stop together, the next voter is tried as soon as one disconnects.
+    /// Transfers the leadership to another voter before this member stops, so that the other members need not detect
+    /// that the leader is gone. If the chosen voter disconnects, because it stops too, the next voter is tried at once.
     ///
     /// Waits for one election timeout at most: raft gives up a transfer after that time.
     pub(crate) async fn transfer_leadership_before_stop(&self) {
@@ -150,8 +153,8 @@ impl Server {
             return;
         }
         if self.has_failed() {
-            // The log of this member accepts no new term after a failure, so this member cannot
-            // find out which member leads next.
+            // After a fatal error, the log of this member accepts no new term, so this member cannot find out which
+            // member leads next. It only starts the transfer, and waits for one heartbeat interval.
             if let Some(to) = self.longest_connected_voter() {
                 drop(self.send_to_driver(Input::TransferLead { to }));
             }
@@ -161,7 +164,7 @@ impl Server {
         let transferred = async {
             let mut lead = shared.lead.subscribe();
             let is_other = |lead: &u64| *lead != shared.id && *lead != raft::NONE;
-            // The sender lives as long as the member.
+            // `wait_for` cannot fail, because the sender of the channel lives as long as the member.
             let to = lead.wait_for(is_other).await.map_or(raft::NONE, |lead| *lead);
             log_transferred(shared.id, to, began);
             // Other members still send requests here until they know the new leader.
@@ -175,7 +178,8 @@ impl Server {
         tracing::warn!(reason = failure, "leadership transfer failed");
     }
 
-    /// Tries to transfer the leadership to each connected voter in turn. Returns after the last one.
+    /// Starts a leadership transfer to the longest connected voter, and to the next one whenever the target
+    /// disconnects. Returns only when no other voter is connected: the caller detects a successful transfer.
     async fn transfer_to_connected(&self) {
         while let Some(to) = self.longest_connected_voter() {
             log_transfer(self.shared.id, to);
@@ -237,8 +241,8 @@ impl Server {
         Ok(self.cluster())
     }
 
-    /// Checks a change against the number of healthy voters. Waits if enough voters are connected, but some of them not
-    /// for long enough to count as healthy.
+    /// Calls `check` with the number of healthy voters. If there are too few, but the connected voters would be enough,
+    /// it repeats the check for up to `HEALTHY_TIME`, in which the connected voters can become healthy.
     async fn check_healthy(
         &self,
         check: impl Fn(&Cluster, usize) -> Result<(), api::Error>,
@@ -331,7 +335,8 @@ pub(crate) fn check_add(
         return Err(api::Error::MemberNotEnoughStarted);
     }
     let voters = cluster.voters().count();
-    // A single voter can always get a second one.
+    // The available voters must be a quorum of a cluster with one more voter, even if the new member is a learner. A
+    // single voter is exempt, because it could otherwise never get a second one.
     if voters != 1 && available < quorum(voters + 1) {
         return Err(api::Error::Unhealthy);
     }
@@ -352,8 +357,8 @@ pub(crate) fn check_remove(
     if !cluster.ready_to_remove_voter(id) {
         return Err(api::Error::MemberNotEnoughStarted);
     }
-    // A member that is down does not contribute to the quorum. One that runs is among the available voters, and the
-    // others must be a quorum without it.
+    // Removing a member that is down cannot cost the quorum. A running member is counted in `available`, hence the
+    // `1 +`: the other available voters must be a quorum of the remaining cluster.
     let remaining_voters = cluster.voters().count().saturating_sub(1);
     if runs && available < 1 + quorum(remaining_voters) {
         return Err(api::Error::Unhealthy);
@@ -372,7 +377,8 @@ pub(crate) fn check_promotion(positions: LogPositions) -> Result<(), api::Error>
     Err(api::Error::LearnerNotReady)
 }
 
-/// Checks whether enough voters have started to promote a learner. If `strict` is false, this always succeeds.
+/// Checks whether the started voters would be a quorum after a learner is promoted, together with that learner. If
+/// `strict` is false, this always succeeds.
 pub(crate) fn check_started(cluster: &Cluster, strict: bool) -> Result<(), api::Error> {
     if strict && !cluster.ready_to_promote() {
         return Err(api::Error::MemberNotEnoughStarted);
@@ -415,15 +421,17 @@ mod tests {
         let learner = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = learner.start_leader().await;
         let id = server.peers()[0].0;
-        // Only the pauses between two checks advance the clock of tokio.
+        // Stop the background tasks, so that only the pauses between two checks advance tokio's paused clock.
         lock(&server.running).as_mut().expect("the member runs").tasks.abort_all();
         tokio::task::yield_now().await;
         tokio::time::pause();
-        // Returns whether a change and a promotion were checked again.
+        // Sets both time limits to `limit` milliseconds of real time. Returns whether a change and a promotion were
+        // checked more than once.
         let are_repeated = async |limit| {
             let limit = Duration::from_millis(limit);
             let _limits = (HEALTHY_TIME.set(limit), PROMOTION_TIMEOUT.set(limit));
-            // Enough voters are connected, and too few are healthy.
+            // `check_healthy` calls `check` alternately with the healthy and the connected voters. Simulate that too
+            // few are healthy, and enough are connected.
             let calls = std::cell::Cell::new(0);
             let check = |_: &Cluster, _| {
                 calls.set(calls.get() + 1);
@@ -439,7 +447,7 @@ mod tests {
         for _ in 0..10 {
             assert_eq!(are_repeated(0).await, (false, false));
         }
-        // On a busy machine, the first check can take a millisecond.
+        // On a busy machine, the first check can use up the limit of one millisecond. So try until both were repeated.
         for _ in 0..1000 {
             let repeated = are_repeated(1).await;
             (change, promotion) = (change || repeated.0, promotion || repeated.1);
@@ -475,7 +483,7 @@ mod tests {
             let remove = |runs, connected| check_remove(&cluster, 1, runs, connected);
             assert_eq!(remove(true, enough), Ok(()), "{voters} voters");
             assert_eq!(remove(true, enough - 1), Err(api::Error::Unhealthy), "{voters} voters");
-            // To remove a member that is down does not reduce the number of running ones.
+            // Removing a member that is down does not reduce the number of running members.
             assert_eq!(remove(false, enough - 1), Ok(()), "{voters} voters");
         }
         let last = check_remove(&cluster(1, None), 1, true, 1);
@@ -488,6 +496,7 @@ mod tests {
     #[test]
     fn an_addition_must_keep_the_quorum() {
         let new = Member { id: 77, ..Member::default() };
+        // The number of voters, and how many of them must be available so that a voter can be added.
         for (voters, enough) in [(1, 0), (2, 2), (3, 3), (4, 3), (5, 4)] {
             let cluster = cluster(voters, None);
             assert_eq!(check_add(&cluster, &new, enough), Ok(()), "{voters} voters");

@@ -1,7 +1,7 @@
 //! Requests in a form that members of etcd 3.4 can apply.
 //!
 //! A member of etcd 3.4 panics when it applies an entry of a kind that it does not know, and again at every restart.
-//! While the cluster's version is below 3.5, Quorate therefore avoids what etcd 3.5 introduced:
+//! While the cluster's version is below 3.5, Quorate therefore avoids the requests and fields that etcd 3.5 introduced:
 //!
 //! | introduced in etcd 3.5 | in a cluster with etcd 3.4 |
 //! |---|---|
@@ -29,11 +29,11 @@ use std::time::Duration;
 /// The first release that applies all kinds of requests that Quorate proposes.
 pub(crate) const V3_5: Version = Version { major: 3, minor: 5, patch: 0 };
 
-/// How long another member may take to report its version before the cluster has one. Members that do not respond are
-/// assumed to run etcd 3.5 or newer.
+/// Time limit for requesting the versions of the other members, which is needed while the cluster has no version.
+/// Members that do not respond are assumed to run etcd 3.5 or newer.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request of the old API (v2). Other fields are optional.
+/// A request of the old API (v2). etcd's message has further fields, which are optional and omitted here.
 #[derive(Clone, PartialEq, Message)]
 struct V2Request {
     #[prost(uint64, tag = "1")]
@@ -48,7 +48,7 @@ struct V2Request {
 
 impl Server {
     /// Returns true while the cluster's version is below 3.5: then a member may run etcd 3.4, which cannot apply
-    /// requests that etcd 3.5 introduced.
+    /// requests that etcd 3.5 introduced. Returns false while the cluster's version is not decided.
     #[must_use]
     pub fn has_older_members(&self) -> bool {
         self.decided_version().is_some_and(|version| version < V3_5)
@@ -59,8 +59,9 @@ impl Server {
         self.cluster().version().filter(is_decided)
     }
 
-    /// Like [`Server::has_older_members`], but for a member that may not know the cluster's version yet. It then first
-    /// applies all committed entries, and if they contain no version, requests the versions of the other members.
+    /// Like [`Server::has_older_members`], but for a member that may not know the cluster's version yet. In that case,
+    /// this function waits until all committed entries are applied. If they contain no decided version, it requests the
+    /// versions of the other members.
     /// `joined_version` is the cluster's version that another member reported when this member joined.
     pub(crate) async fn find_older_members(
         &self,
@@ -76,7 +77,7 @@ impl Server {
         })
     }
 
-    /// Proposes a request of the old API (v2). The request has no reply.
+    /// Proposes a request of the old API (v2). Does not wait until it is applied, and does not report if it is lost.
     fn propose_v2(&self, path: String, value: String) -> Result<(), Error> {
         let id = self.shared.ids.next();
         let request = V2Request { id, method: "PUT".to_owned(), path, value };
@@ -105,7 +106,7 @@ async fn catch_up(server: &Server) -> Result<(), Error> {
     }
 }
 
-/// Proposes the name and client URLs of this member.
+/// Proposes the name and client URLs of this member, as a request of the old API (v2).
 pub(crate) fn propose_attributes(server: &Server) -> Result<(), Error> {
     let shared = &server.shared;
     let attributes = serde_json::json!({
@@ -115,7 +116,7 @@ pub(crate) fn propose_attributes(server: &Server) -> Result<(), Error> {
     server.propose_v2(format!("/0/members/{:x}/attributes", shared.id), attributes.to_string())
 }
 
-/// Proposes the cluster's version.
+/// Proposes the cluster's version, as a request of the old API (v2).
 pub(crate) fn propose_version(server: &Server, version: Version) -> Result<(), Error> {
     server.propose_v2("/0/version".to_owned(), version.to_string())
 }

@@ -2,9 +2,11 @@
 //!
 //! Members that run etcd forward each renewal in a separate HTTP request. A leader that runs Quorate identifies itself
 //! in each response. From then on, followers that run Quorate collect the renewals that arrive during one request, and
-//! send them in the next one. If the leader cannot renew a lease at once, because the lease is unknown or has expired,
-//! or the leadership is uncertain, this lease is renewed individually as in etcd (`forward.rs`). So no renewal waits
-//! for another lease.
+//! send them in the next one.
+//!
+//! The leader cannot renew a lease at once if the lease is unknown or has expired, or if the leadership is uncertain.
+//! The follower then forwards that renewal again in a request of its own, as etcd does (`forward.rs`). So such a lease
+//! does not delay the other renewals of its batch.
 
 use crate::peer_api::Path;
 use crate::requests::renewal_queue::{FORWARDED_RENEWALS_MAX, ForwardedRenewal};
@@ -16,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Bytes of the reply to forwarded renewals. Each lease needs 5 bytes at most.
+    /// Maximum size of the reply to a batch of renewals, in bytes. Each lease needs 5 bytes at most.
     const FORWARDED_RENEWALS_REPLY_BYTES_MAX: usize = 64 << 10, least 1;
 }
 
@@ -37,7 +39,8 @@ pub struct RenewBatchResponse {
 }
 
 impl Server {
-    /// Renews a lease at the leader as a part of a batch. Returns `None` if it must be renewed individually.
+    /// Renews a lease at the leader as a part of a batch. Returns the time to live in seconds, or `None` if the lease
+    /// must be renewed individually.
     pub(crate) async fn renew_in_batch(&self, id: i64) -> Option<i64> {
         let leader = *self.shared.lead.borrow();
         self.renewals.try_add(leader, id)?.await.ok()
@@ -56,7 +59,9 @@ impl Server {
         };
         let with_checkpoint: Vec<i64> =
             ids.iter().zip(&renewed).filter_map(id_with_checkpoint).collect();
-        // If this fails, the other member renews each of these leases individually.
+        // A checkpoint is the remaining time of a lease, recorded in the log. It would shorten the renewed lease after
+        // a change of leader, so it must be removed before the renewal. If the removal fails, these leases get a TTL of
+        // 0, and the other member renews each of them individually.
         let are_removed =
             !with_checkpoint.is_empty() && self.remove_checkpoints(with_checkpoint).await.is_ok();
         let ttls = ids.iter().zip(renewed).map(|(id, renewed)| {
@@ -90,6 +95,8 @@ pub(crate) async fn forward_batches(server: Server, mut queue: mpsc::Receiver<Fo
     }
 }
 
+/// Sends a batch to the leader, and returns the times to live as in [`RenewBatchResponse`]. Returns `None` if the
+/// request fails. Renewals are then forwarded individually, until the leader identifies itself as Quorate again.
 async fn send_batch(
     server: &Server,
     leader: u64,
@@ -121,7 +128,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     /// Renews five leases at once. The leader omits the last `omitted` leases of a batch from its reply. Returns the
-    /// numbers of leases in the requests to the leader, with 0 for a lease that was renewed individually.
+    /// sorted sizes of the requests to the leader: the number of leases for a batch, and 0 for an individual renewal.
     async fn renew_five(omitted: usize) -> Vec<usize> {
         let requests = Arc::<Mutex<Vec<usize>>>::default();
         let received = Arc::clone(&requests);
@@ -153,7 +160,8 @@ mod tests {
     async fn leases_that_exceed_the_request_are_renewed_individually() {
         let _limit = FORWARDED_RENEWALS_MAX.set(3);
         assert_eq!(renew_five(0).await, [0, 0, 3]);
-        // The reply has two bytes, and one for each lease.
+        // The reply for three leases has 5 bytes: two for the field's tag and length, and one for each lease. With a
+        // lower limit, the batch fails, and its leases are renewed individually too.
         let _limit = FORWARDED_RENEWALS_REPLY_BYTES_MAX.set(5);
         assert_eq!(renew_five(0).await, [0, 0, 3]);
         let _limit = FORWARDED_RENEWALS_REPLY_BYTES_MAX.set(4);
@@ -209,14 +217,14 @@ mod tests {
         let renew = || server.shared.renew(2);
         assert_eq!(renew(), Ok(Renewal::RemoveCheckpointFirst));
         assert_eq!(server.lease_renew_many_for_peer(&[1, 2, 3]).await, Ok(vec![60, 70, 80]));
-        // The next leader gives the lease its full time.
+        // The batch has removed the checkpoint, so a new leader would give the lease its full time to live.
         assert_eq!(renew(), Ok(Renewal::Renewed(70)));
         server.stop().await;
     }
 
     #[tokio::test]
     async fn a_lease_that_cannot_be_renewed_in_a_batch_has_no_time_in_the_reply() {
-        // The reply has 32 bits for each time.
+        // The time to live of lease 2 does not fit into the 32 bits of the reply, and lease 3 does not exist.
         let (_dir, server) = start_with_leases(&[60, 1 << 32]).await;
         assert_eq!(server.lease_renew_many_for_peer(&[1, 2, 3]).await, Ok(vec![60, 0, 0]));
         server.stop().await;

@@ -1,5 +1,8 @@
 //! Runs the driver stage, as a task on the thread that also receives and sends the messages of the peer protocol. This
 //! thread also applies small batches of entries, and if the member has no peers, it writes the log.
+//!
+//! The driver is the stage that runs raft. It works in *turns*: it processes a batch of inputs, and passes the
+//! resulting work to the log stage (`appends`) and to the apply stage (`applies`).
 
 use crate::Fatal;
 use crate::stages::channels::DriverPorts;
@@ -18,17 +21,17 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 limits::limit! {
-    /// Maximum number of inputs that the driver processes in one turn. More would delay ticks, and the results of the
-    /// log and the apply stage.
+    /// Maximum number of requests and messages that the driver takes from its queue in one turn. A higher limit would
+    /// delay ticks, and the results of the log and the apply stage.
     const DRIVER_BATCH_MAX: usize = 1024, least 1;
-    /// Maximum number of committed entries that the driver's thread applies itself. For more, it is quicker to wake the
-    /// thread of the apply stage.
+    /// Maximum number of committed entries that the driver's thread applies itself in one turn. For a larger batch, it
+    /// is quicker to wake the thread of the apply stage.
     const INLINE_ENTRIES_MAX: usize = 8, least 1;
 }
 
 /// Receives the driver's output on the driver's thread.
 pub(crate) trait OutputHandler {
-    /// Returns the present time.
+    /// Returns the present time on the member's clock.
     fn now(&self) -> Duration;
 
     /// Handles messages to peers, results of requests, and changes of leadership.
@@ -46,8 +49,8 @@ pub(crate) struct Stages<W, A> {
 /// After each turn, the other tasks of the thread run: they exchange messages with the other members.
 ///
 /// If the member has no peers, this thread also writes the log, and waits for the disk. This saves three thread
-/// switches for a single request, and requests that arrive during a sync still form the next group. If the member has
-/// peers, the log's thread writes the log, because the disk must not delay the messages to them.
+/// switches for a single request, and requests that arrive during a sync still share the next sync. If the member has
+/// peers, the log's own thread writes the log, because the disk must not delay the messages to the peers.
 pub(crate) async fn run<W: Stage, A: Stage>(
     mut driver_loop: DriverLoop<impl OutputHandler>,
     ports: &mut DriverPorts,
@@ -69,8 +72,9 @@ pub(crate) async fn run<W: Stage, A: Stage>(
             Turn::Stopped => return Ok(()),
             Turn::RanStage => yield_now().await,
             Turn::Idle => {
-                // The driver returns a time on the member's clock. Read this clock first: otherwise, the thread could
-                // wake up just before this time, when the driver has no work yet.
+                // Convert `wake_at` from the member's clock to tokio's. The member's clock is read first, so that the
+                // time between the two readings makes the result later, not earlier. If the thread woke up too early,
+                // the driver would have no work yet.
                 let next_step = driver_loop.driver.wake_at().map(|wake_at| {
                     let delay = wake_at.saturating_sub(driver_loop.output_handler.now());
                     Instant::now() + delay
@@ -83,8 +87,8 @@ pub(crate) async fn run<W: Stage, A: Stage>(
             }
         }
         if ports.stop.try_recv() == Err(TryRecvError::Closed) {
-            // The log may lack delayed entries that are already applied. If the log has exited, it has already reported
-            // its error.
+            // The driver delays some appends, whose entries can already be applied. The log must still write them.
+            // `send` fails only if the log stage has exited, and that stage has then already reported its error.
             for append in driver_loop.driver.take_last_appends() {
                 let _ = ports.appends.send(append);
             }
@@ -102,7 +106,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
     }
 }
 
-/// Waits for an input, a result, the end of the member, or until `deadline`.
+/// Waits until there is an input or a result of a stage, the member stops, or `deadline` is reached (`None`: no limit).
 async fn wait_for_work(
     ports: &mut DriverPorts,
     wake_timer: &mut WakeTimer,
@@ -114,7 +118,8 @@ async fn wait_for_work(
         if !(ports.results.is_empty() && ports.inputs.is_empty()) {
             return yield_now().await;
         }
-        // A notification without inputs belongs to the inputs of the last turn, so wait for the next one.
+        // The queues are empty. So a stored notification was for inputs that the last turn has already processed.
+        // `enable` has consumed it, and the next iteration waits for a new notification.
         if !was_notified {
             return select! {
                 () = woken => {}
@@ -156,9 +161,11 @@ impl<O: OutputHandler> DriverLoop<O> {
         self.driver.wake_at().is_some_and(|due| due <= self.output_handler.now())
     }
 
-    /// Adds the available inputs to the next turn. On a member without peers, a turn with new requests waits for the
-    /// disk. So results of earlier work are then processed first, in a turn without new requests, and their clients do
-    /// not wait for the next sync.
+    /// Adds the results of the stages and the available inputs to the next turn.
+    ///
+    /// On a member without peers, a turn with new requests blocks until the disk has synced them. So if there are
+    /// results, such a member takes no inputs for this turn. The clients of the earlier requests then do not have to
+    /// wait for the next sync.
     pub(crate) fn gather(&mut self, ports: &DriverPorts) {
         let before = self.batch.len();
         self.batch.extend(ports.results.try_iter());
@@ -183,7 +190,8 @@ impl<O: OutputHandler> DriverLoop<O> {
         output_handler.handle(out, state);
         let mut has_run_stage = false;
         if driver.is_single_member() {
-            // If a stage's thread still has work, it must also receive this work, to keep the order.
+            // Write here only if no earlier append is outstanding. Otherwise, these appends could overtake those that
+            // the log's thread still has to write. The same rule holds for `applies` below.
             if !appends.is_empty() && driver.outstanding_appends() == appends.len() {
                 lock(&stages.log).run(std::mem::take(&mut appends))?;
                 has_run_stage = true;
@@ -262,8 +270,9 @@ mod tests {
         Driver::new(3, RawNode::new(config, storage).unwrap(), 0, &Config::default())
     }
 
-    /// Member 2 campaigns at once, and member 3 at its next tick. If this tick waited for a message of the leader, the
-    /// cluster would have no leader for longer.
+    /// A follower normally delays a tick until the next message arrives (`tick_timer.rs`). After the leader, member 1,
+    /// has exited, member 2 campaigns at once, and member 3 at its next tick. If member 3 still delayed that tick, the
+    /// cluster could be without a leader for longer.
     #[tokio::test(start_paused = true)]
     async fn the_ticks_of_a_follower_are_punctual_after_its_leader_has_exited() {
         let (started, period) = (Instant::now(), Duration::from_millis(100));
@@ -349,6 +358,7 @@ mod tests {
             entries.push(single.member.raft().last_index - before);
         }
         entries.dedup();
+        // The total number of new entries after each turn: a turn takes at most two of the five requests.
         assert_eq!(entries, [2, 4, 5]);
         assert!(results.iter().all(|result| matches!(result.try_recv(), Ok(Ok(_)))));
     }
@@ -357,6 +367,7 @@ mod tests {
     fn the_driver_applies_a_few_entries_itself() {
         let _limit = INLINE_ENTRIES_MAX.set(2);
         let mut single = SingleMember::start(Config::default());
+        // The size of a batch, and how many of its entries the driver's thread applies.
         for (entries, inline) in [(1, 1), (2, 2), (3, 0)] {
             let results: Vec<_> =
                 (0..entries).map(|_| single.submit(put("key", "value"))).collect();

@@ -1,10 +1,14 @@
-//! Tests of sessions that end while a lock is released, and of locks without a runtime.
+//! Tests of the release of a lock: if it is rejected, is slow, has no response, or starts outside a tokio runtime.
+//!
+//! Dropping a lock releases it: a background task deletes the lock's key with a `Txn` request. The lease of each
+//! session has a time to live of 60 seconds.
 
 use super::*;
 use crate::testing::{connect, millis};
 use fake_server::{FakeServer, Outcome};
 use tokio::time::{sleep, timeout};
 
+/// Returns the number of keys of the lock `a`.
 async fn keys(server: &FakeServer) -> i64 {
     connect(server).get("a/").prefix().await.expect("the server responds").count
 }
@@ -30,6 +34,7 @@ async fn a_release_without_a_response_ends_with_the_lease() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
+    // The task that releases the lock owns a clone of the session, so `inner` shows whether the task still runs.
     let inner = Arc::downgrade(&session.0);
     server.pause();
     drop((lock, session));
@@ -59,6 +64,7 @@ fn a_lock_that_is_dropped_without_a_runtime_ends_with_its_lease() {
         let lock = session.lock("a").await.expect("the lock is free");
         (session, lock)
     });
+    // The first runtime shuts down before it can run the release. The task that renews the lease stops with it.
     drop((lock, first));
     second.block_on(async {
         assert_eq!(keys(&server).await, 1);
@@ -84,6 +90,8 @@ async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
     assert_eq!(keys(&server).await, 0);
 }
 
+/// If the session locked `a` again before the release was complete, it would reuse the old key. The release would then
+/// delete that key, and another session could acquire the same lock.
 #[tokio::test(start_paused = true)]
 async fn all_requests_of_a_session_wait_for_a_slow_release() {
     let server = FakeServer::default();

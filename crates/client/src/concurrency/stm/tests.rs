@@ -1,4 +1,5 @@
-//! Tests of transactions with conflicts, compared with a simple model of the keys.
+//! Tests of `Client::atomically` (software transactional memory) with conflicts, compared with a simple model of the
+//! keys.
 
 use crate::testing::connect;
 use fake_server::FakeServer;
@@ -15,7 +16,7 @@ struct Model {
     random: Rng,
     /// The state after each change.
     states: Vec<Keys>,
-    /// The number of changes that other clients can still cause. Without this limit, a transaction could fail for ever.
+    /// The number of changes that other clients may still make. Without this limit, a transaction might never succeed.
     conflicts: usize,
     /// The keys that other clients have changed since the present attempt has determined its revision.
     changed: BTreeSet<&'static str>,
@@ -24,9 +25,11 @@ struct Model {
 /// An attempt of a transaction.
 #[derive(Default)]
 struct Attempt {
+    /// Whether the revision is fixed at which the attempt reads. In the first attempt, the first read fixes it.
     has_revision: bool,
     /// The values that the attempt has read from the store.
     reads: Keys,
+    /// The keys that the attempt has read, and that did not exist.
     missing: BTreeSet<&'static str>,
     /// The changes; `None` is a deletion.
     writes: BTreeMap<&'static str, Option<String>>,
@@ -37,7 +40,7 @@ impl Model {
         self.states.last().expect("there is a first state")
     }
 
-    /// Changes a key as another client does, or not.
+    /// With a probability of 1 in 4, puts or deletes a key as another client would, unless `conflicts` is used up.
     fn interfere(&mut self, server: &FakeServer) {
         if self.conflicts == 0 || !self.random.one_in(4) {
             return;
@@ -67,7 +70,8 @@ impl Model {
         }
         assert!(agrees(self.now()), "a conflict was not noticed");
         if attempt.has_revision {
-            // A deletion has no effect on a transaction that puts the key without reading it.
+            // The attempt must not overwrite a key that another client has put since the attempt's revision. If the
+            // other client has deleted a key that the attempt writes without reading it, that is no conflict.
             let is_put =
                 |key: &&&str| self.changed.contains(**key) && self.now().contains_key(**key);
             let written = attempt.writes.keys().find(is_put);
@@ -164,5 +168,6 @@ async fn an_attempt_after_a_conflict_needs_one_request() {
     };
     let values = client.atomically(work).await.expect("the second attempt succeeds");
     assert_eq!((values, *attempts.borrow()), ((Some("changed".into()), None), 2));
+    // Both reads belong to the first attempt.
     assert_eq!(server.requests::<crate::pb::RangeRequest>("Range").len(), 2);
 }

@@ -18,7 +18,8 @@ use tracing::Level;
 /// The times at which a client has opened connections.
 type Dials = Arc<Mutex<Vec<Instant>>>;
 
-/// Returns a client whose first connections lead to these servers in turn, and all later ones to the first server.
+/// Returns a client with one endpoint for each server. Its first connection leads to the first server, its second one
+/// to the second server, and so on. All further connections lead to the first server. `change` adjusts the settings.
 fn client_of(servers: &[FakeServer], change: impl FnOnce(Config) -> Config) -> (Client, Dials) {
     let (dials, all) = (Dials::default(), servers.to_vec());
     let opened = Arc::clone(&dials);
@@ -52,14 +53,14 @@ async fn calls_use_all_reachable_members_in_turn() {
     let servers = [(); 3].map(|()| FakeServer::default());
     let (client, _) = client_of(&servers, |config| config);
     read(&client, &servers, 1).await;
-    // The test clock is paused, so the client has connected to all members after this pause.
+    // The paused clock advances only when all tasks are idle. So after this sleep, all members are connected.
     sleep(millis(1)).await;
     assert_eq!(read(&client, &servers, 6).await, [2, 2, 2]);
     servers[0].stop();
     assert_eq!(read(&client, &servers, 6).await[0], 0);
     servers[0].resume();
     sleep(CONNECT_RETRY_DELAY_MAX.get()).await;
-    // The call whose turn it is opens the connection again, and does not wait for it.
+    // The call that would use member 0 starts to connect to it again, but is sent to another member without waiting.
     assert_eq!(read(&client, &servers, 3).await[0], 0);
     sleep(millis(1)).await;
     assert_eq!(read(&client, &servers, 6).await, [2, 2, 2]);
@@ -82,6 +83,7 @@ async fn a_client_connects_again_after_increasing_pauses() {
         assert!(error.starts_with("no answer within 200ms: http://member-0:1: "), "{error}");
         let times = dials.lock().expect("no panic").clone();
         let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
+        // The pause doubles from 10 ms, up to the limit of 50 ms.
         assert_eq!(times, [0, 10, 30, 70, 120, 170]);
         server.resume();
         client.get("a").await.expect("the member responds again");
@@ -106,7 +108,7 @@ async fn a_new_endpoint_does_not_wait_for_the_pause_of_another_one() {
     result.expect_err("the members are stopped");
     let times = dials.lock().expect("no panic").clone();
     let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
-    // The first endpoint is retried after 150 ms, and the second one after 110, 130 and 170 ms.
+    // The first endpoint is tried at 0, 10, 30, 70 and 150 ms, and the new one at 100, 110, 130 and 170 ms.
     assert_eq!(times, [0, 10, 30, 70, 100, 110, 130, 150, 170]);
 }
 
@@ -124,7 +126,8 @@ async fn only_active_calls_detect_a_member_that_does_not_respond() {
     assert_eq!(count(&dials), 2);
     let (one, two) = tokio::join!(client.get("a").into_future(), client.get("a").into_future());
     assert!(one.is_ok() && two.is_ok(), "the other member responds: {one:?}, {two:?}");
-    // The next ping is sent 61 seconds after the start.
+    // The ping interval is 1 s, so the next ping is sent at 61 s. It times out 500 ms later, and the call that waits
+    // for the paused member is then sent to the other member.
     assert_eq!(start.elapsed(), millis(61_500));
 }
 
@@ -160,8 +163,9 @@ async fn copy_slowly(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite +
     }
 }
 
-/// The reply to a ping arrives after the data that the member has sent before. If the client closed the connection, a
-/// watch would receive the start of the same event again and again.
+/// The reply to a ping is queued after the data that the member has sent before, so on a slow connection it misses the
+/// timeout. The client must accept any data as a sign of life. If it closed the connection instead, a watch would
+/// receive the start of the same large event again and again.
 #[tokio::test(start_paused = true)]
 async fn a_slow_connection_lasts_while_data_arrives() {
     let server = FakeServer::default();
@@ -197,7 +201,7 @@ async fn a_slow_connection_lasts_while_data_arrives() {
     assert!(dials.load(Ordering::Relaxed) > 1);
 }
 
-/// Accepts a call, announces the end of the connection, and responds to the call after `finish`.
+/// Accepts a call, announces the end of the connection with GOAWAY, and responds to the call after `finish`.
 async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
     let mut connection = h2::server::handshake(stream).await.expect("HTTP/2");
     let (_, mut respond) = connection.accept().await.expect("a call").expect("it is valid");
@@ -276,7 +280,7 @@ async fn the_log_contains_the_endpoints_of_failed_connections() {
     }
 }
 
-/// Otherwise, a program that creates many clients would run out of file descriptors.
+/// If the connections stayed open, a program that creates many clients would run out of file descriptors.
 #[tokio::test(start_paused = true)]
 async fn the_connections_of_a_dropped_client_are_closed() {
     let server = FakeServer::default();

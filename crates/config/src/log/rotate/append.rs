@@ -1,5 +1,5 @@
-//! Appends many lines at once to a rotated file, for the audit log. Unlike [`RotatingFile::write`], it loses nothing if
-//! the disk is full, and notices that another program has renamed the file.
+//! Appends many lines at once to a rotating file, for the audit log. Unlike [`RotatingFile::write`], `append` lets the
+//! caller continue without a loss after the disk was full, and notices that another program has renamed the file.
 
 use super::{RotatingFile, compressed_name, open_file, parts, rotated_files};
 use chrono::Local;
@@ -10,17 +10,19 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 impl RotatingFile {
-    /// Writes lines, and starts a new file where one is full. Returns the number of written bytes, which is less than
-    /// the length only after an error. The next call must then continue there, even within a line.
+    /// Writes lines, and starts a new file whenever the current one is full. Returns the number of written bytes, which
+    /// is less than `lines.len()` only after an error. The next call must then start with the first unwritten byte,
+    /// even if that is within a line.
     ///
-    /// If another program has renamed or removed the file, such as `logrotate`, the lines are written to a new one.
+    /// If another program, such as `logrotate`, has renamed or removed the file, the lines are written to a new file.
     pub fn append(&mut self, lines: &[u8]) -> (usize, io::Result<()>) {
         let mut written = 0;
-        let (mut can_move, mut can_rotate) = (true, true);
+        let (mut check_moved, mut can_rotate) = (true, true);
         while written < lines.len() {
-            // The rest of an incomplete line belongs to the file with its start.
+            // Check once per call whether the file was moved, but only between lines: the rest of an incomplete line
+            // belongs in the file that has the start of the line.
             if self.ends_with_line
-                && std::mem::take(&mut can_move)
+                && std::mem::take(&mut check_moved)
                 && self.is_moved()
                 && let Err(error) = self.reopen()
             {
@@ -28,7 +30,7 @@ impl RotatingFile {
             }
             let rest = &lines[written..];
             let part = match self.fitting_len(rest) {
-                // If there can be no new file, the lines are written to the full one.
+                // The file is full. If the rotation fails, the remaining lines are written to the full file.
                 0 if can_rotate => {
                     can_rotate = self.rotate(&Local::now().fixed_offset()).is_ok();
                     continue;
@@ -45,8 +47,8 @@ impl RotatingFile {
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => {
-                    // The space of a removed file is free only once the file is closed. So the rest of the incomplete
-                    // line is written to the new file.
+                    // The file may have been removed because the disk is full, but its space is freed only when it is
+                    // closed. So reopen it even within a line. The rest of that line is then written to the new file.
                     if self.is_moved() {
                         let _ = self.reopen();
                     }
@@ -86,7 +88,8 @@ impl RotatingFile {
         }
     }
 
-    /// Returns the length of the first lines in `lines` for which the file has space; 0 if it is full.
+    /// Returns the number of bytes at the start of `lines` that belong in the current file: the whole lines that fit,
+    /// or 0 if a new file is needed. A line is never split between files, even if it exceeds the size limit.
     fn fitting_len(&self, lines: &[u8]) -> usize {
         let space = usize::try_from(self.rotation.max_bytes.saturating_sub(self.bytes));
         let space = space.unwrap_or(usize::MAX);
@@ -191,7 +194,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("a.log");
         let mut file = RotatingFile::open(&path, rotation(10)).expect("a file");
-        // A full disk writes a part of the lines.
+        // The calls start and end within lines, as they do after a full disk has accepted only a part of a write.
         let lines = b"12345678\nabcdefgh\nz\n";
         for (from, to) in [(0, 4), (4, 12), (12, 20)] {
             assert_eq!(file.append(&lines[from..to]).0, to - from);
@@ -215,7 +218,7 @@ mod tests {
         assert_eq!(file.append(b"a\n").0, 2);
     }
 
-    /// Otherwise, its space would never be free, and the disk would stay full.
+    /// If the removed file stayed open, its space would never be freed, and the disk would stay full.
     #[test]
     fn a_removed_file_is_closed_if_its_last_line_cannot_be_completed() {
         let folder = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! The history of a key, also after a compaction.
+//! Tests of the commands `history` and `revert`. An empty server is at revision 1, so the first change has revision 2.
 
 use super::{HISTORY_PROGRESS_INTERVAL, changes_between};
 use crate::testing::{TestServer, connect, millis};
@@ -43,7 +43,8 @@ fn the_history_is_read_again_after_a_concurrent_compaction() {
         server.put("a", value);
     }
     server.compact(3);
-    // The first read returns the latest revision, and the second one the value at the compacted revision.
+    // `history` sends two `Range` requests: one for the latest revision, and one for the value at the compacted
+    // revision. The first succeeds (a delay of 0). The second fails as if another compaction had just happened.
     server.set_next_outcome("Range", Outcome::Delay(millis(0)));
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::Compacted));
     assert_eq!(test_server.succeed(&["history", "a"], ""), "3        PUT     \"2\"\n");
@@ -55,6 +56,8 @@ fn a_revert_restores_the_previous_value() {
     let server = &test_server.server;
     let revert = |words: &[&str]| test_server.succeed(&[&["revert", "a"], words].concat(), "");
     let value = || test_server.succeed(&["get", "a", "--print-value-only"], "");
+    // Without an argument, `revert` undoes the last change, which can be an earlier revert. With a revision as the
+    // argument, it restores the state at that revision.
     server.put("a", "1");
     assert_eq!(revert(&[]), "Deleted the key, because it did not exist before\n");
     assert_eq!((revert(&[]), value()), ("Restored the value of revision 2\n".into(), "1\n".into()));
@@ -79,6 +82,7 @@ fn a_key_that_changes_during_a_revert_is_kept() {
     for value in ["1", "2"] {
         test_server.server.put("a", value);
     }
+    // In the default response, `succeeded` is false, as if the key had changed after `revert` read it.
     test_server.server.set_next_outcome("Txn", Outcome::message(&TxnResponse::default()));
     let ended = test_server.run(&["revert", "a"], "");
     let error =
@@ -129,6 +133,8 @@ fn the_history_has_the_format_of_a_watch() {
     assert_eq!(ended.errors, "Error: etcdserver: permission denied\n");
 }
 
+/// The history is complete only when the server responds to a progress request. Here, it ignores those at 0, 70 and
+/// 140 ms, and responds to the one at 210 ms.
 #[tokio::test(start_paused = true)]
 async fn progress_requests_are_repeated() {
     let _interval = HISTORY_PROGRESS_INTERVAL.set(millis(70));

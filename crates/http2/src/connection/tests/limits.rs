@@ -1,4 +1,8 @@
-//! Tests the limits of a connection with exact values.
+//! Tests each limit of a connection at its exact boundary.
+//!
+//! `respond_early` sends a complete response before the request has ended. The stream is then *half-closed*, and the
+//! rest of the request is its *late body*. The argument of `advance_time` is the time since the start of the
+//! connection. In HPACK, `\x88` is `:status: 200`, and `\x00\x01a\x01b` is the field `a: b`.
 
 use super::put;
 use super::test_peer::{REQUEST, Sent, TestPeer, reset};
@@ -30,7 +34,8 @@ fn half_closed_streams_are_limited() {
     assert_eq!(peer.sent(), []);
 }
 
-/// A client that cancels no request itself can still have many streams that the server has reset.
+/// The server can reset more streams than `CLOSING_STREAMS_MAX` lets it remember, even if the client cancels nothing.
+/// Frames that were already in transit on the forgotten streams must not end the connection.
 #[test]
 fn late_frames_of_any_reset_stream_are_ignored() {
     let _limit = CLOSING_STREAMS_MAX.set(2);
@@ -90,6 +95,7 @@ fn the_final_goaway_is_sent_without_an_acknowledgement() {
     peer.advance_time(Duration::from_millis(699));
     assert_eq!(peer.sent(), []);
     peer.advance_time(Duration::from_millis(700));
+    // The payload of GOAWAY: the last stream is 1, and the error code is `NO_ERROR`.
     let last_request = [0, 0, 0, 1, 0, 0, 0, 0].to_vec();
     assert_eq!(peer.sent(), [(frame::GOAWAY, 0, last_request)]);
     assert!(!peer.connection.is_done(), "a request has no response yet");
@@ -102,6 +108,7 @@ fn early_cancellations_are_rapid_resets() {
         let mut peer = TestPeer::new(Options { cancelled_max: 0, ..Options::default() });
         peer.request(1);
         peer.advance_time(after * MILLISECOND);
+        // 8 is the error code `CANCEL`. With `cancelled_max: 0`, the first rapid reset is a connection error.
         let cancelled = peer.receive_frame(frame::RST_STREAM, 0, 1, &[0, 0, 0, 8]);
         assert_eq!(cancelled.is_err(), is_rapid, "after {after} ms");
     }
@@ -125,7 +132,7 @@ fn small_frames_of_a_header_block_are_limited() {
 #[test]
 fn responses_are_queued_when_the_output_is_full() {
     let _limit = OUTPUT_BYTES_MAX.set(100);
-    // Each frame has nine bytes before its payload.
+    // Each frame has 9 bytes before its payload. So the head (10 bytes) and a payload of 81 bytes fill the output.
     for (first, queued) in [(80, 0), (81, 1)] {
         let mut peer = TestPeer::new(Options::default());
         let key = peer.request(1);
@@ -145,7 +152,7 @@ fn responses_are_queued_when_the_output_is_full() {
 #[test]
 fn queued_responses_fill_the_output_to_its_limit() {
     let _limits = [OUTPUT_BYTES_MAX.set(1), OUTPUT_FILL_BYTES.set(100)];
-    // The head has 10 bytes, and the first piece 9 more than its payload.
+    // The HEADERS frame has 10 bytes, and the first DATA frame 9 + `first`. So 81 bytes reach the limit of 100.
     for (first, queued) in [(80, 0), (81, 1)] {
         let mut peer = TestPeer::new(Options::default());
         let keys = [1, 3].map(|id| peer.request(id));
@@ -160,7 +167,8 @@ fn queued_responses_fill_the_output_to_its_limit() {
     }
 }
 
-/// Returns the reason why `len` bytes of DATA are rejected.
+/// Passes a DATA frame of `len` bytes to the connection. Returns the reason of the resulting connection error or stream
+/// reset, or `None` if the data is accepted.
 fn rejected(peer: &mut TestPeer, id: u32, len: usize) -> Option<Reason> {
     match peer.receive_frame(frame::DATA, 0, id, &vec![0; len]) {
         Err(violation) => Some(violation.reason),
@@ -189,7 +197,7 @@ fn data_above_the_windows_is_rejected() {
     assert_eq!(rejected(&mut peer, 1, 1), Some(Reason::FLOW_CONTROL_ERROR), "of the connection");
 }
 
-/// The response is complete, but the client may still send what the window allows.
+/// The client may continue to send after the response is complete, but flow control still applies to that data.
 #[test]
 fn late_data_above_the_window_is_rejected() {
     let mut peer = TestPeer::new(Options { stream_window: 100, ..Options::default() });
@@ -224,7 +232,8 @@ fn frame_and_header_sizes_are_limited() {
         peer.request(1);
         assert_eq!(rejected(&mut peer, 1, len), reason, "{len} bytes");
     }
-    // The three fields have 7 + 4, 7 + 4 and 5 + 1 bytes, and 32 more each.
+    // The fields of `REQUEST` are `:method POST`, `:scheme http` and `:path /`. Their names and values have 28 bytes,
+    // and each field counts 32 more, which makes 124.
     for (max, is_accepted) in [(124, true), (123, false)] {
         let mut peer = TestPeer::new(Options { header_list_bytes_max: max, ..Options::default() });
         let flags = frame::END_HEADERS | frame::END_STREAM;

@@ -1,4 +1,7 @@
-//! The lines of all methods.
+//! Tests of the line that each method adds to the audit log.
+//!
+//! The argument of `TestLog::open` is the text of the rules: `""` selects the default, and `"log"` logs every call.
+//! Lines contain ids in hexadecimal, so the id 31 appears as `1f`.
 
 use super::*;
 use crate::audit::request::Class::{Change, Read, Sensitive};
@@ -10,12 +13,12 @@ use api::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, AuthenticateRequest, LeaseGrantResponse,
 };
 
-/// A call with its class, and the end of its line.
+/// A call, with its expected class and the expected part of its line.
 struct Row {
     method: Method,
     class: Class,
     request: Bytes,
-    /// The fields of the request, and the effects that are not in them.
+    /// The text after `"request":`: the fields of the request, followed by effects such as the id of a new lease.
     line: &'static str,
 }
 
@@ -245,7 +248,8 @@ fn rejected_and_cancelled_calls_have_their_errors() {
     assert_eq!(log.lines(), expected);
 }
 
-/// The revocation can delete keys that have a rule.
+/// A cancelled revocation can still delete keys, and it is unknown which. So it is logged if the rules log any key. A
+/// revocation that was rejected deletes nothing, and is not logged under these rules.
 #[test]
 fn a_revocation_with_an_unknown_result_is_logged_if_a_key_could_be() {
     let request: Bytes = LeaseRevokeRequest { id: 31 }.encode_to_vec().into();

@@ -2,7 +2,7 @@
 //!
 //! `go tool pprof http://127.0.0.1:2379/debug/pprof/profile?seconds=10` reads a profile, and so do
 //! collectors for Go programs. Memory profiles make each allocation slower, so they require a build
-//! with a feature. The other profiles of Go's runtime, such as goroutines, do not exist.
+//! with the feature `heap-profiles`. The other profiles of Go's runtime, such as goroutines, do not exist.
 //!
 //! Source: Go's `net/http/pprof`.
 
@@ -61,15 +61,15 @@ pub(super) async fn handle(name: &str, query: &str) -> Response {
     }
 }
 
-fn file(name: HeaderValue, profile: Vec<u8>) -> Response {
+fn file(disposition: HeaderValue, profile: Vec<u8>) -> Response {
     let mut response = respond(StatusCode::OK, "application/octet-stream", profile);
-    response.headers_mut().insert(header::CONTENT_DISPOSITION, name);
+    response.headers_mut().insert(header::CONTENT_DISPOSITION, disposition);
     response
 }
 
 #[cfg(feature = "heap-profiles")]
 async fn heap() -> Result<Vec<u8>, String> {
-    // Resolving symbols takes long.
+    // Resolving symbols takes long, so it must not block a thread of the runtime.
     let profile = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
     profile.map_err(|error| error.to_string())?.map_err(|error| format!("{error:#}"))
 }
@@ -80,6 +80,7 @@ async fn heap() -> Result<Vec<u8>, String> {
     Err(format!("this program was built without heap profiles; `{build}` includes them"))
 }
 
+/// Returns the duration in the parameter `seconds`, or the default if the parameter is missing, invalid or 0.
 fn seconds(query: &str) -> Duration {
     let given = query.split('&').find_map(|pair| pair.strip_prefix("seconds="));
     let given = given.and_then(|text| text.parse().ok()).filter(|seconds| *seconds > 0);
@@ -93,6 +94,7 @@ static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 struct Recording;
 
 impl Recording {
+    /// Returns `None` if another profile is being recorded.
     fn begin() -> Option<Self> {
         // `then_some(Self)` would create and drop a value, which clears the flag of the running recording.
         if IS_RECORDING.swap(true, Ordering::Relaxed) { None } else { Some(Self) }

@@ -1,4 +1,5 @@
-//! Writes the metrics of a member, with etcd's names. There is one file for each part.
+//! Writes the metrics of a member, with etcd's names. This file has the metrics of the member's identity, of raft and
+//! of requests. The submodules have the other groups.
 
 mod clients;
 mod constant;
@@ -14,7 +15,8 @@ use apply::Op;
 use server::metrics::{Counter, Histogram, Metrics, OutcomeHistograms, OutcomesByRequest};
 use server::{Config, Server};
 
-/// Returns etcd's feature gates with their stage and state. Gates without a field in `Config` have their default.
+/// Returns each of etcd's feature gates with its name, its maturity (the label `stage`), and whether it is enabled.
+/// Gates without a field in `Config` have etcd's default.
 fn features(config: &Config) -> [(&'static str, &'static str, bool); 11] {
     [
         ("AllAlpha", "ALPHA", false),
@@ -128,7 +130,8 @@ fn members(page: &mut Page, server: &Server, metrics: &Metrics) {
         "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm",
         |family| {
             let alarms = server.alarms();
-            // Compat: the value of an inactive alarm is 0.
+            // `metrics.alarms()` has every alarm that was active at any time since the start. Compat: as in etcd, a
+            // deactivated alarm remains on the page, with the value 0.
             for (member, kind) in metrics.alarms() {
                 let is_active =
                     alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == (member, kind));
@@ -240,8 +243,8 @@ fn requests(page: &mut Page, metrics: &Metrics) {
     );
 }
 
-/// Writes a histogram for each kind of request and each outcome, if it has observations. `label` is the name of the
-/// label with the kind, and `version` the value of the label `version`, if there is one.
+/// Writes a histogram for each kind of request and each outcome, except for histograms without observations. `label` is
+/// the name of the label that contains the kind. `version` is the value of the label `version`; `None` omits it.
 fn by_op(family: &mut Family, label: &str, all: &OutcomesByRequest, version: Option<&str>) {
     for op in Op::ALL {
         write_outcomes(all.of(*op), |success, histogram| {
@@ -317,7 +320,7 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// A member without a leader cannot know the version.
+    /// The leader decides the cluster version. The second member of this cluster never responds, so there is no leader.
     #[tokio::test]
     async fn the_cluster_version_is_missing_until_it_is_decided() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");

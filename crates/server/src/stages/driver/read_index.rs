@@ -1,5 +1,6 @@
 //! Linearizable reads: all waiting reads share one request for the read index. Reads that arrive while this request is
-//! in progress wait for the next one, because the leader may already have determined the index.
+//! in progress wait for the next one. The leader may have determined the index before they arrived, so that the index
+//! could miss a write that they must see.
 
 use bytes::Bytes;
 use std::mem;
@@ -13,6 +14,7 @@ limits::limit! {
 /// The waiting reads, and the request for the read index that is in progress.
 #[derive(Debug)]
 pub(super) struct ReadIndex {
+    /// The ids of the reads that wait for the next request.
     waiting: Vec<u64>,
     request: Option<Request>,
     /// The timeout of the clients' requests, in ticks.
@@ -27,7 +29,9 @@ struct Request {
     /// the request of a member if they are processing another member's request with the same context, so each context
     /// must be unique in the cluster.
     id: u64,
+    /// Ticks since the request was first sent.
     ticks: u32,
+    /// The ids of the reads that share this request.
     reads: Vec<u64>,
 }
 
@@ -61,7 +65,8 @@ impl ReadIndex {
         self.request.as_ref().map(|request| read_context(request.id))
     }
 
-    /// Returns the context of a request that must be repeated, because the network may have lost it.
+    /// Counts a tick. Returns the context of the request in progress if it is time to send that request again, because
+    /// the network may have lost it.
     pub(super) fn tick(&mut self) -> Option<Bytes> {
         let (timeout_ticks, retry_ticks) = (self.timeout_ticks, self.retry_ticks);
         // After this time, the clients of these reads have received a timeout. Drop the request, so that later reads
@@ -72,7 +77,8 @@ impl ReadIndex {
         (request.ticks % retry_ticks == 0).then(|| read_context(request.id))
     }
 
-    /// Ends the request with this context. Returns its reads.
+    /// Ends the request in progress and returns its reads. Returns `None` and changes nothing if `context` belongs to
+    /// another request, as in a late response.
     pub(super) fn complete(&mut self, context: &Bytes) -> Option<Vec<u64>> {
         let request = self.request.take_if(|request| read_context(request.id) == context);
         request.map(|request| request.reads)
