@@ -7,17 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use vfs::{MemFs, Operation};
 
-/// Size of a frame without its records.
+/// Size in bytes of a frame without its records. A frame is the data that one commit writes.
 pub(crate) const FRAME: usize = 44;
 
-/// Size of a segment before the first commit: its head, and a checkpoint without records.
+/// Offset of the frame of the first commit in a new segment. Before it are the segment's head of 32 bytes, and a
+/// checkpoint, which is a frame without records in an empty store.
 pub(crate) const FIRST_FRAME: usize = 32 + FRAME;
 
 pub(crate) struct TestStore {
     pub fs: Arc<MemFs>,
     pub opened: Opened,
+    /// The locations of the records that `put` has written, in order.
     pub locations: Vec<Location>,
-    /// Main revisions that are unused.
+    /// The main revisions that were passed to `mark_unused`.
     pub unused: BTreeSet<i64>,
 }
 
@@ -31,7 +33,8 @@ impl TestStore {
         Self { fs, opened, locations: Vec::new(), unused: BTreeSet::new() }
     }
 
-    /// Commits a put with a record of `bytes` bytes, at least 35.
+    /// Commits a put of the key `k` at the next main revision. The value is chosen so that the record has a size of
+    /// exactly `bytes`, which must be at least 35.
     pub(crate) fn put(&mut self, bytes: usize) -> Location {
         let main = self.opened.store.last_revision().main + 1;
         let value = |len: usize| {
@@ -45,6 +48,7 @@ impl TestStore {
             .unwrap();
         let location = self.opened.store.put(Revision { main, sub: 0 }, false, &value);
         assert_eq!(location.len as usize, bytes);
+        // The raft index equals the revision, and the term is 1.
         self.opened.store.commit(main.unsigned_abs(), 1);
         self.locations.push(location);
         location
@@ -57,18 +61,19 @@ impl TestStore {
 
     /// Writes and syncs all frames.
     pub(crate) fn flush(&mut self) {
+        // With `u64::MAX` as the durable index of the log, no frame has to wait for the log.
         self.opened.flusher.step(Duration::ZERO, u64::MAX).unwrap();
         self.opened.flusher.sync().unwrap();
     }
 
-    /// Marks the record of a main revision as unused.
+    /// Marks the record of a main revision as unused, as a compaction would. `locations` must start at revision 1.
     pub(crate) fn mark_unused(&mut self, main: i64) {
         self.unused.insert(main);
         let index = usize::try_from(main - 1).unwrap();
         self.opened.reader.mark_unused([self.locations[index]]);
     }
 
-    /// Returns offset and bytes of the reads or writes since the recording started.
+    /// Returns the offset and the length of each file access of the kind `operation` since the call of `MemFs::record`.
     pub(crate) fn accesses(&self, operation: Operation) -> Vec<(u64, usize)> {
         let mut accesses = self.fs.recorded();
         accesses.retain(|access| access.operation == operation);

@@ -1,5 +1,5 @@
-//! Measures the CPU time, the context switches, the memory and the written bytes of the servers, and the CPU time of this
-//! program.
+//! Measures the CPU time, the context switches, the memory and the written bytes of the servers, and the CPU time of
+//! this program.
 //!
 //! A server is any process on this machine, identified by its process id. Its CPU time includes all threads, also those
 //! that have exited, and no child processes. The figures of several servers are added. Anonymous memory is the memory
@@ -15,8 +15,9 @@ use std::time::Instant;
 /// Reads the resource usage of processes.
 #[derive(Debug)]
 pub(crate) struct Meter {
+    /// The process id and the CPU clock of each server.
     servers: Vec<(u32, ClockId)>,
-    /// The highest anonymous memory that was measured.
+    /// The highest anonymous memory of all servers together that this meter has sampled, in bytes.
     anon_max: u64,
 }
 
@@ -32,7 +33,8 @@ pub(crate) struct Reading {
     server_anon: u64,
 }
 
-/// The resource usage between two readings, for the JSON output.
+/// The resource usage between two readings, for the JSON output. The `server_*` fields are sums over all servers, and
+/// `None` if the meter has no servers.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Cost {
     /// The seconds between the readings.
@@ -47,7 +49,8 @@ pub(crate) struct Cost {
     pub(crate) server_switches: Option<f64>,
     /// The bytes that the server has written to the block device, per operation.
     pub(crate) server_written: Option<f64>,
-    /// The anonymous memory of the server in bytes: before the run, the maximum during it, and after it.
+    /// The anonymous memory of the server in bytes: at the first reading, the maximum of all samples of the meter, and
+    /// at the second reading.
     pub(crate) server_anon: Option<[u64; 3]>,
     /// The highest memory usage of the server since its start, in bytes. This includes mapped files.
     pub(crate) server_peak: Option<u64>,
@@ -58,7 +61,7 @@ pub(crate) struct Cost {
 }
 
 impl Meter {
-    /// Creates a meter for these servers and for this program.
+    /// Creates a meter for the servers with these process ids, and for this program.
     pub(crate) fn new(servers: &[u32]) -> Result<Self> {
         let clock = |pid: u32| {
             let process = Pid::from_raw(i32::try_from(pid).context("the process id is too large")?);
@@ -88,8 +91,8 @@ impl Meter {
         })
     }
 
-    /// Returns the reading at the time `at`, when a server was started and had not used any resources. Only the figures
-    /// of the server are valid in a [`Cost`] since then, because this program was started earlier.
+    /// Returns a reading of zeros for the time `at`, at which a server was started. In a [`Cost`] that starts with this
+    /// reading, the `client_*` fields are not valid, because this program had already used CPU time by then.
     pub(crate) fn at_server_start(at: Instant) -> Reading {
         Reading {
             at,
@@ -101,14 +104,14 @@ impl Meter {
         }
     }
 
-    /// Reads the anonymous memory, and updates its maximum.
+    /// Returns the anonymous memory of all servers in bytes, and updates its maximum.
     pub(crate) fn sample(&mut self) -> Result<u64> {
         let anon = self.memory("RssAnon:")?;
         self.anon_max = self.anon_max.max(anon);
         Ok(anon)
     }
 
-    /// Returns the sum of a memory figure of all servers, in bytes.
+    /// Returns the sum of a field of `/proc/<pid>/status` over all servers, converted from KiB to bytes.
     fn memory(&self, name: &str) -> Result<u64> {
         let process_bytes = |pid: u32| Ok(field(&read_file(pid, "status")?, name)? * 1024);
         self.servers.iter().map(|(pid, _)| process_bytes(*pid)).sum()

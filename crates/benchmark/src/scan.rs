@@ -1,9 +1,9 @@
-//! Reads fields of encoded messages without decoding the messages.
+//! Reads single fields of protobuf messages without decoding the whole messages.
 //!
-//! The loads need only one or two numbers of a response. Scanning for them takes a tenth of the time of decoding, which
-//! matters if the servers run on the same machine. The rest of the message is not validated.
+//! The benchmarks need only one or two numbers of a response. Scanning for them takes a tenth of the time of decoding,
+//! which matters if the servers run on the same machine. The rest of the message is not validated.
 
-/// An iterator over the fields of a message. It stops at invalid bytes.
+/// An iterator over the fields of a message, as pairs of field number and value. It stops at invalid bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Fields<'a>(&'a [u8]);
 
@@ -27,6 +27,7 @@ impl<'a> Iterator for Fields<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let tag = varint(&mut self.0)?;
+        // The lowest three bits are the wire type: 0 is a varint, 2 has a length, and 1 and 5 have 64 and 32 bits.
         let value = match tag & 7 {
             0 => Value::Number(varint(&mut self.0)?),
             2 => {
@@ -41,7 +42,7 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Returns the first number of a field, or 0 if the field is missing.
+/// Returns the value of the first varint with the field number `field`, or 0 if there is none.
 pub(crate) fn number(message: &[u8], field: u64) -> i64 {
     let value = Fields::new(message).find_map(|(number, value)| match value {
         Value::Number(value) if number == field => Some(value),
@@ -63,12 +64,14 @@ pub(crate) fn all_bytes(message: &[u8], field: u64) -> impl Iterator<Item = &[u8
     })
 }
 
-/// Returns the revision in the header of a response.
+/// Returns the revision in the header of a response, or 0 if it is missing.
 pub(crate) fn revision(response: &[u8]) -> i64 {
     bytes(response, HEADER).map_or(0, |header| number(header, HEADER_REVISION))
 }
 
+/// The field number of `header` in a response.
 const HEADER: u64 = 1;
+/// The field number of `revision` in `ResponseHeader`.
 const HEADER_REVISION: u64 = 3;
 
 fn varint(rest: &mut &[u8]) -> Option<u64> {
@@ -109,6 +112,7 @@ mod tests {
         };
         let message = response.encode_to_vec();
         assert_eq!(revision(&message), 300);
+        // The fields of `RangeResponse`: 2 is `kvs`, 3 is `more`, 4 is `count`, and 9 does not exist.
         assert_eq!((number(&message, 3), number(&message, 4), number(&message, 9)), (1, -1, 0));
         let keys: Vec<_> = all_bytes(&message, 2).filter_map(|kv| bytes(kv, 1)).collect();
         assert_eq!(keys, [b"a", b"b"]);

@@ -5,8 +5,8 @@ use crate::{Client, KeepAlive, Result, keep_alive};
 use api::etcdserverpb as pb;
 use tokio::time::Instant;
 
-// A repeated grant can create a second lease. The caller does not know the id of the first one,
-// which expires because no client renews it.
+// A grant without an id may be retried, although that can create a second lease. The caller never learns the id of the
+// first lease, which expires because no client renews it.
 const GRANT: Method = Method::repeatable("/etcdserverpb.Lease/LeaseGrant");
 // If a grant with an id were repeated, the second attempt could fail because the first one has
 // created the lease.
@@ -19,12 +19,12 @@ impl Client {
     /// Grants a lease with a time to live in seconds. The server can choose a longer time.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Only the errors that any call can return, for example if no member is reachable.
     pub async fn grant(&self, ttl: i64) -> Result<pb::LeaseGrantResponse> {
         self.grant_request(pb::LeaseGrantRequest { ttl, id: 0 }).await
     }
 
-    /// Grants a lease with an id from the caller.
+    /// Grants a lease with the id in `request`. If the id is 0, the server chooses one.
     ///
     /// # Errors
     /// [`Error::Refused`](crate::Error::Refused), if a lease with this id exists.
@@ -47,11 +47,11 @@ impl Client {
         self.caller().unary(REVOKE, &pb::LeaseRevokeRequest { id }).await
     }
 
-    /// Returns the remaining time of a lease, and the attached keys if `keys` is true. For a lease that does not exist,
-    /// the time is -1.
+    /// Returns the remaining time of a lease in seconds, and the attached keys if `keys` is true. For a lease that does
+    /// not exist, the time is -1.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Only the errors that any call can return, for example if no member is reachable.
     pub async fn time_to_live(&self, id: i64, keys: bool) -> Result<pb::LeaseTimeToLiveResponse> {
         self.caller().unary(TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys }).await
     }
@@ -59,7 +59,7 @@ impl Client {
     /// Returns all leases.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Only the errors that any call can return, for example if no member is reachable.
     pub async fn leases(&self) -> Result<pb::LeaseLeasesResponse> {
         self.caller().unary(LEASES, &pb::LeaseLeasesRequest {}).await
     }
@@ -74,6 +74,7 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`](crate::Error::Refused), if there is no such lease.
     pub async fn keep_alive_once(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+        // After this renewal, the expiry that was computed from the grant would be too early for `keep_alive`.
         self.renewals().remove_grant(id);
         self.caller().with_timeout(keep_alive::renew_once(self.caller(), id)).await
     }

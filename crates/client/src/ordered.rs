@@ -6,8 +6,9 @@ use crate::{Get, Kv, Result, Watcher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// A view of a store in which serializable reads never return older data than an earlier response. If a member lags
-/// behind, the read is repeated at the next one, and finally as a linearizable read.
+/// A view of a store in which serializable reads never return older data than an earlier response. If a response has a
+/// lower revision, because the member lags behind, the read is repeated, normally at the next member. After a few
+/// attempts, it is sent as a linearizable read. The revisions of watch responses are not recorded.
 ///
 /// ```no_run
 /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
@@ -28,8 +29,8 @@ pub struct Ordered<K> {
 }
 
 limits::limit! {
-    /// Maximum number of attempts of a serializable read that may return older data than an earlier response. After
-    /// them, the client sends a linearizable read, which takes a round trip more.
+    /// Maximum number of attempts of a serializable read. If each returns a lower revision than an earlier response,
+    /// the client sends a linearizable read, which takes one more round trip.
     const STALE_READS_MAX: usize = 3, least 1;
 }
 
@@ -98,7 +99,8 @@ impl<K: Kv> Kv for Ordered<K> {
         let mut response = self.store.txn_request(linearizable).await?;
         self.record(response.header);
         if request.success.is_empty() && request.failure.is_empty() {
-            // The only response is that to the read which `linearizable` has added.
+            // The caller's transaction had no operations. Remove the response to the read that `linearizable` has
+            // added.
             response.responses.clear();
         }
         Ok(response)
@@ -109,9 +111,11 @@ impl<K: Kv> Kv for Ordered<K> {
     }
 }
 
-/// Returns the linearizable form of a transaction that a member would execute without the leader, or `None` if the
-/// transaction is linearizable already. A transaction without requests gets a read of a compared key, which makes it
-/// linearizable.
+/// Returns a linearizable copy of a serializable transaction. A transaction is serializable, so that a member executes
+/// it without the leader, if all its operations are serializable reads, or if it has none. In the second case, the copy
+/// gets a read of the first compared key, which makes it linearizable.
+///
+/// Returns `None` if the transaction is linearizable already, or has neither operations nor comparisons.
 fn linearizable(txn: &pb::TxnRequest) -> Option<pb::TxnRequest> {
     let mut txn = txn.clone();
     for op in txn.success.iter_mut().chain(&mut txn.failure) {

@@ -31,8 +31,10 @@ pub(super) fn auth_token(raw: &RawSettings) -> Result<AuthToken, ConfigError> {
     result.map_err(|text| start_error(Flag::AuthToken, &text))
 }
 
+/// The value of the flag before any key file is read.
 #[derive(Debug, PartialEq, Eq)]
 enum Parsed {
+    /// A type of token that needs no key files.
     Token(AuthToken),
     Jwt(JwtOptions),
 }
@@ -67,7 +69,7 @@ fn jwt(options: &BTreeMap<&str, &str>) -> Result<JwtOptions, String> {
     if !keys.is_empty() {
         tracing::warn!(?keys, "unknown JWT options");
     }
-    // Compat: an option without a value counts as not set.
+    // Compat: as in etcd, an option with an empty value, such as `priv-key=`, counts as not set.
     let option = |name| options.get(name).copied().filter(|value| !value.is_empty());
     let ttl = match option("ttl") {
         None => TTL,
@@ -109,6 +111,7 @@ mod tests {
 
     #[test]
     fn invalid_options_are_rejected() {
+        // Each row has the value of the flag, and a part of the expected error.
         for (text, named) in [
             ("JWT", "\"JWT\""),
             ("jwt,ttl", "\"ttl\""),
@@ -117,7 +120,7 @@ mod tests {
             ("jwt,ttl=10", "ttl=10"),
             ("jwt,ttl=-5s", "ttl=-5s"),
             ("jwt,ttl=0", "ttl=0"),
-            // It may be a secret.
+            // The error does not quote an unknown option, because it may be a secret.
             ("jwt,secret", "an option is not name=value"),
         ] {
             let error = parse(text).expect_err(text);

@@ -1,6 +1,6 @@
-//! The interface for fast calls: a [`Handler`] processes them inside the connection's task.
-//! `crates/serve/src/fast_calls` implements it for the client port. Other requests are processed by
-//! a [`crate::Service`].
+//! The interface for fast calls, which are gRPC calls that a [`Handler`] processes inside the connection's task.
+//! `crates/serve/src/fast_calls` implements it for the client port. All other requests are processed by a
+//! [`crate::Service`], called "the service" below.
 //!
 //! - The methods of a handler run in the order of the received frames. They must not block: long
 //!   work belongs on another thread, which responds through the call's [`Responder`].
@@ -19,7 +19,7 @@ pub trait Handler: Send + 'static {
     /// The state that the handler stores for a call.
     type Call: Send + 'static;
 
-    /// Starts a call. A handler that accepts it keeps a clone of `responder`.
+    /// Decides how a request is processed. A handler that accepts it as a fast call keeps a clone of `responder`.
     ///
     /// This is called only for valid gRPC requests. Invalid ones are rejected before, and requests
     /// that are not gRPC are passed to the service.
@@ -28,29 +28,30 @@ pub trait Handler: Send + 'static {
 
     /// Processes a complete message from the client.
     ///
-    /// The message can be a slice of the connection's read buffer. To store a small part of it for
-    /// long, copy that part.
+    /// The message can be a slice of the connection's read buffer, and then keeps the whole buffer in memory. So copy a
+    /// small part of it before storing that part for long.
     fn message(&mut self, call: &mut Self::Call, message: Bytes);
 
-    /// Called when the client has sent its last message, except for unary calls.
+    /// Called when the client of a [`Route::Streaming`] call has sent its last message.
     fn half_closed(&mut self, call: &mut Self::Call);
 
-    /// Called before a response of `bytes` bytes is encoded. For a message in parts, `message` is
-    /// `None`, and the first part was already produced.
+    /// Called before a response message with a length of `bytes` is encoded. For a large message that is produced in
+    /// parts while the client reads it, `message` is `None`, and the first part was already produced.
     fn sent(&mut self, call: &mut Self::Call, message: Option<&Self::Response>, bytes: usize) {
         let _ = (call, message, bytes);
     }
 
-    /// Called when the call has ended: its last byte is in the output, or it was cancelled, or it
-    /// exceeded its deadline, or the connection was closed. `code` is the status that was sent, or
-    /// else `Cancelled`.
+    /// Called when the call has ended: its last byte is in the connection's output buffer, or it was cancelled, or it
+    /// exceeded its deadline, or the connection was closed. `code` is the status that was sent, or `Cancelled` if none
+    /// was sent.
     fn closed(&mut self, call: Self::Call, code: Code);
 
-    /// Called after all frames of one read were processed, for handlers that collect requests.
+    /// Called after all frames of one read from the socket were processed. A handler that collects requests can now
+    /// process them together.
     fn batch_end(&mut self) {}
 }
 
-/// The decision of a handler about a request.
+/// The decision of a handler about a request. `C` is the state that the handler stores for a fast call.
 #[derive(Debug)]
 pub enum Route<C> {
     /// A fast call with one message from the client. Further messages are ignored.

@@ -2,8 +2,8 @@
 //!
 //! - Stream ids only increase, so a new id is appended to a sorted list, and a lookup is a binary
 //!   search.
-//! - The ids of closed streams stay in the list until they are more than half of it. So one pass
-//!   removes many.
+//! - The id of a closed stream stays in the list until such ids are more than half of it, so that one pass removes
+//!   many. At the end of the list, they are removed at once.
 
 use crate::buffer::Buffer;
 use crate::flow::{ReceiveWindow, SendWindow};
@@ -40,8 +40,8 @@ pub(crate) struct Stream<T> {
     pub(crate) id: u32,
     /// The data that the user of the connection stores for the stream.
     pub(crate) data: T,
-    /// A cancellation before this time counts as a rapid reset, because the client did not wait for
-    /// a response.
+    /// A cancellation before this time counts as a rapid reset, because the client did not wait for a response. Too
+    /// many rapid resets close the connection (`connection/flood.rs`).
     pub(crate) rapid_until: Instant,
     /// The client has sent END_STREAM.
     pub(crate) request_ended: bool,
@@ -52,11 +52,11 @@ pub(crate) struct Stream<T> {
     pub(crate) is_scheduled: bool,
     pub(crate) send_window: SendWindow,
     pub(crate) receive_window: ReceiveWindow,
-    /// Received bytes that were not consumed yet.
+    /// Received bytes of the request body that the user of the connection has not consumed yet.
     pub(crate) unconsumed: usize,
-    /// Remaining bytes of the body, according to `content-length`.
+    /// Remaining bytes of the request body according to `content-length`; `None` if the request has no such header.
     pub(crate) remaining_body: Option<u64>,
-    /// Bytes that wait for the flow-control windows.
+    /// Data of the response that waits for the flow-control windows.
     pub(crate) queue: VecDeque<Bytes>,
     /// Bytes in `queue`.
     pub(crate) queued: usize,
@@ -72,7 +72,7 @@ pub(crate) struct PendingParts {
     parts: Box<dyn Parts>,
     /// Bytes of the whole message.
     len: usize,
-    /// Remaining bytes, at least one.
+    /// Bytes that are not produced yet, at least one.
     remaining: usize,
 }
 
@@ -108,11 +108,11 @@ impl PendingParts {
 /// The end of a stream's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ResponseEnd {
-    /// Not decided yet.
+    /// The response is not finished yet, so further data can follow.
     Open,
     /// END_STREAM on the last DATA frame.
     NoTrailers,
-    /// Trailers with these fields.
+    /// Trailers with this HPACK-encoded header block.
     Trailers(Bytes),
 }
 
@@ -120,6 +120,7 @@ pub(crate) enum ResponseEnd {
 #[derive(Debug)]
 pub(crate) struct Streams<T> {
     slots: Vec<Option<Stream<T>>>,
+    /// The indexes of the empty slots.
     free: Vec<u32>,
     /// Stream ids with their slots, sorted. The slot of a closed stream is `CLOSED`.
     ids: Vec<(u32, u32)>,

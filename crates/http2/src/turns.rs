@@ -32,23 +32,24 @@ impl Turns {
     /// Never: the semaphore is not closed.
     pub async fn next(self) -> Turn {
         let permit = self.0.acquire_owned().await.expect("it is never closed");
-        // Lets all tasks that are ready run first, and the runtime check for new events.
+        // Let all tasks that are ready run first, and let the runtime poll for I/O, so that small calls are served
+        // between two parts.
         tokio::task::yield_now().await;
         Turn { _permit: permit }
     }
 }
 
-/// The future permission for a connection.
+/// A future that completes when the connection gets its turn.
 type NextTurn = Pin<Box<dyn Future<Output = Turn> + Send>>;
 
-/// The state of a connection with respect to turns.
+/// Whether a connection has a turn, or waits for one.
 #[derive(Default)]
 pub(crate) enum TurnState {
-    /// It has nothing to produce.
+    /// The connection has no part to produce.
     #[default]
     Idle,
     Waiting(NextTurn),
-    /// It has a turn.
+    /// The connection has a turn.
     Granted(#[expect(dead_code, reason = "others wait until it is dropped")] Turn),
 }
 

@@ -1,8 +1,9 @@
 //! [`OsFs`], the real file system.
 //!
 //! Invariants:
-//! - Locks are open file description locks, like those of etcd. They also exclude other handles in the same process. So
-//!   two members cannot use the same data directory, even if one of them is etcd, or if both are in the same process.
+//! - Locks are open file description locks (`F_OFD_SETLK`), like those of etcd. Unlike POSIX locks, they also exclude
+//!   other handles in the same process. So two members cannot use the same data directory, even if one of them is etcd,
+//!   or if both are in the same process. Where such locks are not supported, `flock` is used.
 //! - A system call is repeated only if it was interrupted or has transferred only a part of the data.
 
 mod free;
@@ -114,15 +115,17 @@ struct OsFile {
     file: fs::File,
     /// The name by which the file was opened, for errors. The file can have been renamed since.
     path: PathBuf,
+    /// Whether this handle holds an open file description lock, which `drop` must release.
     is_locked: AtomicBool,
 }
 
 limits::limit! {
-    /// Bytes of a disk that are never reserved. Writes to files without reserved space need them.
+    /// Bytes of free disk space that `allocate` leaves unreserved, so that writes to files without reserved space can
+    /// still succeed.
     const UNRESERVED_DISK_BYTES: u64 = 4 << 20, least 1;
 }
 
-/// Returns true if a disk with `free_bytes` free bytes may reserve `missing` bytes more for a file.
+/// Returns true if a file may reserve `missing` further bytes on a disk that has `free_bytes` free.
 fn may_reserve(missing: u64, free_bytes: u64) -> bool {
     missing == 0 || missing.saturating_add(UNRESERVED_DISK_BYTES.get()) <= free_bytes
 }
@@ -138,6 +141,7 @@ impl OsFile {
             l_type: to_short(kind),
             l_whence: to_short(libc::SEEK_SET),
             l_start: 0,
+            // A length of 0 extends the lock to the end of the file, however far it grows.
             l_len: 0,
             l_pid: 0,
         };
@@ -165,8 +169,8 @@ impl OsFile {
 
 impl Drop for OsFile {
     fn drop(&mut self) {
-        // Closing the file is not enough while another thread starts a program: until its `exec`, the child process has
-        // a copy of the descriptor, and keeps the lock.
+        // Closing the file does not release the lock if another thread is just starting a program: until its `exec`,
+        // the child process has a copy of the descriptor, which keeps the lock.
         if *self.is_locked.get_mut() {
             let _ = self.set_lock(libc::F_UNLCK);
         }
@@ -317,7 +321,8 @@ mod tests {
         }
     }
 
-    /// The path of a data directory can have such parts. The second one exists as soon as the first one was created.
+    /// The path of a data directory can contain `..`. Here, `a/..` is missing at first, but exists as soon as `a` is
+    /// created, so the error `AlreadyExists` must be ignored.
     #[test]
     fn a_new_directory_can_have_a_path_with_dots() {
         let dir = tempfile::tempdir().unwrap();

@@ -21,9 +21,9 @@ pub struct Append<T> {
     pub hard_state: HardState,
     /// Entries, which are saved before the hard state.
     pub entries: Vec<Entry>,
-    /// Requests a sync even if [`Wal::save`] would not sync this data.
+    /// Requests a sync even if [`Wal::save`] would not sync this data, as for a change of only the commit index.
     pub must_sync: bool,
-    /// Returned once the request is done.
+    /// A value of the caller's choice that identifies the request. It is returned as the acknowledgement.
     pub token: T,
 }
 
@@ -53,11 +53,12 @@ impl WalStage {
         for append in inbox.iter() {
             match self.wal.stage(&append.hard_state, &append.entries) {
                 Ok(must_sync) => sync |= must_sync | append.must_sync,
-                // Earlier requests of the group are already staged, and a retry would stage them
-                // again. So the log cannot continue.
+                // Earlier requests of the group are already in the log's write buffer, and a retry would add them a
+                // second time. So the error must be final.
                 Err(error) => return Err(self.wal.fail(error)),
             }
         }
+        // `planted::is` is true only if the simulator has enabled this bug, to prove that it finds the bug.
         self.wal.commit(sync && !planted::is(Bug::AcknowledgesBeforeSync))?;
         outbox.extend(inbox.drain(..).map(|append| append.token));
         Ok(())
@@ -87,11 +88,11 @@ impl WalStage {
 pub const QUEUE_MAX: usize = LOG_QUEUE_MAX.in_release();
 
 limits::limit! {
-    /// Maximum number of requests that wait for the log's thread. Fewer arrive during one sync, even of a slow disk. So
-    /// a full queue means that the disk is too slow, and the sender waits.
+    /// Maximum number of requests that wait for the log's thread. Usually, fewer requests than this arrive during one
+    /// sync, even of a slow disk. So a full queue means that the disk cannot keep up, and the sender waits.
     const LOG_QUEUE_MAX: usize = 4096, least 1;
-    /// Maximum number of requests that the log's thread writes and syncs together. More would delay the acknowledgement
-    /// of the first.
+    /// Maximum number of requests that the log's thread writes and syncs together. A higher limit would delay the
+    /// acknowledgement of the first request in a group.
     const LOG_GROUP_MAX: usize = 4096, least 1;
 }
 
@@ -150,13 +151,13 @@ mod tests {
         WalStage::new(Wal::create(fs.clone(), Path::new("/wal"), b"m", options).unwrap())
     }
 
-    /// Starts a stage whose thread waits for `resume` after each group. Returns the sender of requests, the groups, and
-    /// the sender of `resume`.
+    /// Starts a stage whose thread pauses after each group. Returns the sender of requests, the receiver of each
+    /// group's tokens, and a sender that resumes the thread.
     fn start() -> (Sender<Append<u64>>, Receiver<Vec<u64>>, Sender<()>) {
         let ((groups, acknowledged), (resume, resumed)) = (bounded(1), bounded::<()>(0));
         let acked = move |tokens: &mut Vec<u64>| {
             groups.send(tokens.clone()).unwrap();
-            // The test has finished if there is no sender.
+            // An error means that the test has finished and dropped `resume`.
             let _ = resumed.recv();
         };
         (spawn(create(), acked).0, acknowledged, resume)
@@ -181,6 +182,8 @@ mod tests {
         let state =
             |term, commit| HardState { term: Some(term), vote: Some(1), commit: Some(commit) };
         let entry = Entry { term: Some(1), index: Some(2), ..Entry::default() };
+        // Each request with the expected number of syncs: a new entry, a new term, and a new commit index with and
+        // without `must_sync`. Each is tried at every position in a group of three.
         let needs_sync = [
             (Append { entries: vec![entry.clone()], ..request(1) }, 1),
             (Append { hard_state: state(2, 0), ..request(1) }, 1),
@@ -208,6 +211,7 @@ mod tests {
     fn an_idle_stage_prepares_the_next_segment_if_it_is_needed_soon() {
         let fs = Arc::new(MemFs::new());
         let mut stage = create_on(&fs);
+        // The next segment is prepared once more than half of the 4096 bytes are used, which is after the second entry.
         for (index, files) in [(1, 1), (2, 2), (3, 2)] {
             let data = Some(vec![b'x'; 1200].into());
             let entry = Entry { term: Some(1), index: Some(index), data, ..Entry::default() };

@@ -1,5 +1,5 @@
-//! The sub-commands: their requests, the checks of the responses, and the output. `main.rs` calls their `run`
-//! functions.
+//! The sub-commands of the benchmark. Each generates a load: it sends requests, checks the responses, and prints the
+//! results. `main.rs` calls their `run` functions.
 
 pub(crate) mod concurrent;
 pub(crate) mod k8s;

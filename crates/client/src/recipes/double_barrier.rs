@@ -1,5 +1,6 @@
-//! A double barrier: each participant creates a key. The last participant to enter also creates the key `<name>/ready`,
-//! for which the others wait.
+//! A double barrier. Each participating program creates a key below `<name>/waiters/`. The last program to enter also
+//! creates the key `<name>/ready`, for which the other programs wait. To leave, each program deletes its key, and waits
+//! until the other keys are deleted too.
 
 use super::{revision_of, unique_key, wait_for_event};
 use crate::concurrency::Session;
@@ -19,8 +20,8 @@ pub struct DoubleBarrier {
     /// error, and reset after the key is deleted.
     own_key: Option<Vec<u8>>,
     has_entered: bool,
-    /// The revision at which this program deleted its key to leave. Younger keys belong to programs that have left, and
-    /// enter the barrier again.
+    /// The revision at which this program deleted its key to leave, or `None` if it has not done so since it entered.
+    /// Keys that were created later belong to the next use of the barrier, so `leave` does not wait for them.
     left_at: Option<i64>,
 }
 
@@ -36,16 +37,18 @@ impl DoubleBarrier {
         self.session.client()
     }
 
+    /// Returns the name of the barrier, followed by `name`.
     fn key_below(&self, name: &str) -> Vec<u8> {
         [&self.name[..], name.as_bytes()].concat()
     }
 
+    /// Returns the keys of the programs that have entered and not left, oldest first.
     async fn entered(&self) -> Result<RangeResponse> {
         let all = self.client().get(self.key_below("/waiters/")).prefix();
         all.sort(SortTarget::Create, SortOrder::Ascend).await
     }
 
-    /// Creates the key of this program, unless an earlier call has created it. Returns the key and its revision.
+    /// Creates the key of this program, unless an earlier call has created it. Returns the key and its create revision.
     async fn create_own_key(&mut self) -> Result<(Vec<u8>, i64)> {
         let (lease, waiters) = (self.session.lease(), self.key_below("/waiters/"));
         loop {
@@ -67,7 +70,8 @@ impl DoubleBarrier {
     /// Waits until `count` programs have entered. After an error, it can be called again.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if `count` other programs have entered already, and the errors of the store.
+    /// [`Error::Invalid`] if `count` other programs have entered already, [`Error::LeaseLost`] if the session has
+    /// expired after the key was created, and the errors of the store.
     pub async fn enter(&mut self) -> Result<()> {
         self.left_at = None;
         let (own_key, revision) = self.create_own_key().await?;
@@ -87,11 +91,12 @@ impl DoubleBarrier {
                 let ready = self.key_below("/ready");
                 loop {
                     let found = self.client().get(&*ready).await?;
-                    // An older key remains from an earlier use of the barrier.
+                    // A `ready` key that is older than this program's key remains from an earlier use of the barrier.
                     if found.kvs.first().is_some_and(|kv| kv.mod_revision >= revision) {
                         break;
                     }
                     let next = revision_of(&found) + 1;
+                    // `false`: watch only this key, not a prefix.
                     wait_for_event(self.client(), &ready, false, next, EventType::Put).await?;
                 }
             }
@@ -116,15 +121,17 @@ impl DoubleBarrier {
         Ok(())
     }
 
-    /// Waits until all programs have deleted their keys. The program with the oldest key deletes it last. All others
-    /// wait for the deletion of this key.
+    /// Waits until all programs have deleted their keys. The program with the oldest key waits for the deletion of all
+    /// other keys, and deletes its own last. Every other program deletes its key at once, and waits for the deletion of
+    /// the oldest key.
     async fn leave_together(&mut self, own_key: &[u8]) -> Result<()> {
         loop {
             let mut found = self.entered().await?;
             let next = revision_of(&found) + 1;
             let has_own_key = found.kvs.iter().any(|kv| *kv.key == *own_key);
             if !has_own_key {
-                // If the response to the deletion was lost, this is the first read without the key.
+                // `left_at` is unset if the response to the deletion was lost. The revision of this read, the first one
+                // without the key, is then used instead.
                 let left_at = *self.left_at.get_or_insert(revision_of(&found));
                 found.kvs.retain(|kv| kv.create_revision <= left_at);
             }
@@ -157,6 +164,7 @@ mod tests {
     use fake_server::{FakeServer, Outcome};
     use tokio::time::timeout;
 
+    /// Returns the barrier "b" for two programs, with a new session.
     async fn barrier(client: &Client) -> DoubleBarrier {
         let session = Session::new(client, 60).await.expect("the server responds");
         DoubleBarrier::new(&session, "b", 2)
@@ -205,7 +213,7 @@ mod tests {
         let client = connect(&server);
         let (mut first, mut second) = (barrier(&client).await, barrier(&client).await);
         timeout(millis(100), first.enter()).await.expect_err("the other program is missing");
-        // Both programs have chosen the name of their key at the same time.
+        // Simulate that both programs have chosen the same key, which is derived from the current time.
         second.own_key.clone_from(&first.own_key);
         second.enter().await.expect("both programs are there");
         assert_eq!(waiters(&client).await, 2);

@@ -13,18 +13,20 @@ use std::time::Duration;
 use tokio::time::interval;
 
 limits::limit! {
-    /// Time between two progress requests of `history`. The server responds once it has sent all events, which ends the
-    /// command.
+    /// Time between two progress requests on the watch that reads a key's history. The server responds to one only
+    /// after it has sent all events, so the response shows that the history is complete.
     const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50), least Duration::from_millis(1);
 }
 
-/// Returns all changes of a key that are not compacted, oldest first.
+/// Returns all changes of a key that are not compacted, oldest first, up to the revision in the returned header. If the
+/// key existed at the last compaction, the list starts with its value at that time.
 async fn key_history(client: &Client, key: &[u8]) -> Result<(ResponseHeader, Vec<Event>), Exit> {
     let header = client.get(key).await?.header.unwrap_or_default();
     let mut first = 1;
     loop {
         match changes_between(client, key, first, header.revision).await {
-            // The value at the compacted revision can still be read; older ones cannot.
+            // The watch started before the compacted revision. Start again at that revision, which is the oldest one
+            // that can still be read.
             Err(Error::Compacted(revision)) if revision > first => first = revision,
             Err(error) => return Err(error.into()),
             Ok(events) => {
@@ -45,7 +47,7 @@ async fn key_history(client: &Client, key: &[u8]) -> Result<(ResponseHeader, Vec
     }
 }
 
-/// Returns the changes of a key from revision `first` to `last`.
+/// Returns the changes of a key from revision `first` to `last`, both included.
 async fn changes_between(
     client: &Client,
     key: &[u8],
@@ -86,6 +88,8 @@ pub(crate) async fn history(call: &mut Call) -> Result<(), Exit> {
     call.show(&KeyHistory(&response))
 }
 
+/// Restores the value that a key had at the given revision, or by default before its last change. Deletes the key if it
+/// did not exist then. Fails if another client changes the key concurrently.
 pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     let (key, to) = match &call.args[..] {
         [key] => (key.clone(), None),
@@ -94,13 +98,14 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     };
     let client = call.connect().await?;
     let present = client.get(&key[..]).await?.kvs.into_iter().next();
+    // The value to restore, or `None` if the key must be deleted.
     let target: Option<KeyValue> = match to {
         Some(to) => client.get(&key[..]).revision(to).await?.kvs.into_iter().next(),
         None => {
             let (_, events) = key_history(&client, &key).await?;
             match &events[..] {
                 [.., before, _] => before.kv.clone().filter(|_| before.r#type() == EventType::Put),
-                // The key was created by its only change.
+                // The only change created the key, so the key did not exist before.
                 [Event { kv: Some(first), .. }] if first.version == 1 => None,
                 _ => return Err(Exit::error("no earlier value of the key is available")),
             }
@@ -112,6 +117,7 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
         Some(target) => {
             let mut put = Put::new(&key[..], &target.value[..]);
             if present.is_some() {
+                // The key keeps its present lease.
                 put = put.ignore_lease();
             }
             (

@@ -42,12 +42,12 @@ fn block_on_boxed(work: Pin<Box<dyn Future<Output = Result<(), Exit>> + '_>>) ->
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Exit::error(format!("starting threads: {error}")))?;
     let ended = runtime.block_on(work);
-    // A thread may still be blocked on standard input.
+    // Do not wait for the runtime's threads, because one may still be blocked on standard input.
     runtime.shutdown_background();
     ended
 }
 
-/// Prints the keys that start with `typed`, for the completion of a shell.
+/// Prints the completions of a key for a shell. `typed` is the part of the key that the user has entered.
 pub(crate) fn complete_key(call: &mut Call, typed: &[u8]) -> Result<(), Exit> {
     block_on(completion::print_keys(call, typed))
 }
@@ -68,6 +68,8 @@ pub(crate) fn version(call: &mut Call) -> Result<(), Exit> {
     call.io.print(format!("{version}\nAPI version: {API_VERSION}\n"))
 }
 
+/// Prints the help page of the command that the arguments name. For an unknown command, prints the usage to standard
+/// error, and still succeeds.
 pub(crate) fn help(call: &mut Call) -> Result<(), Exit> {
     let root = call.path[0];
     if let Ok((path, _)) = crate::parse::find_command(call.program, root, &call.args) {
@@ -81,8 +83,8 @@ pub(crate) fn help(call: &mut Call) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Returns a name as text. Invalid UTF-8 is rejected, as replacement characters could make different names equal. The
-/// error does not contain the word, as it can include a password.
+/// Converts an argument that is a name to a `String`. Invalid UTF-8 is rejected, because replacement characters could
+/// make different names equal. The error does not quote the argument, which can include a password.
 fn utf8_name(word: &Word) -> Result<String, Exit> {
     let text = String::from_utf8(word.clone());
     text.map_err(|_| {
@@ -108,7 +110,8 @@ fn no_arguments(call: &Call, text: &str) -> Result<(), Exit> {
 }
 
 /// Returns true for an argument that was probably meant as the value of a boolean flag, as in `--cluster true`. Compat:
-/// etcdctl ignores surplus arguments, and some scripts contain this one.
+/// etcdctl ignores all surplus arguments. This program rejects them, except for `true` and `false`, which some scripts
+/// contain.
 fn is_switch_value(word: &[u8]) -> bool {
     matches!(word, b"true" | b"false")
 }
@@ -147,6 +150,7 @@ mod tests {
             (&["role", "revoke-permission", "r"], roles::REVOKE),
         ] {
             let ended = test_server.run(words, "");
+            // 128 is the exit code for invalid arguments.
             assert_eq!((ended.code, ended.errors), (128, format!("Error: {error}\n")));
         }
     }

@@ -1,4 +1,4 @@
-//! `usage`: shows which prefixes need the space in the store, as `du` does for folders.
+//! `usage`: shows how much space in the store the keys with each prefix use, as `du` does for folders.
 
 use super::top::reason;
 use crate::command::Call;
@@ -8,7 +8,8 @@ use api::quoratepb::{StorageRequest, StorageResponse};
 use bytes::Bytes;
 use client::{Client, Code, Error};
 
-/// Maximum number of levels of a common prefix of all keys that are skipped. A key can have a million slashes.
+/// Maximum number of levels (parts between slashes) by which `usage` descends into a prefix that all keys share. Each
+/// level needs a request, and a key can have a million slashes.
 const SKIPPED_LEVELS_MAX: usize = 32;
 
 pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
@@ -24,10 +25,12 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
     let mut request = StorageRequest { prefix, limit, depth };
     let mut response = storage(&client, &request).await;
-    // Without --depth, a single row would only show the common prefix of all keys, such as `/registry/`.
+    // If all keys share a prefix, such as `/registry/`, the response has only one row. So without `--depth` (0), repeat
+    // the request with that prefix until there are several rows.
     for _ in 0..SKIPPED_LEVELS_MAX {
         let common = response.as_ref().ok().and_then(common_prefix);
-        // The prefix stays the same if it is a key itself, because keys can end with a slash.
+        // A key can end with a slash, and so be equal to the requested prefix. Its row then repeats that prefix, and
+        // another request would have the same response.
         let is_new = |common: &Bytes| depth == 0 && *common != request.prefix;
         let Some(common) = common.filter(is_new) else { break };
         request.prefix = common;
@@ -37,14 +40,15 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     call.show(&StorageList(response))
 }
 
-/// Returns the prefix of the only row, if further rows may be below it.
+/// Returns the prefix that all keys share, if the response has a single row that counts all keys and ends with a slash.
 fn common_prefix(response: &StorageResponse) -> Option<Bytes> {
     let ([row], Some(total)) = (&response.rows[..], &response.total) else { return None };
     let has_all = (row.keys, row.old_revisions) == (total.keys, total.old_revisions);
     (has_all && row.prefix.ends_with(b"/")).then(|| row.prefix.clone())
 }
 
-/// Requests the figures from any member that has them. In a cluster with members of etcd, only some do.
+/// Sends the request. If the member does not implement it, tries each endpoint in turn: in a mixed cluster, the members
+/// that run etcd lack this method.
 async fn storage(client: &Client, request: &StorageRequest) -> Result<StorageResponse, Error> {
     let mut response = client.storage(request).await;
     for endpoint in client.endpoints() {
@@ -63,6 +67,7 @@ mod tests {
     use api::quoratepb::{Storage, StorageRequest, StorageResponse};
     use fake_server::Outcome;
 
+    /// Returns a row with `old` old revisions of 100 bytes each.
     fn storage(prefix: &'static [u8], keys: i64, bytes: i64, old: i64) -> Storage {
         Storage { prefix: prefix.into(), keys, bytes, old_revisions: old, old_bytes: 100 * old }
     }
@@ -112,7 +117,7 @@ mod tests {
         let response = StorageResponse { rows, ..StorageResponse::default() };
         test_server.server.set_next_outcome("Storage", Outcome::message(&response));
         let table = test_server.succeed(&["usage", "-w", "table"], "");
-        // Two lines and the headings are above the row, and one line is below it.
+        // The table has five lines: the top border, the headings, a separator, the row, and the bottom border.
         let lines: Vec<&str> = table.lines().collect();
         let cells: Vec<&str> = lines[3].split('\u{2502}').map(str::trim).collect();
         assert_eq!(cells, ["", "9 B", "1", "200 B", "2", "/app/", ""]);
@@ -145,6 +150,7 @@ mod tests {
     #[test]
     fn invalid_arguments_are_rejected() {
         let test_server = TestServer::start();
+        // Each row has the command line, the exit code and the error.
         for (words, code, text) in [
             (&["usage", "a", "b"][..], 128, "usage accepts at most one prefix"),
             (&["usage", "--depth", "-1"], 4, "--limit must be at least 1, and --depth at least 0"),

@@ -27,7 +27,7 @@ enum Stage {
     Announced(Instant),
     /// The ping after the first GOAWAY was acknowledged.
     Acknowledged,
-    /// The second GOAWAY was sent. Requests with a greater id are not accepted.
+    /// The second GOAWAY was sent with this stream id. Requests with a greater id are not accepted.
     Final(u32),
 }
 
@@ -49,6 +49,7 @@ impl Shutdown {
         }
     }
 
+    /// Returns the time at which the second GOAWAY is due even if the client has not acknowledged the ping.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match self.stage {
             Stage::Announced(deadline) => Some(deadline),
@@ -64,6 +65,7 @@ impl<T: StreamData> Connection<T> {
             return;
         }
         self.shutdown.stage = Stage::Announced(self.now + GOAWAY_TIMEOUT.get());
+        // The highest possible stream id excludes no request yet (RFC 9113, section 6.8).
         self.put_go_away(frame::ID_MAX, Reason::NO_ERROR, b"");
         self.put_ping(0, PING_DATA);
     }
@@ -74,8 +76,9 @@ impl<T: StreamData> Connection<T> {
         self.put_go_away(self.last_id, Reason::NO_ERROR, b"");
     }
 
-    /// Returns true if the connection can be closed after the output was sent. Sends the second GOAWAY
-    /// if the client has acknowledged the first.
+    /// Returns true if the connection can be closed once its output is sent: it has failed, or it has no open streams
+    /// and will receive no further requests. As a side effect, sends the second GOAWAY if the client has acknowledged
+    /// the ping.
     pub(crate) fn is_done(&mut self) -> bool {
         if matches!(self.shutdown.stage, Stage::Acknowledged) {
             self.send_final_goaway();
@@ -87,8 +90,8 @@ impl<T: StreamData> Connection<T> {
 }
 
 limits::limit! {
-    /// Time in which a client must acknowledge that the connection will end. Requests that it sends later are not
-    /// served.
+    /// Time in which a client must acknowledge the ping after the first GOAWAY. Requests that arrive after this time
+    /// are not served.
     pub(super) const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(1);
 }
 

@@ -1,9 +1,12 @@
-//! Integers with a prefix (RFC 7541, section 5.1).
+//! HPACK's integers (RFC 7541, section 5.1).
+//!
+//! An integer starts in the lowest bits of a byte, called the prefix. If it does not fit, all bits of the prefix are
+//! set, and the rest of the value follows in groups of 7 bits, lowest group first.
 
 use super::Undecodable;
 
-/// Decodes an integer whose prefix consists of the lowest `bits` bits of `first`. Removes the
-/// remaining bytes of the integer from `input`.
+/// Decodes an integer whose prefix consists of the lowest `bits` bits of `first`. `input` starts after the byte
+/// `first`. Removes the further bytes of the integer from `input`.
 pub(super) fn decode(first: u8, bits: u32, input: &mut &[u8]) -> Result<usize, Undecodable> {
     let mask = u8::MAX >> (8 - bits);
     let mut value = usize::from(first & mask);
@@ -22,7 +25,7 @@ pub(super) fn decode(first: u8, bits: u32, input: &mut &[u8]) -> Result<usize, U
     Err(Undecodable)
 }
 
-/// Appends `value`. `pattern` contains the bits before the prefix.
+/// Appends `value` with a prefix of `bits` bits. `pattern` contains the higher bits of the first byte.
 pub(super) fn encode(pattern: u8, bits: u32, value: usize, out: &mut Vec<u8>) {
     let mask = u8::MAX >> (8 - bits);
     let small = u8::try_from(value).ok().filter(|value| *value < mask);
@@ -74,6 +77,7 @@ mod tests {
 
     #[test]
     fn invalid_integers_are_rejected() {
+        // The first integer has too many bytes, and the second one is incomplete.
         assert_eq!(decode(0xff, 7, &mut &[0xff; 9][..]), Err(Undecodable));
         assert_eq!(decode(0xff, 7, &mut &[0x80][..]), Err(Undecodable));
     }

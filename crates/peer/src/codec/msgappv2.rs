@@ -1,5 +1,6 @@
-//! The format of the stream for appends. An append that continues the previous one contains only its entries, without
-//! addresses and terms:
+//! The format of the stream for appends (`MsgApp`). An append that continues the previous one is sent as a
+//! continuation, which has only the entries and the commit index, and omits the member ids, the terms and the previous
+//! index:
 //!
 //! ```text
 //! u8 0                                             the link is alive
@@ -21,7 +22,7 @@ const HEARTBEAT: u8 = 0;
 const CONTINUATION: u8 = 1;
 const FULL: u8 = 2;
 
-/// The end of the last append, which both sides store.
+/// The term of the last append, and the index of its last entry. The encoder and the decoder both track them.
 #[derive(Debug, Default)]
 struct Position {
     term: u64,
@@ -29,6 +30,8 @@ struct Position {
 }
 
 impl Position {
+    /// Returns the position after an append that was sent in full. Without entries, it ends at the index that it
+    /// follows.
     fn after_full(message: &Message) -> Position {
         let index = message.entries.last().map_or(message.index(), Entry::index);
         Position { term: message.term(), index }
@@ -40,12 +43,14 @@ impl Position {
 pub struct Encoder(Position);
 
 impl Encoder {
-    /// Writes a `MsgApp`, or a heartbeat of the connection, to the end of the buffer.
+    /// Writes a `MsgApp`, or a link heartbeat, to the end of the buffer. A link heartbeat only shows that the
+    /// connection is alive, and is not a raft message.
     pub fn encode(&mut self, out: &mut BytesMut, message: &Message) {
         if super::is_link_heartbeat(message) {
             out.put_u8(HEARTBEAT);
             return;
         }
+        // The decoder uses the stored term for both `term` and `log_term`, so all three must be equal.
         let continues = self.0.index == message.index()
             && self.0.term == message.log_term()
             && message.log_term() == message.term();
@@ -80,7 +85,7 @@ struct Partial {
     /// The number of entries that are not received yet.
     missing: u64,
     entries: Vec<Entry>,
-    /// The encoded length of the received entries.
+    /// The encoded length of the received entries in bytes, including the 8 bytes of each length field.
     bytes: u64,
 }
 
@@ -90,7 +95,8 @@ impl Decoder {
         Decoder { position: Position::default(), from, to, partial: None }
     }
 
-    /// Removes and returns the first message in `input`, or `None` if it is incomplete.
+    /// Removes and returns the first message in `input`. Returns `None` if the message is incomplete. The received part
+    /// of a continuation is removed from `input` nevertheless, and kept for the next call.
     ///
     /// # Errors
     /// If the bytes are not a valid frame.
@@ -175,17 +181,18 @@ mod tests {
         let entry = Entry { index: Some(1), term: Some(1), ..Entry::default() };
         let mut bytes = BytesMut::new();
         put_message(&mut bytes, &entry);
-        let takes = |before: u64| {
+        // Decodes the last entry of a continuation whose earlier entries had `before` bytes.
+        let decodes_after = |before: u64| {
             let mut decoder = Decoder::new(1, 2);
             decoder.partial = Some(Partial { missing: 1, entries: Vec::new(), bytes: before });
             let mut input = bytes.clone();
             input.put_u64(1);
             decoder.decode(&mut input).map(|message| message.is_some())
         };
-        let room = 1000 - bytes.len() as u64;
-        assert_eq!(takes(room), Ok(true));
-        for before in [room + 1, 1000] {
-            assert!(matches!(takes(before), Err(CodecError::TooLong { .. })), "{before}");
+        let remaining = 1000 - bytes.len() as u64;
+        assert_eq!(decodes_after(remaining), Ok(true));
+        for before in [remaining + 1, 1000] {
+            assert!(matches!(decodes_after(before), Err(CodecError::TooLong { .. })), "{before}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Sends one stream: a queue, and the task that writes it to the response body while a peer has the stream open.
+//! The sending side of a stream: a queue of messages, and the task that writes them. The peer opens the stream with an
+//! HTTP request, and the task writes the messages to the body of the response.
 //!
 //! All waiting messages are encoded into one buffer and written together. While that buffer is being sent, more
 //! messages collect in the queue, so under load, many messages share the cost of a write.
@@ -21,8 +22,8 @@ type BodySender = mpsc::Sender<Bytes>;
 limits::limit! {
     /// Maximum number of messages that are encoded before a stream sends them. Further ones go into the next batch.
     const STREAM_BATCH_MESSAGES_MAX: usize = 2048, least 1;
-    /// Maximum number of bytes of encoded messages before a stream sends them and encodes further ones. More would
-    /// delay heartbeats.
+    /// Number of bytes of encoded messages at which a stream sends them before it encodes further ones. The last
+    /// message can exceed the limit. A higher limit would delay heartbeats.
     const STREAM_BATCH_BYTES_MAX: usize = 4 << 20, least 1;
 }
 
@@ -32,12 +33,12 @@ pub(crate) struct StreamQueue {
     messages: mpsc::Sender<Message>,
     /// Passes each connection on which the peer opens the stream to the [`Writer`].
     connections: mpsc::Sender<BodySender>,
-    /// Whether the peer has opened the stream.
+    /// Whether the peer currently has the stream open.
     attached: Arc<AtomicBool>,
 }
 
 impl StreamQueue {
-    /// Returns true if the peer has opened this stream.
+    /// Returns true if the peer currently has this stream open.
     pub(crate) fn is_attached(&self) -> bool {
         self.attached.load(Ordering::Acquire)
     }
@@ -49,7 +50,7 @@ impl StreamQueue {
 
     /// Starts to write to `connection`, and stops writing to the previous one.
     pub(crate) async fn attach(&self, connection: BodySender) {
-        // If the peer was removed, nothing writes to its streams.
+        // Sending fails only if the writer task has stopped because the peer was removed.
         let _ = self.connections.send(connection).await;
     }
 }
@@ -131,6 +132,7 @@ impl Writer {
                 let bytes = buffer.len() as u64;
                 let sending = connection.send(buffer.split().freeze());
                 if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
+                    // Count the rest of the batch as dropped. `false`: none of these messages is a snapshot.
                     self.peer.drop_messages(messages.count() as u64, false);
                     return;
                 }
@@ -139,6 +141,7 @@ impl Writer {
         }
     }
 
+    /// Empties the queue after the connection was lost, and reports the peer to raft as unreachable.
     fn drop_queued_messages(&mut self) {
         let mut count = 0;
         while self.messages.try_recv().is_ok() {
@@ -158,7 +161,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::Instant;
 
-    /// Returns the number of messages in each buffer, if messages with contexts of these lengths are waiting.
+    /// Queues one message for each of the `lengths`, with a context of that many bytes, and then opens the stream.
+    /// Returns the number of messages in each buffer that the stream sends.
     async fn batches(lengths: &[usize]) -> Vec<usize> {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Message);
         let messages: Vec<_> = lengths.iter().map(|length| message(2, *length)).collect();
@@ -225,7 +229,8 @@ mod tests {
         writing.abort();
     }
 
-    /// The receiver of a new stream does not know the previous append.
+    /// An append that continues the previous one is usually sent in a short form. The decoder of a new connection does
+    /// not know the previous append, so the first one must be sent in full.
     #[tokio::test]
     async fn a_new_stream_starts_with_a_complete_append() {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Append);
@@ -272,7 +277,8 @@ mod tests {
         while queue.is_attached() {
             tokio::time::sleep(member.settings.write_timeout).await;
         }
-        // The first message is in the channel, and the second was being written.
+        // Of the 9 messages, the one in the channel and the one whose write timed out do not count. If a heartbeat was
+        // one of these two, one more message counts.
         assert!([7, 8].contains(&member.dropped()), "{} messages", member.dropped());
         writing.abort();
     }

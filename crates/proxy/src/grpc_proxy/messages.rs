@@ -1,4 +1,4 @@
-//! Parses and sends the messages of calls that the proxy does not simply forward, and their status.
+//! Reads and sends gRPC messages and statuses, for the calls that the proxy handles itself instead of forwarding them.
 
 use bytes::Bytes;
 use grpc::{Code, MessageReader, Status, gzip};
@@ -9,18 +9,20 @@ use prost::Message;
 use std::future::poll_fn;
 
 limits::limit! {
-    /// Maximum length of a message that the gRPC proxy parses. The messages that members accept and send are shorter.
+    /// Maximum length in bytes of a message that the gRPC proxy parses. The messages that members accept and send are
+    /// shorter.
     pub(super) const PROXY_MESSAGE_BYTES: usize = 512 << 20, least 4 << 20;
 }
 
-/// The messages that one side of a call sends.
+/// A reader for the messages of a request or a response.
 #[derive(Debug)]
 pub(super) struct Messages {
     body: RecvStream,
     reader: MessageReader,
     /// Received data that was not processed yet.
     data: Bytes,
-    /// Whether messages can be compressed, or the error for an unknown compression.
+    /// `Ok(true)` if the header `grpc-encoding` announces gzip. For an unsupported encoding, the error that `next`
+    /// returns.
     is_compressed: Result<bool, Status>,
 }
 
@@ -54,7 +56,7 @@ impl Messages {
         }
     }
 
-    /// Returns the message of a call that has a single one.
+    /// Returns the message of a unary call, or an error if there is none. Does not check for further messages.
     pub(super) async fn one<M: Message + Default>(&mut self) -> Result<M, Status> {
         self.next().await?.ok_or_else(|| Status::new(Code::Unknown, "EOF"))
     }
@@ -65,7 +67,7 @@ impl Messages {
     }
 }
 
-/// Encodes a message with its prefix.
+/// Encodes a message with gRPC's prefix of five bytes: the compression flag and the length.
 pub(super) fn frame(message: &impl Message) -> Bytes {
     grpc::frame(&[&message.encode_to_vec()])
 }
@@ -74,8 +76,8 @@ fn response_builder() -> http::response::Builder {
     Response::builder().header("content-type", "application/grpc")
 }
 
-/// Sends a response that does not belong to a call. Errors are ignored, because a disconnected client needs
-/// no response.
+/// Sends a plain HTTP response, such as a monitoring page. Errors are ignored, because a disconnected client needs no
+/// response.
 pub(super) async fn respond_http(mut to: SendResponse<Bytes>, response: Response<Bytes>) {
     let (head, body) = response.into_parts();
     if let Ok(mut stream) = to.send_response(Response::from_parts(head, ()), false)
@@ -85,7 +87,7 @@ pub(super) async fn respond_http(mut to: SendResponse<Bytes>, response: Response
     }
 }
 
-/// Starts a response. Returns `None` if the client has disconnected.
+/// Sends the headers of a gRPC response. Returns `None` if the client has disconnected.
 pub(super) fn start_response(responder: &mut SendResponse<Bytes>) -> Option<SendStream<Bytes>> {
     responder.send_response(response_builder().body(()).ok()?, false).ok()
 }
@@ -105,7 +107,8 @@ pub(super) async fn send(stream: &mut SendStream<Bytes>, mut data: Bytes) -> boo
     true
 }
 
-/// Responds with a single message, or with an error. Ignores errors, because the client may have disconnected.
+/// Responds with a single message, which [`frame`] has encoded, or with an error. Ignores failures to send, because the
+/// client may have disconnected.
 pub(super) async fn respond(mut to: SendResponse<Bytes>, result: Result<Bytes, Status>) {
     match result {
         Ok(frame) => {
@@ -119,7 +122,7 @@ pub(super) async fn respond(mut to: SendResponse<Bytes>, result: Result<Bytes, S
     }
 }
 
-/// Responds with an error. Ignores errors, because the client may have disconnected.
+/// Responds with only a status, in the headers. Ignores failures to send, because the client may have disconnected.
 pub(super) fn reject(to: &mut SendResponse<Bytes>, status: &Status) {
     let response = response_builder().body(()).map(|mut response| {
         status.write(response.headers_mut());

@@ -1,11 +1,16 @@
 //! `grpc-proxy start`: forwards the calls of many clients over one connection to each member.
 //!
-//! `start.rs` reads the flags, `accept.rs` accepts connections, and `route.rs` decides which file responds to a call.
+//! `start.rs` reads the flags, `accept.rs` accepts connections, and `route.rs` decides which module handles a call.
 //!
 //! The proxy forwards a call to the next ready member without parsing it, so that every method works, including streams
-//! (`call.rs`). It parses only watches, which clients share (`watch`); requests for the member list, because the
-//! response lists the proxies (`registry.rs`); and calls about keys, if clients see other keys than the members have
-//! (`keys.rs`, `locks.rs`). Monitoring pages are in `pages.rs`, HTTP/1 is in `http.rs`.
+//! (`call.rs`). It handles only these calls itself:
+//! - Watches, so that clients can share them (`watch`).
+//! - Requests for the member list, if the proxy advertises an address. The response then lists the proxies
+//!   (`registry.rs`).
+//! - Calls that access keys, if flags select a namespace, a cache or ordered reads (`keys.rs`). A namespace also
+//!   applies to locks and elections (`locks.rs`).
+//!
+//! Monitoring pages are in `pages.rs`, HTTP/1 is in `http.rs`.
 //!
 //! Invariant: with `--namespace`, only methods that do not access keys are forwarded without parsing.
 //!

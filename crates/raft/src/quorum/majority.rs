@@ -4,8 +4,8 @@ use super::VoteResult;
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
 
-/// A set of voters that decides by majority. An empty set agrees to everything, because it is the unused half of a
-/// joint configuration.
+/// A set of voters that decides by majority. An empty set agrees to everything, so that the unused half of a joint
+/// configuration has no effect on the result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MajorityConfig(BTreeSet<u64>);
 
@@ -41,7 +41,7 @@ impl MajorityConfig {
     }
 
     /// Returns the highest index that a majority has acknowledged. `acked` returns the index that a voter has
-    /// acknowledged, if known. In an empty configuration, every index is committed.
+    /// acknowledged, or `None`, which counts as 0. An empty set returns `u64::MAX`.
     pub fn committed_index(&self, acked: impl Fn(u64) -> Option<u64>) -> u64 {
         /// Clusters up to this size need no heap allocation.
         const ON_STACK: usize = 7;
@@ -86,7 +86,8 @@ impl MajorityConfig {
         }
     }
 
-    /// Draws the acknowledged index of each voter as a bar, in order of id, for the test scripts of etcd-io/raft.
+    /// Draws the acknowledged index of each voter as a bar, in order of id, in the format that the test scripts of
+    /// etcd-io/raft expect. The length of a bar is the number of voters with a lower index. `?` marks an unknown index.
     pub fn describe(&self, acked: impl Fn(u64) -> Option<u64>) -> String {
         let voters = self.0.len();
         if voters == 0 {
@@ -107,7 +108,8 @@ impl MajorityConfig {
     }
 }
 
-/// Returns the number of voters with a lower index than `id`.
+/// Returns the number of voters with a lower index than the voter `id`. `sorted` has the id and the acknowledged index
+/// of each voter, sorted by index.
 fn bar_length(sorted: &[(u64, Option<u64>)], id: u64) -> usize {
     let index =
         sorted.iter().find(|(other, _)| *other == id).map_or(0, |(_, index)| index.unwrap_or(0));

@@ -1,4 +1,9 @@
-//! Tests the memory budget with a paused clock.
+//! Tests the memory budget for large responses with a paused clock.
+//!
+//! A share is the memory that is reserved for one response. `MemoryNeed::Whole(n)` reserves `2 * n` bytes, for the
+//! records and for the encoded message, but at most the whole budget. So `Whole(1 << 30)` takes all of it. "The list"
+//! is `holders`, the connections that have a share or recently had one. A client is stalled if it reads nothing of a
+//! response that is ready (`prepared`).
 
 use super::*;
 use futures_util::StreamExt as _;
@@ -26,6 +31,7 @@ async fn a_response_in_parts_reserves_two_parts() {
     let connection = Arc::default();
     let mut all = Vec::new();
     for _ in 0..4 {
+        // Each share is 1 MiB: two parts of 256 KiB, and the list of record locations.
         let need = MemoryNeed::Parts { bytes: 1 << 30, index_bytes: 512 << 10 };
         all.push(budget.reserve(&connection, need).await.expect("free memory"));
     }
@@ -75,6 +81,8 @@ async fn connections_without_a_share_are_removed_from_a_long_list() {
     let _limit = BUDGET_HOLDERS_MAX.set(3);
     let budget = Budget::new(1 << 20);
     let (reading, mut shares) = (Arc::<Connection>::default(), Vec::new());
+    // Only connection 1 keeps its share. When connection 4 finds the list at its limit of 3, the connections 2 and 3
+    // are removed. `listed` is the length of the list afterwards.
     for (number, listed) in [(1, 1), (2, 2), (3, 3), (4, 2), (5, 3)] {
         let connection = if number == 1 { Arc::clone(&reading) } else { Arc::default() };
         let share =
@@ -97,7 +105,8 @@ async fn a_connection_is_listed_once() {
     assert_eq!(lock(&budget.shared.holders).len(), 1);
 }
 
-/// A client cannot read a response that the server has not finished, for example because its disk is slow.
+/// A client does not count as stalled while the server still prepares its response, for example on a slow disk, because
+/// the client cannot read the response yet.
 #[tokio::test(start_paused = true)]
 async fn the_time_to_prepare_a_response_does_not_count() {
     let _limit = STALLED_CLIENT_TIMEOUT.set(Duration::from_millis(700));
@@ -121,7 +130,7 @@ async fn the_time_to_prepare_a_response_does_not_count() {
         () = prepared => {}
         () = connection.must_close() => {}
     }
-    // The list is checked every 700 ms.
+    // The client is stalled from 5000 + 700 ms on. The list is checked every 700 ms, so the next check is at 6300 ms.
     assert_eq!(start.elapsed(), Duration::from_millis(6300));
 }
 
@@ -206,6 +215,7 @@ async fn a_client_can_be_stalled_after_it_was_removed_from_the_list() {
     let (client, other) = (Arc::<Connection>::default(), Arc::default());
     drop(budget.reserve(&client, need).await.expect("free memory"));
     let in_preparation = budget.reserve(&other, need).await.expect("free memory");
+    // A response that waits this long checks the list once, which removes `client`.
     let check = STALLED_CLIENT_TIMEOUT.get() * 3 / 2;
     let waiting = tokio::time::timeout(check, budget.reserve(&other, need)).await;
     assert!(waiting.is_err(), "there is no free memory");

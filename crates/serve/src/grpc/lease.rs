@@ -1,4 +1,4 @@
-//! The service Lease.
+//! The gRPC service `Lease`: checks the permissions of a call, passes it to the [`Server`], and builds the response.
 
 use crate::caller::Caller;
 use crate::grpc::call::Call;
@@ -18,8 +18,8 @@ use server::{Error, Server};
 use tokio::sync::oneshot;
 
 limits::limit! {
-    /// Maximum number of leases of a cluster; further ones are not granted. Each segment file of the store starts with
-    /// a copy of all leases, and cannot exceed 4 GiB.
+    /// Maximum number of leases of a cluster; further grants are rejected. The reason is that each segment file of the
+    /// store starts with a copy of all leases, and a segment cannot exceed 4 GiB.
     const LEASES_MAX: usize = 50_000_000, least 1_000_000;
 }
 
@@ -43,16 +43,18 @@ pub(crate) async fn renew(
     Ok(LeaseKeepAliveResponse { header, id, ttl })
 }
 
-/// Rejects the caller if `check` rejects it for a key that is attached to one of the leases.
-/// `check` is [`AuthStore::check_read`] or [`AuthStore::check_write`].
+/// Checks that the caller is authenticated, and that `check` permits it every key that is attached to one of the
+/// `leases`. An administrator needs no permissions for keys. `check` is [`AuthStore::check_read`] or
+/// [`AuthStore::check_write`], whose last argument, the range end, is empty for a single key.
 pub(crate) async fn check_keys(
     server: &Server,
     caller: &Caller,
     leases: impl IntoIterator<Item = i64>,
     check: impl Fn(&AuthStore, AuthInfo<'_>, &Bytes, &Bytes) -> Result<(), api::Error>,
 ) -> Result<(), Status> {
-    // This detects changes of permissions during the checks. Compat: a signed token with an older
-    // revision is rejected only by `check`, so it is accepted if the leases have no keys.
+    // The auth revision is compared again at the end, to detect a change of permissions during the checks. Compat: only
+    // `check` rejects a signed token with an older auth revision, so such a token is accepted if the leases have no
+    // keys.
     let revision_before = server.auth().revision();
     let identity = caller.authenticated_user(server).await?;
     if server.auth().check_admin(identity.info()).is_ok() {
@@ -81,7 +83,7 @@ pub(crate) async fn grant(
             // An error means that the client has disconnected.
             let _ = alarm_sender.send(());
         });
-        // The alarm was activated, or its activation failed.
+        // Respond only after the NOSPACE alarm was activated, its activation has failed, or the member has stopped.
         let _ = alarm.await;
         return Err(status(error));
     }
@@ -116,7 +118,7 @@ pub(crate) async fn revoke(
     Ok(response)
 }
 
-/// Renews leases in the order of the requests.
+/// Renews leases in the order of the requests. The stream of responses ends after the first error.
 pub(crate) fn keep_alive(
     call: Call<'_>,
     requests: BoxStream<'static, Result<LeaseKeepAliveRequest, Status>>,
@@ -133,7 +135,7 @@ pub(crate) fn keep_alive(
         let response = match request {
             Ok(request) => renew(&server, &caller, request.id).await,
             Err(error) => {
-                // Compat: a client that disconnects is not counted.
+                // Compat: as in etcd, a client that disconnects does not count as a failure to receive.
                 if error.code != Code::Cancelled {
                     server.metrics().leases.receive_failures.inc();
                 }
@@ -146,6 +148,8 @@ pub(crate) fn keep_alive(
     responses.boxed()
 }
 
+/// Returns the remaining time of a lease. If the request includes `keys`, the caller must be permitted to read all
+/// attached keys.
 pub(crate) async fn time_to_live(
     call: Call<'_>,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
@@ -178,6 +182,7 @@ pub(crate) async fn time_to_live(
     Ok(response)
 }
 
+/// Lists all leases, if the caller may read all keys that are attached to any of them.
 pub(crate) async fn leases(
     call: Call<'_>,
     _: LeaseLeasesRequest,
@@ -231,7 +236,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// The user could have lost its permission for a key that was attached to the lease a moment ago.
+    /// A check fails if the auth revision changes while the check waits for the keys of the lease. The user could have
+    /// lost the permission for one of these keys.
     #[tokio::test]
     async fn a_change_of_permissions_rejects_a_renewal() {
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
@@ -244,7 +250,8 @@ mod tests {
         grant(call, LeaseGrantRequest { ttl: 600, id: 1 }).await.expect("a new lease");
         let mut user = Caller::default();
         user.credentials.common_name = Some("a".into());
-        // Another thread reads the keys. Sometimes it ends before this thread waits for them.
+        // The test needs a check that has started and still waits for the keys. Another thread reads the keys, and
+        // sometimes finishes before the first poll ends. In that case, start another check.
         let check = loop {
             let mut check =
                 Box::pin(check_keys(&member.server, &user, [1], AuthStore::check_write));
@@ -259,7 +266,7 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Operators have alerts for this metric.
+    /// Only real errors increase the metric `receive_failures`, because operators have alerts for it.
     #[tokio::test]
     async fn a_client_that_disconnects_is_not_a_failure() {
         let (member, caller) = (Member::start().await, Caller::default());
@@ -278,6 +285,7 @@ mod tests {
     async fn a_stopped_member_renews_no_leases() {
         let config = Config { strict_reconfig_check: false, ..Config::default() };
         let member = Member::start_with(config).await;
+        // With a second voter, a renewal needs a confirmation of the leadership, which a stopped member cannot obtain.
         let _port = member.add_silent_voter().await;
         member.server.stop().await;
         let rejected = renew(&member.server, &Caller::default(), 1).await;

@@ -1,4 +1,4 @@
-//! `/debug/vars`: the variables of Go's `expvar`, as far as they exist here.
+//! `/debug/vars`: the variables that etcd publishes with Go's package `expvar`, as far as Quorate has an equivalent.
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/debug.go`, Go's `expvar`.
 
@@ -9,13 +9,14 @@ use http::StatusCode;
 use serde_json::json;
 use server::Server;
 
-/// Returns the variables as JSON. Compat: names, order and lines are those of etcd.
+/// Returns the variables as JSON. Compat: the names, their order and the line breaks are the same as in etcd.
 pub(super) async fn vars(server: &Server) -> Response {
     let process = tokio::task::spawn_blocking(Process::read).await.unwrap_or_default();
     let arguments: Vec<String> =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
     let memory = &process.memory;
-    // Compat: only those fields of Go's runtime that have a meaning here.
+    // Compat: etcd reports Go's `runtime.MemStats`. Quorate reports only the fields that it can approximate with the
+    // memory figures of the process, in bytes. It has no garbage collections to count.
     let memstats = json!({
         "Alloc": memory.resident_private,
         "Sys": memory.data + memory.stack,

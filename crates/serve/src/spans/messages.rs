@@ -1,5 +1,5 @@
-//! The messages of OpenTelemetry's protocol that `export.rs` sends. The OpenTelemetry SDK would add
-//! some thirty crates to the server.
+//! The messages of OpenTelemetry's protocol (OTLP) that `export.rs` sends and receives, with only the fields that it
+//! uses. They are defined here because the OpenTelemetry SDK would add some thirty crates to the server.
 //!
 //! Source: `opentelemetry/proto/collector/trace/v1`, `opentelemetry/proto/trace/v1`.
 
@@ -155,7 +155,8 @@ pub(super) fn number(key: &str, value: i64) -> KeyValue {
     attribute(key, Value::Number(value))
 }
 
-/// Encodes spans as one request.
+/// Returns the request that exports the spans of the `finished` calls. Each call has one span, and a child span if its
+/// operation on keys was recorded.
 pub(super) fn request(tracing: &Tracing, finished: &[FinishedSpan]) -> ExportRequest {
     let mut attributes = vec![text("service.name", &tracing.service)];
     if !tracing.instance.is_empty() {
@@ -197,7 +198,8 @@ impl From<&FinishedSpan> for Span {
 }
 
 impl Span {
-    /// Returns the inner span of a call.
+    /// Returns the child of a call's span, which describes the call's operation on keys. Both spans end at the same
+    /// time.
     fn inner(call: &FinishedSpan, inner: &InnerSpan) -> Span {
         Span {
             trace_id: call.start.trace.to_vec(),
@@ -237,7 +239,8 @@ fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// Returns true for errors of the server, in contrast to errors of the client.
+/// Returns true if the code means that the server has failed, and not that the client's request was wrong. Only such
+/// codes mark a span as an error.
 fn is_fault(code: Code) -> bool {
     use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
     matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)

@@ -27,7 +27,7 @@ pub(super) struct NewMember<'a> {
     pub data_dir: &'a Path,
     /// The directory of the log; `None` for `member/wal` in `data_dir`.
     pub wal_dir: Option<&'a Path>,
-    /// The ids of the member and the cluster, which each segment of the log starts with.
+    /// The encoded ids of the member and the cluster, with which each segment of the log starts.
     pub metadata: &'a [u8],
     /// The snapshot with which the log starts. The database has the same index.
     pub snapshot: Snapshot,
@@ -36,10 +36,11 @@ pub(super) struct NewMember<'a> {
     pub entries: &'a [Entry],
 }
 
-/// Name of the directory until it is complete.
+/// Name of the directory `member` until it is complete. A separate log directory has a temporary subdirectory with the
+/// same name.
 pub(crate) const PARTIAL: &str = "member.partial";
 
-/// Bytes at the start of a database's first two pages that contain its meta data.
+/// Number of bytes of bbolt's meta data, at the start of each of the first two pages of a database.
 const META_BYTES: usize = 80;
 
 /// A new file system can contain this directory.
@@ -54,7 +55,7 @@ limits::limit! {
 }
 
 impl NewMember<'_> {
-    /// Writes the member. `bytes` is the approximate size of the database's source.
+    /// Writes the data directory. `bytes` is the approximate size of `database`, and is used only to report progress.
     ///
     /// # Errors
     /// [`Fatal::Config`] if the directory contains files; errors of the source and of the disk. The written files are
@@ -73,6 +74,7 @@ impl NewMember<'_> {
             remove_dir(&*fs, &partial)?;
             if log.starts_with(&partial) { Ok(()) } else { remove_dir(&*fs, &log) }
         };
+        // Remove the remains of an interrupted run.
         remove()?;
         // If a signal ends the process, its handler first removes these directories.
         let _unfinished = Unfinished::new(vec![partial.clone(), log.clone()]);
@@ -88,8 +90,9 @@ impl NewMember<'_> {
         written
     }
 
-    /// Returns the directory in which the log is written before the member is complete. For a `wal_dir` in `member`,
-    /// this is the same path in `partial`, so that a single rename moves the log and all other files.
+    /// Returns the directory in which the log is written before the member is complete. If `wal_dir` is below `member`,
+    /// the result is the corresponding path below `partial`, so that a single rename moves the log and all other files.
+    /// Any other `wal_dir` gets a temporary subdirectory, from which the segments are moved later.
     fn partial_log(&self, partial: &Path) -> PathBuf {
         let Some(wal_dir) = self.wal_dir else { return partial.join("wal") };
         match absolute(wal_dir).strip_prefix(absolute(self.data_dir).join("member")) {
@@ -122,6 +125,8 @@ impl NewMember<'_> {
         wal.close()?;
         fs.sync_dir(&snap).map_err(Fatal::disk(&snap))?;
         let Some(wal_dir) = self.wal_dir.filter(|_| !log.starts_with(partial)) else {
+            // The log is inside of `partial`, and is renamed with it. No further paths need to be removed after a
+            // signal.
             return self.finish(&**fs, partial, Unfinished::new(Vec::new()));
         };
         let names = fs.read_dir(log).map_err(Fatal::disk(log))?;
@@ -143,14 +148,15 @@ impl NewMember<'_> {
         finished
     }
 
-    /// Gives the complete member its final name.
+    /// Renames `partial` to `member`. After that, a signal no longer removes the paths in `unfinished`.
     fn finish(&self, fs: &dyn Fs, partial: &Path, unfinished: Unfinished) -> Result<(), Fatal> {
         let member = self.data_dir.join("member");
         unfinished.finish(|| fs.rename(partial, &member).map_err(Fatal::disk(partial)))
     }
 }
 
-/// Rejects directories that contain files, except for those of an interrupted run.
+/// Rejects a `wal_dir` that is the same as `data_dir`, and directories that are not empty. The remains of an
+/// interrupted run and `lost+found` do not count.
 pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Fatal> {
     if wal_dir.is_some_and(|wal_dir| absolute(wal_dir) == absolute(data_dir)) {
         let reason =
@@ -177,6 +183,7 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
+/// Writes and syncs a bbolt file. Reads `source` twice: to compute the layout of the pages, and to write them.
 fn write_database(
     fs: &dyn Fs,
     path: &Path,
@@ -198,10 +205,11 @@ fn write_database(
 }
 
 /// Replaces the database at `path`. After an interruption at any point, either the old or the new database is complete.
-/// `bytes` is the approximate size of `source`. No server may use the database.
+/// `bytes` is the approximate size of `source`, to report progress. No server may use the database.
 ///
 /// # Errors
-/// Errors of the source and of the disk. The old database then still exists.
+/// Errors of the source and of the disk. The old database then still exists, unless only the sync of the directory
+/// after the rename has failed.
 pub fn replace_database(
     path: &Path,
     source: &mut impl Source,
@@ -213,8 +221,8 @@ pub fn replace_database(
     let new = path.with_file_name("db.tmp.new");
     let _unfinished = Unfinished::new(vec![new.clone()]);
     let old = std::fs::OpenOptions::new().read(true).write(true).open(path);
-    // Some file systems always report zero links, so `invalidate` could not recognise that the old file still has a
-    // hard link, for example in a backup.
+    // `invalidate` overwrites the old file if its link count is zero. Some file systems always report zero, even for a
+    // file with a hard link in a backup. So check that the count is above zero while the file still has its name.
     let has_link = |old: &std::fs::File| old.metadata().is_ok_and(|metadata| metadata.nlink() > 0);
     let reports_links = old.as_ref().is_ok_and(has_link);
     let written = write_database(&fs, &new, source, bytes, report_progress)
@@ -228,10 +236,10 @@ pub fn replace_database(
     written
 }
 
-/// Overwrites the meta pages of a database that was replaced. A server of etcd that was started during the replacement
-/// has opened the old file, and waits for its lock. It would then write to a file without a name, and lose these
-/// writes. Without the meta pages, its start fails, and the next start finds the new database. A file that still has a
-/// name, such as a hard link in a backup, is not changed.
+/// Overwrites the meta pages of a database that was replaced. An etcd server that was started during the replacement
+/// has opened the old file, and waits for its lock. After it gets the lock, it would write to a file without a name,
+/// and lose these writes. Without the meta pages, its start fails, and the next start finds the new database. A file
+/// that still has a name, such as a hard link in a backup, is not changed.
 fn invalidate(old: &std::fs::File) -> io::Result<()> {
     if old.metadata()?.nlink() > 0 {
         return Ok(());
@@ -246,6 +254,7 @@ fn invalidate(old: &std::fs::File) -> io::Result<()> {
 /// Reports the progress of a step.
 struct Meter<'a, 'w> {
     progress: Progress,
+    /// The value of `progress.done` at the last report.
     reported: u64,
     report_progress: &'a mut ProgressCallback<'w>,
 }
@@ -265,7 +274,7 @@ impl<'a, 'w> Meter<'a, 'w> {
         }
     }
 
-    /// Reports the end of the step. The total was an estimate.
+    /// Reports the step as complete, even if `done` differs from the total, which can be an estimate.
     fn finish(&mut self) {
         self.progress.done = self.progress.total;
         (self.report_progress)(self.progress);
@@ -384,7 +393,7 @@ mod tests {
 
     #[test]
     fn a_database_is_replaced_completely_or_not_at_all() {
-        /// A source that fails after the given number of calls.
+        /// A source whose `visit` succeeds the given number of times, and then fails.
         struct Failing(usize);
 
         impl Source for Failing {
@@ -415,7 +424,8 @@ mod tests {
         let reader = crate::boot::install::open_database(&OsFs, &path).expect("it is a database");
         assert!(reader.bucket(b"key").expect("it is sound").is_some());
         assert_eq!(names(), ["db"]);
-        // A server that waits for the lock of the replaced file cannot use it. A backup can.
+        // `waiting` stands for a server that has opened the old file, and waits for its lock. The old file must become
+        // unusable, unless it has a hard link in a backup.
         for has_backup in [false, true] {
             let waiting = std::fs::File::open(&path).expect("it exists");
             if has_backup {
@@ -439,7 +449,7 @@ mod tests {
             synced: 0,
             meter: Meter::new("writing", 99, &mut report_progress),
         };
-        // Each write is an operation of the disk, and each sync another one.
+        // Count the disk operations of each write: 1 for the write alone, 2 if a sync follows.
         let operations = [4, 5, 1, 7, 2, 30, 1, 9].map(|bytes| {
             let before = fs.operations();
             out.write_all(&vec![7; bytes]).expect("the disk works");

@@ -1,12 +1,18 @@
 //! Lease requests of clients: renewals, remaining times and lists.
 //!
-//! Only the leader measures the time of leases; other members forward requests to it (`forward.rs`). Before a leader
-//! responds to a renewal, it confirms its leadership like for a linearizable read (`read.rs`). The renewal then remains
-//! valid under every later leader, because a new leader gives each lease its full time again. etcd (3.5.14 and later)
-//! omits the confirmation if its raft loop has run recently, so a leader that was suspended can respond although
-//! another member already leads. If the member loses the leadership before the confirmation, it forwards the request to
-//! the new leader. If the leadership cannot be confirmed for another reason, the client receives the error `not a
-//! primary lessor`, and tries another member.
+//! Only the leader measures the time of leases; other members forward requests to it (`forward.rs`).
+//!
+//! Before a leader responds to a renewal, it confirms its leadership with a quorum, as for a linearizable read
+//! (`read.rs`). The renewal then remains valid under every later leader, because a new leader gives each lease its full
+//! time again. etcd (3.5.14 and later) omits the confirmation if its raft loop has run recently, so an etcd leader that
+//! was suspended can respond although another member already leads.
+//!
+//! If the member loses the leadership before the confirmation, it forwards the request to the new leader. If the
+//! leadership cannot be confirmed for another reason, the client receives the error `not a primary lessor`, and tries
+//! another member.
+//!
+//! A checkpoint is a log entry that records the remaining time of a lease. A new leader gives such a lease only the
+//! recorded time, so a renewal must remove the checkpoint first.
 
 use crate::lease_audit::{ExpiredLease, Revocation};
 use crate::planted::{self, Bug};
@@ -23,10 +29,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 limits::limit! {
-    /// Time that a request about an unknown lease waits until all committed entries are applied, as in etcd.
+    /// Maximum time that a request waits until all committed entries are applied, as in etcd. Requests for the times of
+    /// a lease always wait for this, and renewals only if the lease is unknown.
     const LEASE_APPLY_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(500);
-    /// Time for which renewals of an expired lease wait for its revocation. If it takes longer, it has failed, for
-    /// example because of a CORRUPT alarm, and a waiting renewal would delay those of the client's other leases.
+    /// Time after the expiry of a lease during which its renewals wait for its revocation. A revocation that takes
+    /// longer has failed, for example because of a CORRUPT alarm. A renewal that continued to wait would delay the
+    /// renewals of the client's other leases.
     const EXPIRED_LEASE_TIMEOUT: Duration = Duration::from_secs(7), least Duration::from_secs(5);
 }
 
@@ -45,20 +53,21 @@ pub struct LeaseTimes {
 }
 
 impl Server {
-    /// Records the keys of a lease until the result of its revocation is known. This must be called before the
+    /// Starts to record which keys the revocation of a lease deletes, for the audit log. This must be called before the
     /// revocation is proposed, and requires [`crate::Config::audit_leases`].
     #[must_use]
     pub fn record_revocation(&self, id: i64) -> Revocation {
         self.shared.lease_audit.record(id)
     }
 
-    /// Calls `observer` for each lease that expires while this member is the leader. Further calls have no effect.
+    /// Calls `observer` for each lease that expires while this member is the leader. Only the first observer is
+    /// registered; further calls of this method have no effect.
     pub fn observe_expired_leases(&self, observer: impl Fn(ExpiredLease) + Send + Sync + 'static) {
         self.shared.lease_audit.observe(observer);
     }
 
     /// Renews a lease if that is possible without waiting and without a request to another member. Returns the time to
-    /// live in seconds.
+    /// live in seconds. After `None`, which includes all errors, the caller must use [`Server::lease_renew`].
     #[must_use]
     pub fn try_lease_renew(&self, id: i64) -> Option<i64> {
         if !self.is_single_voter_leader() {
@@ -94,6 +103,7 @@ impl Server {
                     Err(_) => {}
                 }
             }
+            // `None` means that this member is the leader by now, so the loop starts again.
             if let Some(ttl) = self.renew_at_leader(id, deadline).await? {
                 return Ok(ttl);
             }
@@ -110,8 +120,8 @@ impl Server {
         self.renew_here(id).await?.ok_or_else(not_primary)
     }
 
-    /// Renews a lease on this member. Returns `None` if this member does not measure the time of leases, because it
-    /// does not lead, or not yet.
+    /// Renews a lease on this member, and returns its time to live in seconds. Returns `None` if this member does not
+    /// measure the time of leases, because it is not the leader, or has only just been elected.
     async fn renew_here(&self, id: i64) -> Result<Option<i64>, Error> {
         let mut waited = false;
         loop {
@@ -134,7 +144,8 @@ impl Server {
                 Err(ExpiryError::Expired) if self.is_long_expired(id) => {
                     return Err(api::Error::LeaseNotFound.into());
                 }
-                // The lease is being revoked, and exists until that is applied.
+                // The lease is being revoked. It exists until the revocation is applied, so wait before reporting it as
+                // not found.
                 Err(ExpiryError::Expired) => tokio::time::sleep(EXPIRED_POLL).await,
             }
         }
@@ -157,7 +168,7 @@ impl Server {
         self.propose(tasks::checkpoints(removals)).await.map(drop)
     }
 
-    /// Returns the times of a lease, or `None` if it does not exist.
+    /// Returns the times of a lease, with its keys if `keys` is true, or `None` if the lease does not exist.
     ///
     /// # Errors
     /// [`api::Error::TimeoutWaitAppliedIndex`], `LeaderChanged`, `NoLeader`, `Timeout`.
@@ -212,8 +223,8 @@ impl Server {
         let (reply, deadlines) = oneshot::channel();
         self.send_to_apply(ApplyRequest::Leases { reply })?;
         let mut deadlines = deadlines.await.map_err(|_| api::Error::Stopped)?;
-        // Sort here and not in the apply stage, because renewals wait while that stage reads the
-        // deadlines.
+        // Sort here and not in the apply stage, which holds the lock of the deadlines while it reads them. Renewals
+        // need the same lock.
         deadlines.sort_unstable();
         Ok(deadlines.into_iter().map(|(_, id)| id).collect())
     }
@@ -241,8 +252,9 @@ impl Server {
         tokio::select! {
             biased;
             confirmed = result_of(confirmation) => drop(confirmed.map_err(|_| not_primary())?),
-            // `leads` changes before `lead`, so a new leader can still see its predecessor in `lead`. The sender lives
-            // as long as this handle.
+            // The channel `lead` (the leader's id) only wakes this task. The condition is the flag `leads()`, which
+            // changes first: a new leader can still find the id of its predecessor in `lead`. `wait_for` cannot fail,
+            // because `self.shared` owns the sender.
             _ = lead.wait_for(|_| !self.shared.leads()) => return Err(not_primary()),
         }
         if self.shared.leads() { Ok(()) } else { Err(not_primary()) }
@@ -271,6 +283,7 @@ impl Shared {
         if !self.leads() {
             return waiter(Outcome::at_once(Err(not_primary())));
         }
+        // Bugs that only the simulator enables, to prove that it finds them (`planted.rs`).
         let removed = || *self.leaving.borrow();
         if planted::is(Bug::RemovedLeaderRenews) && removed()
             || planted::is(Bug::RenewsWithoutConfirmation) && !removed()
@@ -325,18 +338,20 @@ mod tests {
         let (_dir, server) = start_with_lease().await;
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let shared = &server.shared;
+        // The member still leads, but does not measure the time of leases, as just after its election.
         shared.expiry().demote();
         assert_eq!(server.lease_times(7, false).await, Err(api::Error::LeaderChanged.into()));
         assert_eq!(server.lease_times_for_peer(7, false).await, Err(not_primary()));
         assert_eq!(server.lease_renew_for_peer(7).await, Err(not_primary()));
-        // The renewal has failed before the leader starts to measure the time.
+        // `join!` polls the renewal first, so its first attempt fails before the leader starts to measure the time.
         let promote = async { shared.expiry().promote(Duration::ZERO, shared.now()) };
         let (renewed, ()) = tokio::join!(server.lease_renew(7), promote);
         assert_eq!(renewed, Ok(60));
         server.stop().await;
     }
 
-    /// Otherwise, the lease could expire before the confirmation times out.
+    /// The member must forward the renewal as soon as it loses the leadership. If it waited until the confirmation
+    /// timed out, the lease could expire.
     #[tokio::test]
     async fn a_member_that_loses_the_leadership_forwards_a_renewal_to_the_new_leader() {
         let leader = MockMember::start(|path, _| match path {
@@ -361,6 +376,8 @@ mod tests {
         server.stop().await;
     }
 
+    /// A new leader sets the flag `leads` before it replaces its predecessor's id in `lead`. A confirmation must not
+    /// take the old id for a loss of the leadership.
     #[tokio::test]
     async fn a_new_leader_confirms_its_leadership_before_its_predecessor_is_replaced() {
         let (_dir, server) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
@@ -377,7 +394,8 @@ mod tests {
         server.stop().await;
     }
 
-    /// A client renews all leases on one stream, so the other ones would expire as well.
+    /// A CORRUPT alarm prevents the revocation. A client renews all its leases on one stream, so its other leases would
+    /// expire if this renewal continued to wait.
     #[tokio::test]
     async fn a_renewal_does_not_wait_for_a_lease_that_cannot_be_revoked() {
         let _limit = EXPIRED_LEASE_TIMEOUT.set(Duration::from_millis(1));
@@ -411,7 +429,7 @@ mod tests {
     #[tokio::test]
     async fn a_renewal_waits_until_an_expired_lease_is_revoked() {
         let (_dir, server) = start_with_lease().await;
-        // From now on, the leader measures the time of leases.
+        // This renewal returns only after the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let now = server.shared.now();
         server.shared.expiry().grant(Lease { id: 7, ttl: 0, remaining_ttl: 0 }, now);
@@ -423,9 +441,9 @@ mod tests {
     #[tokio::test]
     async fn a_lease_that_is_revoked_during_a_request_for_its_times_does_not_exist() {
         let (_dir, server) = start_with_lease().await;
-        // From now on, the leader measures the time of leases.
+        // This renewal returns only after the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(7).await, Ok(60));
-        // The apply stage still has the lease.
+        // Remove only the deadline of the lease. The apply stage still has the lease and its keys.
         server.shared.expiry().revoke(7);
         assert_eq!(server.lease_times(7, true).await, Ok(None));
         server.stop().await;

@@ -1,4 +1,6 @@
-//! Tests of the size of segments, of remains after the end of the log, and of the entries that keep their data.
+//! Tests of the size of segments, of damaged logs, and of the memory limit for entries that are read at a start.
+//!
+//! "Remains" are bytes other than zeros after the last valid record. A sector has 512 bytes.
 
 use super::*;
 use crate::replay::{REPLAYED_BYTES_MAX, REPLAYED_SMALL_BYTES};
@@ -15,11 +17,14 @@ fn create(fs: &Arc<MemFs>, options: Options) -> Wal {
     Wal::create(fs.clone(), Path::new(DIR), b"m", options).unwrap()
 }
 
+/// Opens the log for a member that has applied the entries up to `applied`. The third value is the index up to which
+/// entries can lack their data.
 fn open(fs: &Arc<MemFs>, applied: u64) -> (Wal, Contents, u64) {
     let locked = Wal::lock(fs.clone(), Path::new(DIR), &Snapshot::default()).unwrap();
     locked.read(SMALL, applied).unwrap()
 }
 
+/// Returns an entry of term 1 with `data` bytes of data.
 fn entry_with(index: u64, data: usize) -> Entry {
     let data = Some(Bytes::from(vec![b'v'; data]));
     Entry { r#type: Some(0), term: Some(1), index: Some(index), data }
@@ -33,12 +38,12 @@ fn entry(index: u64, bytes: u64) -> Entry {
             encoder.push_entry(entry);
             encoder.buffer.len() as u64 == bytes
         });
-    // The size of the CRC depends on earlier records. So the smallest and largest data that fit
-    // here may not fit in the log.
+    // Because of padding, several lengths of data result in a record of this size. The record's CRC is a varint whose
+    // length depends on earlier records. So take a length from the middle, which fits with any CRC.
     fits.nth(2).unwrap()
 }
 
-/// Appends an entry that ends at `offset` of the segment.
+/// Appends an entry whose record ends at `offset` of the current segment.
 fn fill_to(wal: &mut Wal, offset: u64) {
     let entry = entry(wal.last_index() + 1, offset - wal.position().1);
     wal.save(&HardState::default(), &[entry]).unwrap();
@@ -65,6 +70,8 @@ fn a_save_that_fills_the_segment_starts_the_next_one() {
 #[test]
 fn a_failed_preparation_of_a_segment_is_repeated_later() {
     let _limit = SEGMENT_RETRY_PARTS.set(4);
+    // The preparation fails at offset 832. It is repeated after a quarter of the segment, so beyond 832 + 400 = 1232.
+    // The log is filled to `offset + 24`, which is 1232 and 1240.
     for (offset, wants) in [(1208, false), (1216, true)] {
         let fs = Arc::new(MemFs::new());
         let mut wal = create(&fs, Options { segment_bytes: 1600, sync: true });
@@ -93,6 +100,8 @@ fn a_full_segment_is_synced_if_the_next_one_cannot_be_created() {
     }
 }
 
+/// Opening the log erases remains. If they are within `LOG_REMAINS_BYTES` of the end of the log, it first logs a
+/// warning, and keeps a copy of the segment as a `.broken` file.
 #[test]
 fn remains_after_the_end_are_kept_if_they_are_close() {
     let _limit = LOG_REMAINS_BYTES.set(600);
@@ -126,6 +135,7 @@ fn each_start_that_truncates_a_segment_keeps_its_own_copy() {
     let mut wal = create(&fs, SMALL);
     let path = wal.position().0;
     let mut copies = Vec::new();
+    // The first two kinds of damage need `repair`. The third one is handled when the log is opened.
     for repairs in [true, true, false] {
         let end = (wal.position().1 + 40).next_multiple_of(512);
         fill_to(&mut wal, end);
@@ -170,7 +180,8 @@ fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
         fs.fail_nth_with(nth, kind);
         (repair(&fs, Path::new(DIR)), fs)
     };
-    // The copy is created, written, extended and synced, and so is its name.
+    // The copy takes five operations: it is created, written, extended and synced, and its directory is synced. Each
+    // fails once with a full disk, which the repair tolerates, and once with another error, which stops the repair.
     for nth in 1..=5 {
         let (repaired, fs) = repair_with(nth, std::io::ErrorKind::StorageFull);
         assert_eq!(repaired.unwrap(), crate::Repair::Cut { path: path.clone(), len: 512 }, "{nth}");
@@ -218,7 +229,7 @@ fn a_prepared_segment_that_cannot_be_removed_is_used_again() {
     let fs = Arc::new(MemFs::new());
     let mut wal = create(&fs, SMALL);
     wal.prepare_segment().unwrap();
-    // The log is synced, and then the prepared file is removed.
+    // `close` first syncs the log. Its second operation, the removal of the prepared file, fails.
     fs.fail_nth(2);
     wal.close().unwrap();
     assert_eq!(names(&fs).len(), 2);
@@ -251,7 +262,8 @@ fn a_log_that_is_truncated_while_it_is_read_is_torn() {
     assert!(matches!(error, Error::Torn { offset: 512, .. }), "{error}");
 }
 
-/// Appends a record with these bytes.
+/// Appends `record` in etcd's framing: a length field of 8 bytes, the record, and padding to a multiple of 8 bytes. If
+/// there is padding, the highest byte of the length field is `0x80` plus the length of the padding.
 fn push_record(encoder: &mut Encoder, record: &[u8]) {
     let padding = record.len().next_multiple_of(8) - record.len();
     let top = if padding == 0 { 0 } else { 0x80 | padding as u64 };
@@ -286,6 +298,7 @@ fn records_that_contradict_each_other_are_reported() {
     check(&|log| log.push_entry(&entry(3, 5)), "expected entry 4 or earlier, found entry 5");
     check(&|log| log.push_state(&state(2)), "expected term 3 or later, found term 2");
     let push_empty_snapshot = |log: &mut Encoder| {
+        // A record in protobuf: type 5 (snapshot), and the tag of the CRC. It has no data field.
         let mut record = vec![0x08, 5, 0x10];
         crate::wire::push_varint(&mut record, u64::from(log.crc));
         push_record(log, &record);
@@ -298,6 +311,7 @@ fn a_crc_record_with_data_is_reported() {
     let (fs, dir) = (MemFs::new(), Path::new(DIR));
     fs.create_dir_all(dir).unwrap();
     let mut encoder = Encoder::new(0);
+    // A record in protobuf: type 4 (CRC), the CRC 0, and the data "x".
     push_record(&mut encoder, &[0x08, 4, 0x10, 0, 0x1a, 1, b'x']);
     let file = fs.open(&Name { seq: 0, index: 0 }.path(dir), OpenMode::CreateNew).unwrap();
     file.write_at(&encoder.buffer, 0).unwrap();
@@ -308,6 +322,8 @@ fn a_crc_record_with_data_is_reported() {
 #[test]
 fn applied_entries_lose_their_data_if_there_is_more_than_a_start_keeps() {
     let _limits = (REPLAYED_BYTES_MAX.set(100), REPLAYED_SMALL_BYTES.set(5));
+    // Each row has the data sizes of the entries 1 to 5, the applied index, the index up to which data can be missing,
+    // and the data sizes after the start. Entries of up to 5 bytes, and entries that are not applied, keep their data.
     for (sizes, applied, data_missing_to, kept) in [
         ([30, 5, 6, 40, 49], 5, 1, [0, 5, 6, 40, 49]),
         ([30, 5, 6, 40, 50], 5, 2, [0, 5, 6, 40, 50]),
@@ -342,10 +358,13 @@ fn a_log_is_read_in_parts_unless_a_record_is_larger() {
     read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap();
     let reads = fs.recorded().into_iter().filter(|access| access.operation == Operation::Read);
     let reads: Vec<_> = reads.map(|access| (access.offset, access.bytes)).collect();
+    // Pairs of offset and length. The record at 128 has 192 bytes after its length field, which are read at once. The
+    // last two reads examine the zeros after the end of the log.
     assert_eq!(reads, [(0, 64), (64, 64), (128, 64), (136, 192), (328, 64), (328, 184)]);
 }
 
-/// Loses each sector of a last record that starts at `record`, and checks that the log ends before the record.
+/// Writes a last record from the offset `record` to 2600. Simulates the loss of each of its sectors in turn, by
+/// overwriting that part with zeros, and checks that the log then ends before the record.
 fn check_lost_sectors(record: u64) {
     let image = MemFs::new();
     let mut wal = create(&Arc::new(image.clone()), SMALL);
@@ -364,7 +383,8 @@ fn check_lost_sectors(record: u64) {
         assert_eq!(read_all(&*fs, dir, &Snapshot::default()).unwrap().entries.len(), 1);
         assert_eq!(crate::read_from(&*fs, dir, 1).unwrap().entries.len(), 1);
         crate::verify(&*fs, dir, &Snapshot::default()).unwrap();
-        // Without its length field, the record is not recognized as one.
+        // If the first part is lost, the length field is zero, which looks like the regular end of the log. If a later
+        // part is lost, the record is torn, and opening the log requires a repair.
         if start > record {
             let locked = Wal::lock(fs.clone(), dir, &Snapshot::default()).unwrap();
             let error = locked.read(SMALL, 0).unwrap_err();
@@ -417,13 +437,15 @@ fn the_last_term_is_known_after_snapshots_and_restarts() {
     let mut wal = open(&fs, 0).0;
     rejected(&mut wal, entry(2, 4));
     wal.save(&HardState::default(), &[entry(3, 4)]).unwrap();
-    // A snapshot from a leader does.
+    // A snapshot from a leader is beyond the last entry, and becomes the end of the log.
     wal.save_snapshot(&snapshot(9, 5)).unwrap();
     assert_eq!(wal.last_index(), 9);
     rejected(&mut wal, entry(4, 10));
     wal.save(&HardState::default(), &[entry(5, 10)]).unwrap();
 }
 
+/// If the next segment cannot be created, the current one grows beyond its size until the next attempt. Here, that is
+/// after half a segment, at 4096 + 2048 = 6144 bytes.
 #[test]
 fn only_the_segment_without_a_successor_grows() {
     let _limit = SEGMENT_RETRY_PARTS.set(2);

@@ -1,4 +1,7 @@
-//! Mirrors of a cluster that changes during the copy, on a simulated clock.
+//! Tests of `make-mirror`, which first copies all keys in pages (`copy`), and then copies each change (`follow`).
+//!
+//! A new `FakeServer` is at revision 1, so its first change has revision 2. The last argument of `follow` is the first
+//! revision to copy.
 
 use super::{COPY_PAGE_KEYS, Mirror, run};
 use crate::exit::Exit;
@@ -15,6 +18,8 @@ use testkit::Rng;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
+/// Returns a mirror that copies the keys below `k/` to `copy/` in `to`, with at most `ops_max` operations in each
+/// transaction.
 fn mirror(to: &FakeServer, ops_max: usize) -> Mirror {
     let (prefix, destination_prefix) = (b"k/".to_vec(), b"copy/".to_vec());
     Mirror { to: connect(to), prefix, destination_prefix, ops_max, changes: 0 }
@@ -30,6 +35,7 @@ async fn keys(server: &FakeServer) -> Vec<(String, String)> {
 #[tokio::test(start_paused = true)]
 async fn all_keys_of_one_revision_are_copied() {
     let _limit = COPY_PAGE_KEYS.set(2);
+    // Each pair has the number of keys, and the expected number of range requests with two keys per page.
     for (count, requests) in [(0_u8, 1), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
         let (from, to) = (FakeServer::default(), FakeServer::default());
         from.put("outside", "1");
@@ -68,6 +74,7 @@ async fn changes_are_copied_by_revision_and_up_to_the_limit_of_a_transaction() {
     let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
     assert_eq!(keys(&to).await, expected);
     let sent: Vec<TxnRequest> = to.requests("Txn");
+    // With two operations per transaction, the five puts need three transactions, and the next revision needs a fourth.
     assert_eq!(sent.iter().map(|txn| txn.success.len()).collect::<Vec<_>>(), [2, 2, 1, 2]);
     assert_eq!(output.text(), "7\n7\n", "it reports the number of changes every 30 seconds");
 }
@@ -139,7 +146,8 @@ async fn a_mirror_equals_a_source_that_changes_during_the_copy() {
     }
 }
 
-/// A transaction with two changes of a key would be rejected.
+/// One watch response can contain several revisions. Each needs its own transaction, because the destination would
+/// reject a transaction that changes a key twice.
 #[tokio::test(start_paused = true)]
 async fn revisions_that_arrive_together_are_copied_separately() {
     let (from, to) = (FakeServer::default(), FakeServer::default());
@@ -169,7 +177,8 @@ async fn revisions_that_arrive_together_are_copied_separately() {
     assert_eq!(keys(&to).await, [("copy/b".to_owned(), "1".to_owned())]);
 }
 
-/// Runs `make-mirror` until the destination has rejected a change. `changing` runs concurrently.
+/// Runs `make-mirror` until the destination rejects a change with `NoSpace`, which the caller must have arranged to end
+/// the command. `flags` is empty or starts with a space. `changing` runs concurrently.
 async fn run_until_rejected(
     [from, to]: [&FakeServer; 2],
     flags: &str,
@@ -191,6 +200,7 @@ async fn with_a_revision_only_later_changes_are_copied() {
     // The first transaction succeeds, and the second one is rejected.
     to.set_next_outcome("Txn", Outcome::Delay(millis(0)));
     to.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
+    // The copy starts with revision 3, which is the put of `k/b`.
     let flags = " --prefix k/ --no-dest-prefix --rev 3";
     run_until_rejected([&from, &to], flags, async {}).await;
     assert_eq!(keys(&to).await, [("b".to_owned(), "1".to_owned())]);

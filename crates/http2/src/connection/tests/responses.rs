@@ -10,7 +10,7 @@ use crate::options::Options;
 use crate::streams::{Key, PendingParts, ResponseEnd};
 use std::time::Duration;
 
-/// Starts a response.
+/// Opens the stream `id` with a request, and sends the headers of its response. `0x88` is `:status: 200` in HPACK.
 fn start(peer: &mut TestPeer, id: u32) -> Key {
     let key = peer.request(id);
     peer.connection.send_head(key, b"\x88", false);
@@ -45,6 +45,7 @@ fn a_small_message_does_not_overtake_a_large_one() {
         peer.connection.finish(key, ResponseEnd::NoTrailers);
         let first = data(&mut peer, 1);
         assert_eq!(first.len(), 37_004.min(window as usize));
+        // A WINDOW_UPDATE of 30,000 bytes for stream 1 permits the rest of the 37,004 bytes.
         peer.widen(1, 30_000);
         assert_eq!([first, data(&mut peer, 1)].concat(), messages.concat(), "window {window}");
         assert_eq!(peer.connection.streams_len(), 0);
@@ -81,7 +82,8 @@ fn a_response_continues_when_settings_enlarge_its_window() {
     peer.connection.send_bytes(key, b"0123456789"[..].into());
     peer.connection.finish(key, ResponseEnd::Trailers(b"\x00\x01a\x01b"[..].into()));
     let mut received = Vec::new();
-    // A window that was reduced must first become positive again.
+    // Each pair has the new initial window, and the total number of bytes that the client must then have received.
+    // After a reduction below the bytes already sent, the window is negative, and must first become positive again.
     for (window, total) in [(4, 4), (7, 7), (2, 7), (6, 7), (8, 8), (10, 10)] {
         peer.receive_setting(SETTINGS_INITIAL_WINDOW_SIZE, window);
         received.extend(data(&mut peer, 1));
@@ -99,6 +101,7 @@ fn queued_data_of_a_closed_stream_is_not_sent_for_its_successor() {
     assert_eq!(data(&mut peer, 1).len(), 65_535);
     let second = start(&mut peer, 3);
     peer.connection.send_bytes(second, vec![2; 10].into());
+    // The error code 8 is CANCEL.
     peer.receive_frame(frame::RST_STREAM, 0, 3, &[0, 0, 0, 8]).expect("a valid reset");
     // The third stream has the same slot as the second.
     let third = start(&mut peer, 5);
@@ -106,13 +109,15 @@ fn queued_data_of_a_closed_stream_is_not_sent_for_its_successor() {
     peer.connection.send_bytes(third, vec![3; 10].into());
     peer.connection.finish(third, ResponseEnd::NoTrailers);
     peer.sent();
+    // The id 0 enlarges the window of the connection.
     peer.widen(0, 100);
     peer.connection.fill_output();
     let frames = peer.sent();
     assert_eq!(frames, [(frame::DATA, 5, vec![3; 10])]);
 }
 
-/// A response can arrive from another thread after the client has cancelled its request.
+/// A response can arrive from another thread after the client has cancelled its request. By then, a new stream can use
+/// the same slot. No method that is called with the old key may affect the new stream.
 #[test]
 fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
     let mut peer = TestPeer::new(Options { cancelled_max: 1, ..Options::default() });
@@ -140,5 +145,7 @@ fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
     let stream = connection.stream(open).expect("it is still open");
     assert_eq!((stream.head_sent, stream.queued, stream.unconsumed), (false, 0, 10));
     assert_eq!(peer.sent(), []);
+    // A timeout of zero would exempt the new stream from the limit `cancelled_max`, which the first cancellation has
+    // used up.
     assert!(!cancel(&mut peer, 3), "it has no timeout, so the second cancellation is too early");
 }

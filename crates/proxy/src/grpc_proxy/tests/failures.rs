@@ -21,7 +21,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tracing::Level;
 
-/// The paths of calls that the proxy reads with a namespace, and forwards without one.
+/// The paths of two calls that the proxy parses if it has a namespace, and otherwise forwards without parsing.
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
@@ -32,6 +32,7 @@ struct Connection {
 }
 
 impl Connection {
+    /// Connects to the proxy. `window` is the client's flow-control window for each stream, in bytes.
     async fn open(proxy: &Arc<Proxy>, window: u32) -> Connection {
         let mut builder = h2::client::Builder::new();
         let stream = open(proxy, Port::Clients);
@@ -42,7 +43,7 @@ impl Connection {
         Connection { sender, _task: task }
     }
 
-    /// Sends a request with this data. `is_end` is false if the client can send more.
+    /// Starts a gRPC call with `data` as its body. If `is_end` is false, the request stays open for further data.
     fn call(
         &mut self,
         path: &str,
@@ -72,12 +73,15 @@ async fn read(response: ResponseFuture) -> (Bytes, Status) {
     (all.into(), Status::read(&trailers).expect("the response has a status"))
 }
 
+/// Makes a gRPC call with `data` as its whole body, on a new connection. Returns the data and the status of the
+/// response.
 pub(super) async fn call(proxy: &Arc<Proxy>, path: &str, data: &[u8]) -> (Bytes, Status) {
     let mut connection = Connection::open(proxy, 1 << 16).await;
     let (response, _body) = connection.call(path, Bytes::copy_from_slice(data), true);
     read(response).await
 }
 
+/// Returns a proxy in front of `server`. An empty `namespace` means that the proxy has none.
 pub(super) fn with_namespace(server: &FakeServer, namespace: &str) -> Arc<Proxy> {
     proxy(dial(server), |proxy| proxy.keys.namespace = namespace.to_owned())
 }
@@ -90,6 +94,8 @@ async fn requests_that_cannot_be_read_are_rejected() {
     let [range, stream, txn] =
         ["Range", "RangeStream", "Txn"].map(|name| format!("/etcdserverpb.KV/{name}"));
     for path in [&*range, &stream, &txn, time_to_live, LOCK, watch] {
+        // Each message has a prefix of five bytes that ends with its length. The rows are a message that is not valid
+        // protobuf, a message that is shorter than its prefix announces, and no message.
         for (data, code, text) in [
             (&b"\0\0\0\0\x01\xff"[..], grpc::Code::Internal, "failed to decode"),
             (b"\0\0\0\0\x05a", grpc::Code::Internal, "unexpected EOF"),
@@ -133,7 +139,7 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     }
     let error = stream.next().await.expect_err("the key is missing");
     assert!(matches!(error, Error::Refused(EtcdError::EmptyKey)), "{error}");
-    // Messages without a leader have no names to convert.
+    // Election messages without the field `leader` contain no name or key to which the namespace applies.
     let empty = CampaignResponse::default();
     server.set_next_outcome("Campaign", Outcome::message(&empty));
     let response: CampaignResponse = client.call(campaign, &candidate).await.expect("it responds");
@@ -176,7 +182,8 @@ async fn a_member_can_have_a_socket_whose_name_is_no_host_name() {
     connect(&proxy).put("a", "1").await.expect("the member responds");
 }
 
-/// A member that sends this part of a response, and then disconnects or ends the response without a status.
+/// Acts as a member that responds to one call with `part`, and sends no status. If `disconnects` is true, the response
+/// is still open when the connection closes a second later. Otherwise, the response ends after `part`.
 async fn incomplete_member(stream: DuplexStream, part: Bytes, disconnects: bool) {
     let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
     let (_request, mut respond) = member.accept().await.expect("a call").expect("it is valid");
@@ -186,7 +193,7 @@ async fn incomplete_member(stream: DuplexStream, part: Bytes, disconnects: bool)
     drop(timeout(SECOND, member.accept()).await);
 }
 
-/// Clients repeat a call with this status at another member.
+/// The status must be `Unavailable`, because clients retry a call with this status at another endpoint.
 #[tokio::test(start_paused = true)]
 async fn calls_are_unavailable_after_their_member_has_disconnected() {
     let request = frame(&LeaderRequest { name: "a".into() });
@@ -230,7 +237,8 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
     assert_eq!(status.code, grpc::Code::Internal, "the member's message is invalid: {status:?}");
 }
 
-/// Otherwise, the member would observe the election for ever.
+/// When a client cancels a stream, the proxy must reset its own stream to the member. Otherwise, the member would
+/// observe the election forever.
 #[tokio::test(start_paused = true)]
 async fn a_canceled_stream_ends_at_the_member() {
     for namespace in ["", "ns/"] {
@@ -275,11 +283,11 @@ async fn a_member_that_does_not_respond_loses_its_calls() {
     let start = Instant::now();
     let (_, status) = call(&proxy, LOCK, &frame(&LockRequest::default())).await;
     assert_eq!(status.message, "the member is gone");
-    // Both the interval between two pings and the time limit are ten seconds.
+    // The proxy sends a ping every ten seconds, and waits ten seconds for the acknowledgement.
     assert!((10..=20).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
 }
 
-/// The calls that clients send while they disconnect.
+/// Returns the paths and bodies of the calls during which the clients of the next test disconnect.
 fn calls() -> Vec<(&'static str, Bytes)> {
     let create = WatchCreateRequest { key: "a".into(), start_revision: 1, ..<_>::default() };
     let request_union = Some(RequestUnion::CreateRequest(create));
@@ -293,7 +301,8 @@ fn calls() -> Vec<(&'static str, Bytes)> {
     ]
 }
 
-/// Otherwise, the proxy would keep the memory and the calls at the members.
+/// The proxy must end all tasks and watches of a client that has disconnected. Otherwise, it would leak their memory,
+/// and their calls at the members would stay open.
 #[tokio::test(start_paused = true)]
 async fn nothing_remains_of_clients_that_disconnect_at_any_time() {
     for namespace in ["", "ns/"] {
@@ -301,6 +310,7 @@ async fn nothing_remains_of_clients_that_disconnect_at_any_time() {
         server.put(&format!("{namespace}a"), &"x".repeat(10_000));
         let leader = frame(&LeaderResponse { kv: None, ..LeaderResponse::default() });
         let proxy = with_namespace(&server, namespace);
+        // `steps` varies how far the proxy gets with a call before the client disconnects.
         for steps in 0..50 {
             for (path, data) in calls() {
                 if path == OBSERVE {
@@ -308,7 +318,7 @@ async fn nothing_remains_of_clients_that_disconnect_at_any_time() {
                     server.set_next_outcome("Observe", Outcome::Respond(messages));
                 }
                 for is_end in [true, false] {
-                    // The client accepts only a part of the response.
+                    // With a window of 100 bytes, the client accepts only a part of a large response.
                     let mut connection = Connection::open(&proxy, 100).await;
                     let call = connection.call(path, data.clone(), is_end);
                     for _ in 0..steps {
@@ -341,6 +351,7 @@ async fn http1(proxy: &Arc<Proxy>, request: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn http1_requests_without_a_response_of_a_member_have_an_error() {
+    // One member closes the connection at once. The other one reads the request, and then closes the connection.
     let closes = || duplex(1).0;
     let reads = || {
         let (near, mut far) = duplex(1 << 16);
@@ -359,7 +370,7 @@ async fn http1_requests_without_a_response_of_a_member_have_an_error() {
 
 #[tokio::test]
 async fn http1_requests_have_an_error_while_no_member_is_reachable() {
-    // The port belongs to this test, and refuses connections.
+    // The port is bound but does not listen, so it refuses connections, and no other program can use it.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
     let url = format!("http://{}", socket.local_addr().expect("it has an address"));
@@ -373,6 +384,8 @@ async fn http1_requests_have_an_error_while_no_member_is_reachable() {
     assert_eq!(http1(&proxy, "GET /v3/page").await, "HTTP/1.1 502 Bad Gateway");
 }
 
+/// The member responds with `101 Switching Protocols` to an ordinary request. The proxy must close the connection to
+/// the member, and not forward data in both directions.
 #[tokio::test(start_paused = true)]
 async fn a_member_can_only_change_the_protocol_if_the_client_has_requested_it() {
     let dial = || {
@@ -391,7 +404,8 @@ async fn a_member_can_only_change_the_protocol_if_the_client_has_requested_it() 
     assert_eq!(Arc::strong_count(&proxy), 1, "the connection remains open");
 }
 
-/// The cluster requires a login, so only the member's own page shows whether it is healthy.
+/// The cluster requires a login, so the proxy cannot check its health by reading a key, and requests the member's
+/// health page. Each row has the member's response, and the reason that the proxy reports (empty if healthy).
 #[tokio::test(start_paused = true)]
 async fn a_cluster_with_users_is_as_healthy_as_its_member() {
     for (response, expected) in [
@@ -426,6 +440,7 @@ async fn a_cluster_with_users_is_as_healthy_as_its_member() {
     }
 }
 
+/// A proxy that caches keys (`Leasing`) rejects calls with a token, because the cache cannot check permissions.
 #[tokio::test(start_paused = true)]
 async fn the_cache_of_keys_is_not_available_to_users() {
     let server = FakeServer::default();
@@ -443,7 +458,8 @@ async fn the_cache_of_keys_is_not_available_to_users() {
     assert_eq!(error.code(), Code::FailedPrecondition, "{error}");
 }
 
-/// The proxy would not notice changes through the gateway, and would return old values from its cache.
+/// Requests to a member's JSON gateway would bypass the cache. The proxy would not notice their changes, and would
+/// return old values.
 #[tokio::test(start_paused = true)]
 async fn a_proxy_with_a_cache_of_keys_has_no_json_gateway() {
     let server = FakeServer::default();

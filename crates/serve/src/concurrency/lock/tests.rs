@@ -1,4 +1,7 @@
-//! Locks with a store in memory.
+//! Tests of the Lock service with a store in memory.
+//!
+//! `FakeStore::new` takes the ids of the leases that exist. The store starts at revision 1. The key of a client is the
+//! name of the lock, a slash, and the id of the client's lease in hexadecimal.
 
 use super::super::fake_store::{FIRST_LEASE, FakeStore, revision, status_of};
 use super::*;
@@ -8,6 +11,7 @@ use std::future::pending;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+/// Returns a request for the lock "l". With the lease 0, the service grants a new lease.
 fn request(lease: i64) -> LockRequest {
     LockRequest { name: "l".into(), lease }
 }
@@ -16,7 +20,8 @@ async fn acquire(store: &FakeStore, lease: i64) -> LockResponse {
     lock(store, request(lease), pending()).await.unwrap()
 }
 
-/// Requests a lock in a task. Returns the sender that reports that the client is gone.
+/// Requests the lock in a new task. Returns the task, and a sender that cancels the request, as a client does that
+/// disconnects. Dropping the sender does not cancel the request.
 fn start(
     store: &FakeStore,
     lease: i64,
@@ -38,9 +43,10 @@ async fn a_free_lock_is_acquired_immediately() {
     let first = acquire(&store, 0xab).await;
     assert_eq!(first.key, "l/ab");
     assert_eq!(revision(first.header), 2);
+    // A second request with the same lease returns the same key, and writes nothing.
     let again = acquire(&store, 0xab).await;
     assert_eq!((again.key, store.revision()), (first.key.clone(), 2));
-    // It is no error if the key does not exist any more.
+    // The second unlock succeeds too, although the key does not exist any more.
     for _ in 0..2 {
         let unlocked = unlock(&store, UnlockRequest { key: first.key.clone() }).await.unwrap();
         assert_eq!((revision(unlocked.header), store.keys()), (3, vec![]));
@@ -52,7 +58,9 @@ async fn a_request_without_a_lease_gets_one_for_a_minute() {
     let store = FakeStore::new(&[-0x7b]);
     assert_eq!(acquire(&store, 0).await.key, format!("l/{FIRST_LEASE:x}"));
     let granted: Vec<_> = store.granted().iter().map(|grant| (grant.ttl, grant.id)).collect();
+    // The TTL is 60 seconds, and the id 0 lets the store choose an id.
     assert_eq!(granted, [(60, 0)]);
+    // An empty name and a negative lease id are valid too.
     let other = LockRequest { name: "".into(), lease: -0x7b };
     assert_eq!(lock(&store, other, pending()).await.unwrap().key, "/-7b");
 }
@@ -104,6 +112,7 @@ async fn a_cancelled_request_deletes_its_key() {
     }
 }
 
+/// etcd's errors keep their text, and get the code `Unknown`. An error whose text is not one of etcd's keeps its code.
 #[tokio::test]
 async fn store_errors_have_the_code_unknown() {
     let store = FakeStore::new(&[]);
@@ -117,6 +126,8 @@ async fn store_errors_have_the_code_unknown() {
     assert_eq!(status_of(error), (Code::Unavailable, "something new".to_owned()));
 }
 
+/// A client waits for the lock by watching the key of its predecessor. If that watch ends, the request fails, and the
+/// client's key is deleted. Each row has the last response of the watch, and the resulting error.
 #[tokio::test]
 async fn the_end_of_a_watch_ends_the_wait() {
     let compacted = WatchResponse { compact_revision: 5, canceled: true, ..Default::default() };

@@ -1,4 +1,5 @@
-//! Compares the checks with simple models, and checks that large requests need little time.
+//! Tests of the checks that a transaction does not write a key twice. Compares them with simple, slow models, and
+//! checks that large requests need little time.
 
 use super::*;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
@@ -43,9 +44,11 @@ fn random_ops(rng: &mut Rng, len_max: usize, depth: usize) -> Vec<RequestOp> {
     .collect()
 }
 
-/// All puts, and all deletions with their range ends.
+/// The keys of all puts, and the key and the range end of all deletions.
 type AllWrites = (Vec<Bytes>, Vec<(Bytes, Bytes)>);
 
+/// Returns true if one of the `deletions` covers `key`. Like etcd's check, compares the range end `\0` as an ordinary
+/// key, so such a deletion covers nothing.
 fn is_deleted(deletions: &[(Bytes, Bytes)], key: &Bytes) -> bool {
     deletions.iter().any(|(start, end)| match end.is_empty() {
         true => start == key,
@@ -53,7 +56,8 @@ fn is_deleted(deletions: &[(Bytes, Bytes)], key: &Bytes) -> bool {
     })
 }
 
-/// The model of [`written_keys`] compares each put with all earlier writes. Returns `None` for an overlap.
+/// The model of [`written_keys`]. Compares each put with all writes that were collected before it. Returns all writes,
+/// or `None` if two of them overlap.
 fn all_writes(ops: &[RequestOp]) -> Option<AllWrites> {
     let (mut puts, mut deletions) = AllWrites::default();
     for op in ops {
@@ -81,8 +85,9 @@ fn all_writes(ops: &[RequestOp]) -> Option<AllWrites> {
     Some((puts, deletions))
 }
 
-/// The model of [`check_ignored_fields`] returns the starts of all deletions to the end that may precede the next
-/// operation, or `None` if a put keeps a deleted value.
+/// The model of [`check_ignored_fields`]. `starts` has the start keys of the deletions with the range end `\0` (all
+/// following keys) that may be executed before `ops`. Returns `starts` with those in `ops` added, or `None` if a put
+/// with `ignore_value` or `ignore_lease` may follow such a deletion of its key.
 fn deletions_to_the_end(ops: &[RequestOp], mut starts: BTreeSet<Bytes>) -> Option<BTreeSet<Bytes>> {
     for op in ops {
         match op.request.as_ref()? {
@@ -119,10 +124,12 @@ fn random_transactions_have_the_results_of_simple_models() {
         assert_eq!(check(&ops).is_ok(), found == [true; 2], "{ops:?}");
         accepted.iter_mut().zip(found).for_each(|(count, is_valid)| *count += i32::from(is_valid));
     }
+    // Each check must have accepted and rejected many transactions, or the comparison would prove little.
     assert!(accepted.iter().all(|count| (100..4_900).contains(count)), "{accepted:?}");
 }
 
-/// Each nested transaction could double the list of earlier deletions.
+/// If both branches of a nested transaction returned a copy of the earlier deletions, and the copies were joined, each
+/// transaction would double the list.
 #[test]
 fn many_transactions_after_a_deletion_need_little_memory() {
     let nested = (0..10_000).map(|_| txn(vec![], vec![]));

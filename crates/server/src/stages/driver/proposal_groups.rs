@@ -1,22 +1,27 @@
-//! Groups of proposals. The proposals of a group share the messages to the followers, and the syncs of all members.
+//! Batching of a leader's proposals. The proposals of a group share the messages to the followers, and the syncs of all
+//! members.
 //!
-//! Separate proposals would not complete much earlier: until a group is committed, the disks of the members are busy
-//! with it, and cannot write the next one. At a high rate, a leader also starts groups at intervals, because the cost
-//! of a group depends little on its size.
+//! The leader delays proposals in two cases:
+//! - Earlier entries are not committed yet. Sending the proposals at once would not complete them much earlier, because
+//!   the disks of the members are still busy with the earlier entries.
+//! - The rate of proposals is high. Groups then start [`GROUP_INTERVAL`] apart, which makes them larger. This saves
+//!   work, because the cost of a group depends little on its size.
+//!
+//! All points in time are durations on the driver's clock.
 
 use std::time::Duration;
 
 limits::limit! {
-    /// The longest time for which a leader delays proposals while earlier entries are not committed. With a longer
-    /// time, a slow disk or a failed member would delay proposals for longer.
+    /// The longest time for which a leader delays proposals while earlier entries are not committed. A higher limit
+    /// would let a slow disk or a failed member delay proposals for longer.
     pub(super) const PROPOSAL_DELAY_MAX: Duration = Duration::from_millis(2), least Duration::from_micros(1);
-    /// Maximum number of waiting proposals that are delayed. If more wait, the messages and syncs of a separate group
-    /// cost little for each of them.
+    /// Maximum number of waiting proposals that are delayed. If more proposals wait, they become a group at once,
+    /// because so many share its messages and syncs that the cost for each is small. 0 disables all delays.
     pub(super) const DELAYED_PROPOSALS_MAX: usize = 64, least 0;
-    /// Time between the starts of two groups at a high rate. A longer one would save little.
+    /// Time between the starts of two groups at a high rate. A longer interval would save little.
     pub(super) const GROUP_INTERVAL: Duration = Duration::from_millis(2), least Duration::from_micros(1);
-    /// The rate is high if at least this number of proposals is expected within an interval. With fewer, the delay
-    /// would cost more than the larger groups save.
+    /// The rate is high if the previous [`Window`] had on average at least this number of proposals per
+    /// [`GROUP_INTERVAL`]. At a lower rate, the delay would cost more than the larger groups save.
     pub(super) const EXPECTED_PROPOSALS_MIN: u32 = 4, least 1;
 }
 
@@ -30,26 +35,29 @@ pub(super) struct ProposalGroups {
     delay: Option<(Duration, Duration)>,
     /// Start of the last group.
     started: Duration,
+    /// The current window, to which new groups are added.
     measured: Window,
-    /// The previous window, from which the next proposals are predicted.
+    /// The previous window, from which the next proposals are predicted. It is empty after a long pause.
     expected: Window,
 }
 
-/// The groups in a period.
+/// Statistics of the groups that started in a period of [`WINDOW_INTERVALS`] intervals.
 #[derive(Debug, Default)]
 struct Window {
     start: Duration,
+    /// The number of proposals in all groups.
     proposals: u32,
+    /// The number of proposals in the largest group.
     largest_group: u32,
 }
 
 impl ProposalGroups {
-    /// Returns the time at which the delayed proposals become a group.
+    /// Returns the time at which the delayed proposals become a group, or `None` if no proposals are delayed.
     pub(super) fn due(&self) -> Option<Duration> {
         self.delay.map(|(_, due)| due)
     }
 
-    /// Ends the delay without a group.
+    /// Ends the delay without recording a group, for example because this member no longer leads.
     pub(super) fn reset(&mut self) {
         self.delay = None;
     }
@@ -73,13 +81,13 @@ impl ProposalGroups {
     fn next_start(&self, waiting: usize, now: Duration) -> Duration {
         let is_frequent = self.expected.proposals
             >= EXPECTED_PROPOSALS_MIN.get().saturating_mul(WINDOW_INTERVALS);
-        // A group as large as the largest one probably has the proposals of all clients. They send no further ones
-        // before they have received their responses.
+        // Clients usually wait for a response before they send their next proposal. So if as many proposals wait as the
+        // largest group of the previous window had, probably every client has sent one, and a delay would add none.
         let is_complete = waiting >= self.expected.largest_group as usize;
         if is_frequent && !is_complete { self.started + GROUP_INTERVAL.get() } else { now }
     }
 
-    /// Records a group of `proposals`.
+    /// Records that a group with this number of `proposals` starts, and ends the delay.
     pub(super) fn start(&mut self, proposals: usize, now: Duration) {
         let window = GROUP_INTERVAL.get() * WINDOW_INTERVALS;
         let elapsed = now.saturating_sub(self.measured.start);
@@ -87,6 +95,7 @@ impl ProposalGroups {
             self.expected =
                 std::mem::replace(&mut self.measured, Window { start: now, ..Window::default() });
             if elapsed >= window * 2 {
+                // No group has started for a whole window, so the measured rate is out of date.
                 self.expected = Window::default();
             }
         }
@@ -105,8 +114,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Returns the state after `groups` groups of two proposals within 50 ms, and a group of one proposal before and
-    /// after them.
+    /// Returns the state at 1050 ms, just after a group has started. The previous window (1000 to 1050 ms) had one
+    /// group of one proposal, and `groups` groups of two proposals.
     fn after(groups: usize) -> ProposalGroups {
         let mut state = ProposalGroups::default();
         state.start(1, millis(1000));
@@ -122,7 +131,8 @@ mod tests {
             EXPECTED_PROPOSALS_MIN.set(4),
             DELAYED_PROPOSALS_MAX.set(64),
         );
-        // 99 proposals, and 101.
+        // A high rate needs 4 * 25 = 100 proposals in the previous window. 49 groups result in 99 proposals, and 50
+        // groups in 101.
         for (groups, due) in [(49, None), (50, Some(millis(1052)))] {
             let mut state = after(groups);
             assert_eq!(state.delays(1, true, millis(1051)), due.is_some());

@@ -1,4 +1,9 @@
-//! Tests of the driver. They take the roles of the other members, the log and the apply stage.
+//! Tests of the driver, the stage that runs raft. The driver under test is member 1.
+//!
+//! A test takes the roles of the other members, the log and the apply stage. The driver requests writes to the log in
+//! `Outbox::appends`, and a write is complete only when the test returns it as `Input::Appended`. So a test simulates a
+//! stalled disk by not returning it. `Outbox::applies` and `Input::Applied` work in the same way. `[0; 0]` is an empty
+//! list.
 
 mod changes;
 mod limits;
@@ -19,17 +24,19 @@ fn config() -> raft::Config {
     }
 }
 
-/// Member 1 with an empty log. Member 2 leads its cluster.
+/// Returns member 1 with an empty log. It follows member 2 once it receives a message from [`from_leader`].
 fn driver() -> Driver {
     let raw = RawNode::new(config(), MemoryStorage::new()).unwrap();
     Driver::new(1, raw, 0, &Config::default())
 }
 
+/// Returns a message from member 2 to member 1 in term 2.
 fn from_leader(kind: MessageType) -> Message {
     let (from, to, term) = (Some(2), Some(1), Some(2));
     Message { r#type: Some(kind.into()), from, to, term, ..Message::default() }
 }
 
+/// Returns the leader's snapshot at index 10.
 fn snapshot() -> Message {
     let conf_state = Some(ConfState { voters: vec![1, 2], ..ConfState::default() });
     let metadata = SnapshotMetadata { conf_state, index: Some(10), term: Some(2) };
@@ -77,7 +84,7 @@ fn a_member_votes_while_it_installs_a_snapshot() {
     let mut out = step(&mut driver, Input::Step(Box::new(snapshot())));
     step(&mut driver, Input::Appended(Box::new(out.appends.remove(0))));
     let (from, term, log_term, index) = (Some(3), Some(3), Some(2), Some(10));
-    // A member that heard from its leader votes only during a transfer of the leadership.
+    // A member that has recently received a message from its leader votes only during a transfer of the leadership.
     let context = Some("CampaignTransfer".into());
     let vote = from_leader(MessageType::MsgVote);
     let candidate = Message { from, term, log_term, index, context, ..vote };
@@ -110,7 +117,7 @@ fn log_start(index: u64, voters: Vec<u64>, learners: Vec<u64>) -> Snapshot {
     Snapshot { data: None, metadata: Some(metadata) }
 }
 
-/// Starts member 1 with such a log.
+/// Starts member 1 in term 1, with a log that has only the snapshot `log_start`.
 fn member_from(log_start: Snapshot) -> Driver {
     let index = log_start.index();
     let mut storage = MemoryStorage::new();
@@ -120,12 +127,14 @@ fn member_from(log_start: Snapshot) -> Driver {
     Driver::new(1, RawNode::new(config, storage).unwrap(), index, &Config::default())
 }
 
+/// Returns a response of the member `from` in term 2. For `MsgAppResp`, `index` is the acknowledged entry.
 fn response_from(from: u64, kind: MessageType, index: u64) -> Input {
     let message = Message { from: Some(from), index: Some(index), ..from_leader(kind) };
     Input::Step(Box::new(message))
 }
 
-/// Returns a newly elected leader of three members, and the append with the first entry of its term.
+/// Returns the leader of the members 1 to 3, newly elected in term 2. Also returns its pending write to the log, with
+/// the first entry of its term, at index 2.
 fn leader() -> (Driver, Message) {
     leader_of(vec![1, 2, 3])
 }
@@ -140,7 +149,7 @@ fn leader_of(voters: Vec<u64>) -> (Driver, Message) {
     (driver, out.appends.remove(0))
 }
 
-/// The followers have the entries on their disks, so no client waits for the leader's disk.
+/// The two followers are a quorum and have the entries on their disks, so no client waits for the leader's disk.
 #[test]
 fn a_leader_with_a_stalled_disk_commits() {
     let (mut driver, _) = leader();
@@ -158,8 +167,8 @@ fn a_leader_with_a_stalled_disk_commits() {
     assert_eq!(driver.applied, 999, "all but the last entry, which no follower has yet");
 }
 
-/// Returns the number of ticks until the leader transfers the leadership, and the new leader. A member that does not
-/// respond to heartbeats is not eligible.
+/// Returns the number of ticks until the leader transfers the leadership, and the new leader, or `None` if it does not
+/// do so in 99 ticks. Only the members in `responding` respond to heartbeats, so only they are eligible.
 fn leadership_transfer(driver: &mut Driver, responding: &[u64]) -> Option<(u32, u64)> {
     (1..100).find_map(|tick| {
         let out = step(driver, Input::Tick);
@@ -189,7 +198,8 @@ fn a_leader_with_a_stalled_disk_transfers_the_leadership() {
 #[test]
 fn the_responding_follower_with_the_longest_log_becomes_the_next_leader() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
-    // The last entry is 3.
+    // Each row has the indexes that the members 2 and 3 acknowledge, the members that respond to heartbeats, and the
+    // expected new leader. The leader's last entry is 3.
     for (matched, responding, next) in
         [([2, 3], &[2, 3][..], 3), ([3, 2], &[2, 3], 2), ([3, 3], &[2], 2), ([3, 3], &[3], 3)]
     {
@@ -251,6 +261,8 @@ fn settle(driver: &mut Driver, input: Input) -> Vec<Message> {
     sent
 }
 
+/// A follower that has sent nothing for an election timeout (10 ticks) receives only one append at a time, until it
+/// responds. Here, this is member 3.
 #[test]
 fn a_silent_follower_is_probed() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
@@ -259,6 +271,7 @@ fn a_silent_follower_is_probed() {
     for from in [2, 3] {
         settle(&mut driver, response_from(from, MessageType::MsgAppResp, 2));
     }
+    // Returns the recipient and the number of entries of each append.
     let entries = |sent: Vec<Message>| {
         let appends = sent.into_iter().filter(|message| !message.entries.is_empty());
         appends.map(|message| (message.to(), message.entries.len())).collect::<Vec<_>>()
@@ -296,7 +309,8 @@ fn leader_without_outstanding_entries() -> Driver {
     driver
 }
 
-/// Each message costs both members more than its entries.
+/// Proposals wait while earlier entries are not committed, and are then sent together, because a message costs the
+/// leader and the follower more than the entries in it.
 #[test]
 fn proposals_that_arrive_during_a_commit_share_a_message() {
     let mut driver = leader_without_outstanding_entries();
@@ -317,7 +331,8 @@ fn proposals_that_arrive_during_a_commit_share_a_message() {
     assert_eq!(driver.wake_at(), None);
 }
 
-/// Otherwise, its thread would be busy until the next election.
+/// A deposed leader must clear the wake-up time of its delayed proposals. Otherwise, the time would stay in the past,
+/// and the driver's thread would spin until the next election.
 #[test]
 fn a_member_without_a_leader_does_not_wake_up_for_delayed_proposals() {
     let mut driver = leader_without_outstanding_entries();
@@ -330,7 +345,8 @@ fn a_member_without_a_leader_does_not_wake_up_for_delayed_proposals() {
     assert_eq!((driver.raft_state().lead, driver.wake_at()), (raft::NONE, None));
 }
 
-/// The members that would commit the earlier entries may have failed.
+/// Proposals wait for the commit of earlier entries only until `PROPOSAL_DELAY_MAX`, because the members that would
+/// commit these entries may have failed.
 #[test]
 fn proposals_are_delayed_for_a_short_time() {
     let _limits = (
@@ -354,16 +370,17 @@ fn proposals_are_delayed_for_a_short_time() {
     assert_eq!(at(&mut driver, 13, &mut vec![put(6)]), [3], "too many wait");
 }
 
+/// A leader may skip the confirmation of a linearizable read only if it is the only member, without learners.
 #[test]
 fn a_single_voter_with_learners_confirms_reads() {
-    let decides = |learners| {
+    let skips_confirmation = |learners| {
         let mut driver = member_from(log_start(1, vec![1], learners));
         settle(&mut driver, Input::Tick);
         assert!(driver.raft_state().leads);
         driver.raft_state().is_single_voter_leader
     };
-    assert!(decides(vec![]));
-    assert!(!decides(vec![2]));
+    assert!(skips_confirmation(vec![]));
+    assert!(!skips_confirmation(vec![2]));
 }
 
 #[test]
@@ -380,6 +397,8 @@ fn the_log_after_a_snapshot_is_retained_until_its_follower_has_it() {
     };
     let step = |driver: &mut Driver, message| settle(driver, Input::Step(Box::new(message)));
     step(&mut driver, response(3, MessageType::MsgVoteResp, 0));
+    // Writes 20 entries, which the `followers` acknowledge, and requests a compaction of the log that keeps 5 entries.
+    // Returns the last and the first index of the log.
     let write_and_compact = |driver: &mut Driver, followers: &[u64]| {
         for id in 0..20 {
             settle(driver, Input::Propose { id, data: "entry".into() });
@@ -394,7 +413,7 @@ fn the_log_after_a_snapshot_is_retained_until_its_follower_has_it() {
         (last, raft::Storage::first_index(driver.raw.storage_mut()).unwrap())
     };
 
-    // The follower has an empty log.
+    // Member 2 has an empty log, so it rejects the first append, and the leader sends a snapshot.
     let lacks = Message { reject: Some(true), ..response(2, MessageType::MsgAppResp, 10) };
     let sent = step(&mut driver, lacks);
     let mut snapshots = sent.iter().filter_map(|message| message.snapshot.as_ref());
@@ -416,6 +435,7 @@ fn a_commit_index_is_written_with_the_next_entries_or_tick() {
     step(&mut driver, Input::Appended(Box::new(append)));
     let out = step(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
     assert_eq!((driver.raft_state().committed, out.appends.len()), (2, 0));
+    // Returns the number of entries, the term and the commit index of each write to the log.
     let written = |out: &Outbox| {
         let appends = out.appends.iter();
         appends
@@ -434,7 +454,8 @@ fn a_commit_index_is_written_with_the_next_entries_or_tick() {
     assert_eq!(written(&step(&mut driver, Input::Tick)), []);
 }
 
-/// Returns a follower, and a function that makes an append after an index, with a number of entries and a commit index.
+/// Returns a follower whose log ends at index 10, and a function that creates an append from its leader. The arguments
+/// of the function are the index before the new entries, the number of entries (0 or 1), and the commit index.
 fn follower() -> (Driver, impl Fn(u64, usize, u64) -> Input) {
     let driver = member_from(log_start(10, vec![1, 2], vec![]));
     let append = |index: u64, entries: usize, commit: u64| {
@@ -456,7 +477,7 @@ fn commit_only_appends_are_acknowledged_at_the_next_tick() {
     assert_eq!(driver.applied, 11);
     assert_eq!(acks(settle(&mut driver, Input::Tick)), [11]);
     assert_eq!(acks(settle(&mut driver, Input::Tick)), [0; 0]);
-    // It is not sent if there is a newer acknowledgement before the tick.
+    // The delayed acknowledgement is dropped if the follower sends a newer one before the tick.
     assert_eq!(acks(settle(&mut driver, append(11, 1, 11))), [12]);
     assert_eq!(acks(settle(&mut driver, append(12, 0, 12))), [0; 0]);
     assert_eq!(acks(settle(&mut driver, append(12, 1, 12))), [13]);
@@ -480,7 +501,7 @@ fn other_appends_are_acknowledged_at_once() {
 fn an_acknowledgement_waits_for_the_log() {
     let (mut driver, append) = follower();
     let mut out = step(&mut driver, append(10, 1, 10));
-    // The entry is committed, because a quorum has it.
+    // The leader reports entry 11 as committed, although this member's write of it is still pending.
     assert_eq!(acknowledged(&step(&mut driver, append(11, 0, 11))), [0; 0]);
     assert_eq!(acknowledged(&step(&mut driver, Input::Tick)), [0; 0]);
     assert_eq!(
@@ -506,6 +527,7 @@ fn follower_of_third() -> Driver {
     driver
 }
 
+/// Returns a heartbeat of member 3 in term 2.
 fn from_third() -> Input {
     Input::Step(Box::new(Message {
         from: Some(3),
@@ -522,11 +544,13 @@ fn a_leader_that_exits_is_replaced_at_once() {
     }
     assert!(!requests_pre_votes(&step(&mut driver, Input::PeerExited(2))), "it does not lead");
     assert!(requests_pre_votes(&step(&mut driver, Input::PeerExited(3))));
-    // It is the turn of member 2, and then that of member 1 again. After two turns, the usual election follows.
+    // The remaining voters campaign in turn, one tick apart: member 1 has just had its first turn, member 2 follows,
+    // and then member 1 again. After two turns of each, the usual election timeout applies.
     let campaigns = [(); 6].map(|()| requests_pre_votes(&step(&mut driver, Input::Tick)));
     assert_eq!(campaigns, [false, true, false, false, false, false]);
 }
 
+/// A heartbeat after the report shows that the leader is alive. Further reports about it are ignored in this term.
 #[test]
 fn a_false_exit_report_is_ignored() {
     let mut driver = follower_of_third();
@@ -545,7 +569,7 @@ fn a_false_exit_report_is_ignored() {
     );
 }
 
-/// The first entry of member 2's term 3, after which it leads.
+/// Returns the append with which member 2, as the leader of term 3, sends and commits its first entry, at index 2.
 fn from_next_leader() -> Input {
     let entry = Entry { index: Some(2), term: Some(3), ..Entry::default() };
     let (term, index, log_term, commit) = (Some(3), Some(1), Some(1), Some(2));

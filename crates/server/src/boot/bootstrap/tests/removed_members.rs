@@ -1,21 +1,27 @@
-//! Starts without a log after members were removed from the cluster.
+//! Tests the start of a member that has lost its log, after a member was removed from its cluster.
+//!
+//! The data then lists only the last member of the cluster, and does not record whether it belongs to that member or to
+//! the removed one. So the name or the peer URLs in the flags must match the listed member.
 
 use super::*;
 use crate::requests::members::{addition, removal};
 use prost::Message as _;
 use raftpb::{Entry, EntryType};
 
-/// Otherwise, two members with the same identity and different data would serve clients.
+/// The removed member must not take the identity of member "b", which still runs. Otherwise, two members with the same
+/// identity and different data would serve clients.
 #[test]
 fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
     let directory = Directory::filled(Config::default());
     let database = database_of_removed_member(&directory, "b");
     ["wal", "store"].into_iter().for_each(|part| directory.remove(part));
+    // The same data in two formats: etcd's database in `of_etcd`, and Quorate's store in `directory`.
     let of_etcd = directory.copy();
     of_etcd.write(DATABASE, &database);
     let fs = Arc::new(directory.fs.clone());
     let store = backend::open(fs, &Path::new(MEMBER).join("store"), backend::Options::default());
     let reader = bolt::Reader::open(&database[..]).expect("it is a database");
+    // With `(0, 0)`, the store keeps the index and the term of the database.
     apply::import(&reader, &mut store.expect("it is new"), (0, 0)).expect("it is valid");
     for directory in [directory, of_etcd] {
         for force_new_cluster in [false, true] {
@@ -29,7 +35,8 @@ fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
     }
 }
 
-/// A member can have another name or other peer URLs than before its log was lost.
+/// The last member can have another name or other peer URLs than before its log was lost, as long as one of the two
+/// matches. If its name is not recorded and its URLs differ, it needs `--force-new-cluster`.
 #[test]
 fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
     let directory = Directory::filled(Config::default());
@@ -61,7 +68,8 @@ fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
     }
 }
 
-/// The database of a member that was removed from a cluster of two. `name` is the other member.
+/// Returns the database of a member that was removed from a cluster of two. The database lists only the other member,
+/// which is called `name` and has the peer URL `http://localhost:1`.
 fn database_of_removed_member(directory: &Directory, name: &str) -> Vec<u8> {
     let (fs, config) = (Arc::new(directory.fs.clone()), directory.config.clone());
     let mut single = SingleMember::start_on(fs, config);
