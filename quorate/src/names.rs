@@ -1,4 +1,5 @@
-//! Runs other programs if this one is called by their names, for example after `ln -s quorate etcdctl`.
+//! Runs the equivalent of etcdctl or etcdutl if this executable is called by the name of that tool, for example after
+//! `ln -s quorate etcdctl`.
 
 use ctl::{Program, QUORATECTL};
 use std::path::Path;
@@ -7,7 +8,8 @@ use utl::QUORATEUTL;
 
 const PROGRAMS: [Program; 2] = [QUORATECTL, QUORATEUTL];
 
-/// Runs the program by whose name this one was called. Returns `None` if it was called by another name.
+/// Runs the tool that the file name in `argv[0]` names, by Quorate's or etcd's name for it. Returns `None` for any
+/// other name.
 pub fn run() -> Option<ExitCode> {
     let called = std::env::args_os().next()?;
     let called = Path::new(&called).file_name()?.to_str()?;

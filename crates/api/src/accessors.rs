@@ -12,8 +12,8 @@ use std::str::{self, Utf8Error};
 impl TxnResponse {
     /// Returns the response to the request at `index`, if that was a get.
     ///
-    /// Requests are counted from 0 in the list that was executed: the one for success if
-    /// [`succeeded`](TxnResponse::succeeded), otherwise the one for failure.
+    /// `index` starts at 0, and refers to the branch that was executed: the `success` list of the transaction if
+    /// [`succeeded`](TxnResponse::succeeded) is true, otherwise its `failure` list.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&RangeResponse> {
         match self.response(index)? {
@@ -73,7 +73,7 @@ impl KeyValue {
 }
 
 impl Event {
-    /// Returns true if the key was deleted, by a request or with its lease. `kv` then has no value.
+    /// Returns true if the key was deleted, by a request or because its lease ended. `kv` then has no value.
     #[must_use]
     pub fn is_delete(&self) -> bool {
         self.r#type() == EventType::Delete

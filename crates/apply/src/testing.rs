@@ -23,12 +23,13 @@ pub(crate) fn machine() -> StateMachine {
 }
 
 impl StateMachine {
+    /// Returns a normal entry with `data` that directly follows the last applied entry.
     pub(crate) fn next_entry(&self, data: Vec<u8>) -> Entry {
         let index = Some(self.consistent_index() + 1);
         Entry { term: Some(1), index, r#type: None, data: Some(data.into()) }
     }
 
-    /// Applies a request as a separate batch, and returns the result for a waiting client.
+    /// Applies and commits one request, and returns the result that a client waiting on this member would receive.
     pub(crate) fn apply_request(&mut self, request: &InternalRaftRequest) -> AppliedRequest {
         let entry = self.next_entry(request.encode_to_vec());
         let applied = self.apply(&entry, |_| true).expect("no member ends at it");
@@ -40,7 +41,8 @@ impl StateMachine {
         assert_eq!(self.propose_member(member).rejected, None);
     }
 
-    /// Applies the addition of a member as a separate batch.
+    /// Applies and commits a membership change that adds `member`. Unlike `add_member`, allows the change to be
+    /// rejected.
     pub(crate) fn propose_member(&mut self, member: &member::Member) -> ConfChangeResult {
         let change = ConfChange {
             id: None,

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - All compares, including those of nested transactions, are evaluated on the state before the transaction. The
 //!   branches to execute are known before the first write.
-//! - All reasons for rejecting a selected branch are checked on that state before the first write. Execution cannot be
-//!   rejected.
+//! - All reasons for rejecting a selected branch are checked on that state before the first write. So a transaction is
+//!   never rejected after it has changed a key.
 
 use crate::convert::{range_query, range_response};
 use crate::kv::{self, Failure};
@@ -33,8 +33,8 @@ pub fn is_read_only(txn: &TxnRequest) -> bool {
 /// The selected branch of each executed transaction, in depth-first order: true for `success`, false for `failure`.
 type Branches = Vec<bool>;
 
-/// Applies a transaction. Without `has_waiting_client`, the response lacks the results of ranges and all previous
-/// values, because no client of this member needs them.
+/// Applies a transaction, and adds its operations to `total`, for metrics. If `has_waiting_client` is false, the
+/// response lacks the results of ranges and all previous values, because no client of this member needs them.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     lessor: &Lessor,
@@ -54,7 +54,7 @@ pub(crate) fn apply(
             &mut check_operations,
         )
     });
-    // Compat: etcd counts the reads before the execution as a transaction of their own.
+    // Compat: etcd's metrics count the reads for compares and checks as a separate transaction.
     total.add_txn(check_operations);
     checked?;
     let mut response =
@@ -64,10 +64,11 @@ pub(crate) fn apply(
     Ok(response)
 }
 
-/// Executes a read-only transaction ([`is_read_only`]) on a view, and adds its operations to `total`.
+/// Executes a read-only transaction ([`is_read_only`]) on a view, and adds its operations to `total`, for metrics.
+/// Operations other than ranges are not executed, and get an empty response.
 ///
 /// # Errors
-/// [`mvcc::Error`]. Operations that write are ignored.
+/// [`mvcc::Error`], if a range requests a future or compacted revision, or the store fails.
 pub fn read(
     view: &View,
     request: &TxnRequest,
@@ -102,8 +103,9 @@ pub fn read(
     })
 }
 
-/// Returns the approximate size in bytes of the transaction's response: that of the larger branch, as an upper
-/// bound for the current state. Reads of a few single keys are not counted.
+/// Estimates the size of the transaction's response in bytes, so that the caller can reserve memory. The compares are
+/// not evaluated: the result is the size of the larger branch in the state of `view`. Reads of single keys are left out
+/// if both branches have at most `UNCOUNTED_READS_MAX` operations and no nested transaction.
 #[must_use]
 pub fn response_bytes(view: &View, request: &TxnRequest) -> u64 {
     // Nested transactions can have many operations, even if each of them has few.
@@ -114,7 +116,8 @@ pub fn response_bytes(view: &View, request: &TxnRequest) -> u64 {
     counted_bytes(view, request, counts_keys)
 }
 
-/// See [`response_bytes`]. Reads of single keys are only counted with `counts_keys`.
+/// See [`response_bytes`]. Ranges of a single key and the previous values of puts are only counted if `counts_keys` is
+/// true.
 fn counted_bytes(view: &View, request: &TxnRequest, counts_keys: bool) -> u64 {
     let previous_bytes = |key: &Bytes, range_end: &Bytes| {
         let (key, range_end) = (key.clone(), range_end.clone());
@@ -145,7 +148,8 @@ limits::limit! {
     const UNCOUNTED_READS_MAX: usize = 4, least 1;
 }
 
-/// Returns the approximate size in bytes of a range's response, or 0 if the query would fail.
+/// Estimates the size of a range's response in bytes. Returns 0 if the response has no records, or if the query would
+/// fail.
 #[must_use]
 pub fn range_bytes(view: &View, query: &RangeQuery) -> u64 {
     // With a memory limit of 0 bytes, the view returns the size of the records instead of reading them.
@@ -197,7 +201,7 @@ fn compare_succeeds(txn: &impl Read, compare: &Compare) -> Result<bool, Failure>
 
 fn compare_succeeds_for(compare: &Compare, kv: &KeyValue<'_>) -> bool {
     let union = compare.target_union.as_ref();
-    // If the union's type does not match the target, it counts as unset.
+    // If the variant of `target_union` does not match `target`, the operand counts as unset: 0, or an empty value.
     let number = |kind: fn(&TargetUnion) -> Option<i64>| union.and_then(kind).unwrap_or_default();
     let target = CompareTarget::try_from(compare.target);
     let order = match target {
@@ -237,8 +241,9 @@ fn compare_succeeds_for(compare: &Compare, kv: &KeyValue<'_>) -> bool {
     }
 }
 
-/// Checks the selected branches on the state before the transaction. `puts` is the state that the check of a put needs;
-/// it is `None` for a read-only transaction.
+/// Checks that the selected branches can be executed on the state before the transaction: the revisions of ranges must
+/// be readable, and the leases and keys that puts refer to must exist. `puts` provides the keys and leases for the
+/// latter check; it is `None` for a read-only transaction.
 fn check(
     txn: &impl Read,
     puts: Option<(&Txn<'_>, &Lessor)>,
@@ -253,8 +258,8 @@ fn check(
                 if revision > txn.revision() {
                     return Err(Error::FutureRev.into());
                 }
-                // Compat: a negative revision counts as compacted too, except -1 before the first
-                // compaction.
+                // Compat: a negative revision counts as compacted too. The exception is -1 before the first compaction,
+                // because the compact revision is -1 until then.
                 let unchecked = planted::is(Bug::RevisionInTxnUnchecked);
                 if revision != 0 && revision < txn.compact_revision() && !unchecked {
                     return Err(Error::Compacted.into());

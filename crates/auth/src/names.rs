@@ -1,9 +1,9 @@
 //! Names that are not valid UTF-8.
 //!
 //! etcd before 3.7 accepts any bytes as the name of a user or role, such as Latin-1 text from an old terminal. A
-//! `String` cannot contain them. So each byte that is not part of valid UTF-8 becomes one character at the end of
-//! Unicode's last private use area: the byte 0xF6 becomes U+10FFF6. Logs, stores and other members get the original
-//! bytes.
+//! `String` cannot contain such bytes. So each byte that is not part of valid UTF-8 is *escaped*: it becomes one of the
+//! characters U+10FF80 to U+10FFFF, at the end of Unicode's last private use area. For example, the byte 0xF6 becomes
+//! U+10FFF6. The raft log, the store and other members receive the original bytes.
 //!
 //! Invariant: different bytes become different names, and each name converts back to its original bytes.
 
@@ -28,7 +28,7 @@ const FIRST_ESCAPED: char = '\u{10ff80}';
 
 /// Checks the length of the name of a new user or role, before the request is proposed.
 ///
-/// Compat: members of etcd stop when they apply a longer name.
+/// Compat: the limit is `NAME_BYTES_MAX`, because an etcd member exits when it applies a longer name.
 ///
 /// # Errors
 /// `RequestTooLarge`.
@@ -49,7 +49,7 @@ fn check_length(name: &str, bytes_max: usize) -> Result<(), Error> {
     if fits { Ok(()) } else { Err(Error::RequestTooLarge) }
 }
 
-/// Returns the name that consists of these bytes.
+/// Converts the bytes of a name to a string, and escapes those that are not valid UTF-8.
 #[must_use]
 pub fn name_from_bytes(bytes: &[u8]) -> Cow<'_, str> {
     match str::from_utf8(bytes) {
@@ -58,7 +58,7 @@ pub fn name_from_bytes(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// Returns the bytes of a name.
+/// Returns the original bytes of a name. This is the inverse of [`name_from_bytes`].
 #[must_use]
 pub fn name_to_bytes(name: &str) -> Cow<'_, [u8]> {
     if !is_escaped(name) {
@@ -161,6 +161,7 @@ mod tests {
     proptest! {
         #[test]
         fn names_convert_back_to_their_bytes(
+            // 0xf4, 0x8f and 0xbf are frequent, because they form the UTF-8 encoding of U+10FFFF, an escape character.
             bytes in prop::collection::vec(prop_oneof![any::<u8>(), Just(0xf4), Just(0x8f), Just(0xbf)], 0..12),
         ) {
             let name = name_from_bytes(&bytes);

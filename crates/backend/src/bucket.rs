@@ -1,9 +1,9 @@
 //! The nine small buckets, which contain everything that etcd stores except the clients' keys and their history.
 //! [`Store`](crate::Store) keeps them in memory.
 //!
-//! Their names are etcd's (`server/storage/schema`), so the entries need no conversion for a database file of etcd.
-//! Each change of an entry is a record in a frame. Each segment starts with a checkpoint, which contains all entries,
-//! so older segments are not needed to restore them.
+//! Their names are etcd's (`server/storage/schema`), so their key-value entries need no conversion for a database file
+//! of etcd. On disk, each change of an entry is a record that is appended to the store's current file (segment). Each
+//! segment starts with a checkpoint, a copy of all entries, so older segments are not needed to restore the buckets.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;

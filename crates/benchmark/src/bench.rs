@@ -1,4 +1,7 @@
 //! The parts that all sub-commands share: connections, resource measurements, and the output of results.
+//!
+//! A `Load` produces requests, a `Group` is a number of clients that send the same load, and a `Recorder` collects the
+//! results of operations.
 
 use crate::args::Common;
 use crate::engine::{self, Group, Length, Load, Outcome, RunLength};
@@ -11,8 +14,10 @@ use std::time::Duration;
 
 /// A running sub-command.
 pub(crate) struct Bench {
+    /// The flags that all sub-commands have.
     pub(crate) common: Common,
     pub(crate) pool: Pool,
+    /// Measures the resource usage of the client and server processes.
     pub(crate) meter: Meter,
     pub(crate) style: Style,
     /// The content of the JSON output.
@@ -25,7 +30,7 @@ pub(crate) struct Bench {
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Bench {
-    /// Connects to the servers.
+    /// Connects to the servers. `name` identifies the sub-command in the JSON output.
     pub(crate) fn start(name: &str, common: &Common) -> Result<Self> {
         let dial = if common.dial_timeout.is_zero() { DIAL_TIMEOUT } else { common.dial_timeout };
         let pool = Pool::connect(&common.endpoints, common.conns, dial)?;
@@ -48,7 +53,8 @@ impl Bench {
         RunLength { warmup: self.common.warmup, length }
     }
 
-    /// Returns a group with the number of clients from the flags.
+    /// Returns a group with the number of clients from the flags. `total` is the number of operations, and is ignored
+    /// if `--seconds` is set. `rate` is in requests per second; 0 means no fixed rate.
     pub(crate) fn group<'a>(&self, load: &'a mut dyn Load, total: u64, rate: f64) -> Group<'a> {
         Group {
             load,
@@ -59,7 +65,7 @@ impl Bench {
         }
     }
 
-    /// Runs groups. The resource costs are divided by the operations of all recorders.
+    /// Runs the groups. The resource costs per operation are based on the operations of all recorders.
     pub(crate) fn run(
         &mut self,
         groups: &mut [Group<'_>],
@@ -70,7 +76,7 @@ impl Bench {
         self.run_counting(groups, run_length, recorders, count)
     }
 
-    /// Runs groups. The resource costs are divided by the operations of one recorder.
+    /// Runs the groups. The resource costs per operation are based only on the operations of `recorders[recorder]`.
     pub(crate) fn run_with_cost_per(
         &mut self,
         groups: &mut [Group<'_>],
@@ -110,13 +116,15 @@ impl Bench {
         let mut meter = Meter::new(&[])?;
         let all = |recorders: &[Recorder]| recorders[0].count();
         engine::run(&mut self.pool, &mut [group], run_length, &mut recorders, &mut meter, all)?;
+        // Only the count and the errors are used, so the duration of one second is arbitrary.
         let figures = recorders[0].figures(1.0);
         let error = figures.errors.keys().next().map_or("the run ended early", String::as_str);
         ensure!(figures.count == total, "a request before the measurement failed: {error}");
         Ok(())
     }
 
-    /// Prints the summary of a recorder, and adds its figures to the JSON output.
+    /// Prints the summary of a recorder, and adds its figures to the JSON output. `seconds` is the duration of the
+    /// measurement. With `--report-perfdash`, also writes that report.
     pub(crate) fn show(&mut self, recorder: &Recorder, seconds: f64) -> Result<()> {
         if self.common.report_perfdash {
             let path = recorder.write_perfdash()?;
@@ -133,6 +141,7 @@ impl Bench {
     pub(crate) fn show_cost(&mut self, outcome: &Outcome) -> Result<()> {
         print_cost(&outcome.cost);
         self.json.insert("seconds".into(), outcome.seconds.into());
+        // `in_time` is the number of operations that succeeded before the measurement ended.
         let per_second = outcome.in_time as f64 / outcome.seconds;
         self.json.insert("in_time_per_second".into(), per_second.into());
         self.json.insert("cost".into(), serde_json::to_value(&outcome.cost)?);

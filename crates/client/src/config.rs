@@ -26,6 +26,7 @@ use tokio::io::DuplexStream;
 pub struct Config {
     pub(crate) endpoints: Vec<String>,
     pub(crate) tls: Option<Tls>,
+    /// The user name and the password.
     pub(crate) user: Option<(String, String)>,
     pub(crate) token: Option<String>,
     pub(crate) timeout: Option<Duration>,
@@ -34,6 +35,7 @@ pub struct Config {
     pub(crate) requires_leader: bool,
     pub(crate) request_max: usize,
     pub(crate) response_max: usize,
+    /// The interval at which the endpoints are updated from the member list. `None` means never.
     pub(crate) sync_interval: Option<Duration>,
     /// Replaces the dialer that is otherwise created from the other settings.
     pub(crate) dialer: Option<Dialer>,
@@ -98,8 +100,8 @@ impl Config {
         self
     }
 
-    /// Sets the time limit of a call including all its repetitions. The default is 15 seconds; `None` means no limit.
-    /// It does not apply to streams, such as watches.
+    /// Sets the time limit of a call, including all its retries. The default is 15 seconds; `None` means no limit. It
+    /// does not apply to streams, such as watches.
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Config {
         self.timeout = timeout.into();
         self
@@ -111,16 +113,16 @@ impl Config {
         self
     }
 
-    /// Sets when the client detects an unresponsive member: while calls are active, it sends a ping every `interval`,
+    /// Sets how the client detects an unresponsive member: while calls are active, it sends a ping every `interval`,
     /// and closes the connection if neither a reply nor other data arrives within `timeout`. The defaults are 10 and 5
-    /// seconds. Servers close a connection with more than one ping every 5 seconds.
+    /// seconds. By default, a server closes the connection if pings repeatedly arrive less than 5 seconds apart.
     pub fn keep_alive(mut self, interval: Duration, timeout: Duration) -> Config {
         self.pings = PingSettings { interval, timeout };
         self
     }
 
-    /// Sets whether watches and lease renewals move to another member if theirs has no leader, for example because it
-    /// is separated from the majority. The default is true.
+    /// Sets whether watches and lease renewals move to another member if their current member has no leader, for
+    /// example because it is separated from the majority. The default is true.
     pub fn requires_leader(mut self, requires: bool) -> Config {
         self.requires_leader = requires;
         self
@@ -145,8 +147,9 @@ impl Config {
     }
 }
 
-/// Parses a list of endpoints. An item can contain several endpoints with commas between them, as in the variables and
-/// flags of etcd's clients. Empty ones are skipped, because scripts that join names with commas can produce them.
+/// Parses a list of endpoints. An item can contain several endpoints with commas between them, as in the environment
+/// variables and flags of etcd's clients. Empty endpoints are skipped, because scripts that join names with commas can
+/// produce them. `secure` is true if endpoints without a scheme use TLS.
 pub(crate) fn parse_all<E: AsRef<str>>(
     endpoints: impl IntoIterator<Item = E>,
     secure: bool,

@@ -5,7 +5,11 @@ use crate::{Client, Result};
 use api::authpb::{Permission, UserAddOptions, permission};
 use api::etcdserverpb as pb;
 
-/// Defines methods of [`Client`], each of which sends the message `$request` to the method `$rpc`.
+/// Defines methods of [`Client`]. Each sends the message `$request` to the gRPC method `$rpc` of etcd's `Auth` service,
+/// and returns a response of type `$answer`.
+///
+/// `$kind` selects the retry policy. A `repeatable` call is retried if a member is unavailable, even if that member may
+/// have processed it. A `not_repeatable` call is retried only if it certainly had no effect.
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*) $kind:ident $rpc:literal $request:expr => $answer:ident;)*) => {
         impl Client {
@@ -13,7 +17,8 @@ macro_rules! calls {
                 $(#[$doc])*
                 ///
                 /// # Errors
-                /// [`Error::Refused`](crate::Error::Refused), with etcd's reason.
+                /// [`Error::Refused`](crate::Error::Refused) with etcd's reason if the server rejects the request, and
+                /// other errors if the call fails or times out.
                 pub async fn $name(&self $(, $arg: $type)*) -> Result<pb::$answer> {
                     const METHOD: Method = Method::$kind(concat!("/etcdserverpb.Auth/", $rpc));
                     self.caller().unary(METHOD, &$request).await
@@ -77,7 +82,8 @@ calls! {
     /// Deletes a role, and revokes it from all users.
     role_delete(role: &str) not_repeatable "RoleDelete"
         pb::AuthRoleDeleteRequest { role: role.to_owned() } => AuthRoleDeleteResponse;
-    /// Grants a role the permission to read or write a key, or the range from `key` to `range_end`.
+    /// Grants a role the permission to read or write `key`, or the keys from `key` up to but excluding `range_end` if
+    /// that is not empty.
     role_grant_permission(
         role: &str,
         kind: permission::Type,

@@ -14,14 +14,15 @@ pub struct Flag {
     pub short: Option<char>,
     /// The type of the value.
     pub kind: Kind,
-    /// The value if the flag is not set.
+    /// The value if the flag is not set, written as on the command line.
     pub default: &'static str,
     /// A description in one line.
     pub about: &'static str,
-    /// For a flag of a group: whether all commands of the group accept it too, and an environment variable can set it.
+    /// For a flag of a group (a command with subcommands): whether all subcommands accept the flag too. An environment
+    /// variable can set such a flag.
     pub is_shared: bool,
-    /// The values that the completion of a shell suggests. The parser accepts other values too: the command checks
-    /// them.
+    /// The values that shell completion suggests. The parser accepts other values too, so the command must validate the
+    /// value itself.
     pub choices: &'static [&'static str],
     /// Whether the command fails without the flag.
     pub is_required: bool,
@@ -80,7 +81,7 @@ impl Flag {
         self
     }
 
-    /// Makes the commands of the group accept the flag too.
+    /// Makes all subcommands accept the flag too, and lets an environment variable set it.
     #[must_use]
     pub const fn shared(mut self) -> Flag {
         self.is_shared = true;
@@ -132,7 +133,7 @@ pub(crate) enum Value {
 }
 
 impl fmt::Display for Value {
-    /// Writes the value as etcdctl does with `--debug`.
+    /// Writes the value as etcdctl does with `--debug`. A negative duration is written as `0s`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::Text(text) => f.write_str(text),
@@ -149,6 +150,7 @@ impl fmt::Display for Value {
 }
 
 impl Kind {
+    /// Parses a value by Go's rules. The base 0 for integers means that a prefix such as `0x` selects the base.
     pub(crate) fn parse(self, text: &str) -> Result<Value, String> {
         Ok(match self {
             Kind::Text => Value::Text(text.to_owned()),
@@ -161,7 +163,8 @@ impl Kind {
     }
 }
 
-/// Splits a list at its commas. Items that contain a comma are in double quotes.
+/// Splits a list at its commas, like a line of CSV: an item that contains a comma is in double quotes, and `""` within
+/// quotes is one quote. The error texts are those of Go's `encoding/csv`.
 fn split_list(text: &str) -> Result<Vec<String>, String> {
     let wrong =
         |column: usize, what: &str| Err(format!("parse error on line 1, column {column}: {what}"));
@@ -250,7 +253,7 @@ impl Flags {
         self.0.contains_key(name)
     }
 
-    /// Returns true if the flag was set on the command line or by a variable.
+    /// Returns true if the flag was set on the command line or by an environment variable.
     pub(crate) fn is_set(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|flag_value| flag_value.is_set)
     }

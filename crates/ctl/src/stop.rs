@@ -11,26 +11,30 @@ use tokio::sync::watch;
 #[derive(Debug, Clone)]
 pub(crate) struct Stop(watch::Receiver<Option<SignalKind>>);
 
-/// Whether the command handles the signals.
+/// Whether the command has called [`Stop::new`], and so handles the signals itself.
 static IS_HANDLED: AtomicBool = AtomicBool::new(false);
 
 impl Stop {
     /// Installs the signal handlers. After that, the signals do not end the process: the command must handle them.
     pub(crate) fn new() -> Result<Stop, Exit> {
         let stop = Stop::install()?;
-        // In the opposite order, a signal between the two steps would be lost after a password prompt: the task of
-        // `clean_up_before_end` would leave the signal to the command, whose handlers are not installed yet.
+        // Set the flag only after the handlers are installed. After a password prompt, the task of
+        // `clean_up_before_end` is running, and ignores signals once the flag is set. In the opposite order, a signal
+        // between the two steps would reach neither that task nor the command.
         IS_HANDLED.store(true, Ordering::Relaxed);
         Ok(stop)
     }
 
-    /// Calls `clean_up` before a signal ends the process, unless the command handles the signals.
+    /// Arranges that a signal first runs `clean_up` and then ends the process. The password prompt uses this to restore
+    /// the terminal. Has no effect outside of a tokio runtime, or if the command handles the signals itself
+    /// ([`Stop::new`]).
     pub(crate) fn clean_up_before_end(clean_up: impl FnOnce() + Send + 'static) {
         if Handle::try_current().is_err() {
             return;
         }
         let Ok(stop) = Stop::install() else { return };
-        // This task is never canceled: without it, the signals would no longer have an effect.
+        // This task is never canceled: signal handlers cannot be uninstalled, so without the task the process would
+        // ignore the signals.
         tokio::spawn(boxed(async move {
             let signal = stop.wait().await;
             if !IS_HANDLED.load(Ordering::Relaxed) {
@@ -74,12 +78,12 @@ impl Stop {
         *self.0.borrow()
     }
 
-    /// Ends the process as the signal would have done without a handler. The shell then also ends the script that runs
-    /// the command.
+    /// Ends the process as the signal would have done without a handler. Unlike after a normal exit, the shell can then
+    /// see that the command was interrupted, and also ends the script that runs it.
     pub(crate) fn end(signal: SignalKind) -> Exit {
         let signal = signal.as_raw_value();
-        // If the process still runs after this call, it exits with the code that shells use for the
-        // signal.
+        // This call normally does not return. If it does, the caller exits with the code that shells use for a signal:
+        // 128 plus the number of the signal.
         drop(signal_hook::low_level::emulate_default_handler(signal));
         Exit::silent(u8::try_from(128 + signal).unwrap_or(1))
     }

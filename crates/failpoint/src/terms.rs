@@ -35,8 +35,8 @@ impl Terms {
         text.trim().split("->").map(Term::parse).collect::<Option<_>>().map(Terms)
     }
 
-    /// Returns the action for the next time the failpoint is reached. `random_percent` is a random
-    /// number below 100.
+    /// Returns the action for the next time the failpoint is reached, and counts this use of the selected term.
+    /// `random_percent` is a random number below 100. The same number is compared with the probability of each term.
     pub(crate) fn next(&mut self, random_percent: f64) -> Action {
         let applies = |term: &mut Term| {
             let is_selected = term.percent.is_none_or(|percent| random_percent < percent);
@@ -52,6 +52,8 @@ impl Terms {
 }
 
 impl Term {
+    /// Parses one term: optional prefixes for the probability (`50%`) and the number of uses (`2*`), then the action
+    /// with an optional argument in parentheses.
     fn parse(mut text: &str) -> Option<Term> {
         let (mut percent, mut remaining) = (None, None);
         loop {

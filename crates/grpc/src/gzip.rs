@@ -31,7 +31,7 @@ pub fn is_announced(encoding: &[u8]) -> Result<bool, Status> {
     }
 }
 
-/// Decompresses a message of at most `max` bytes.
+/// Decompresses a message. `max` is the maximum length of the result in bytes.
 ///
 /// # Errors
 /// The message is too large or invalid. The texts are those of grpc-go.
@@ -62,8 +62,8 @@ fn error_text(error: &str) -> &'static str {
     }
 }
 
-/// Compresses a message that consists of several slices. The HTTP/2 server calls this in the task of
-/// the connection, so all other calls of the connection wait. This is why it uses the fastest level.
+/// Compresses a message that consists of several slices. Uses the fastest compression level, because the HTTP/2 server
+/// calls this function in the task of the connection, and all other calls on that connection wait until it returns.
 ///
 /// # Errors
 /// None is expected, because the output stays in memory.
@@ -95,7 +95,8 @@ mod tests {
         assert_eq!(rejected.message, text);
     }
 
-    /// Go's library accepts a message that consists of several compressed parts.
+    /// A message can be a concatenation of gzip streams, because Go's library accepts this. The length limit applies to
+    /// their total.
     #[test]
     fn compressed_parts_are_joined() {
         let message = [compressed(b"some "), compressed(b""), compressed(b"text")].concat();
@@ -107,8 +108,8 @@ mod tests {
     #[test]
     fn invalid_messages_are_rejected() {
         let valid = compressed(b"some text");
-        // The compressed text follows a header of ten bytes. The last eight bytes are the checksum
-        // and the length.
+        // A gzip stream has a header of ten bytes, then the compressed text, then a checksum and a length of four bytes
+        // each.
         let (mut wrong_checksum, mut wrong_text) = (valid.to_vec(), valid.to_vec());
         wrong_checksum[valid.len() - 5] ^= 1;
         wrong_text[10] = 0xff;

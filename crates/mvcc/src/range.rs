@@ -1,8 +1,9 @@
 //! Executes range requests: selects, sorts and limits the records (`server/etcdserver/txn/range.go`). The trait
 //! [`Read`](crate::Read) and [`View::locate_range`](crate::View::locate_range) use it.
 //!
-//! The index has all fields of a record except the value and the lease. So filters, sorting and limits are applied
-//! before any record is read, except when sorting by value.
+//! A record is a stored revision of a key, an encoded `mvccpb.KeyValue`. The in-memory index has all fields of a record
+//! except the value and the lease. So filters, sorting and limits are applied before any record is read from the store,
+//! except when sorting by value.
 
 use crate::index::{Index, Item, KeyRange};
 use crate::{Error, Result};
@@ -13,8 +14,8 @@ use std::ops::ControlFlow;
 /// The sort direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// Ascending. In a request without filters, a limit selects the first records by key, and only these are sorted.
-    /// With [`SortOrder::Ascend`], the limit is always applied after sorting.
+    /// Ascending. Compat: in a request with a limit and without filters, only the first `limit + 1` keys of the range
+    /// are sorted, and then the limit is applied. With [`SortOrder::Ascend`], all keys of the range are sorted.
     #[default]
     None,
     /// Ascending.
@@ -76,8 +77,8 @@ impl RangeQuery {
     }
 
     /// Returns true if the limit applies in the order of the keys, so that, without filters, only the first keys must
-    /// be visited. Compat: without a sort direction, this is also the case for other sort targets; the records are then
-    /// sorted after the limit was applied.
+    /// be visited. Compat: this is true for every sort target if the request has no sort direction; see
+    /// [`SortOrder::None`].
     fn is_in_key_order(&self) -> bool {
         self.sort_order == SortOrder::None
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
@@ -109,8 +110,8 @@ impl RangeQuery {
         usize::try_from(limit).unwrap_or(usize::MAX)
     }
 
-    /// Returns true if the records are created from the index, without reading them. Compat: records without values
-    /// have no lease, except when sorting by value.
+    /// Returns true if the records of the response are built from the index alone, without reading the store. Compat:
+    /// the records for `keys_only` therefore have no lease, except when sorting by value.
     fn is_from_index(&self) -> bool {
         self.keys_only && self.sort_target != SortTarget::Value
     }
@@ -129,6 +130,7 @@ impl RangeQuery {
         self.can_be_read_in_parts()
     }
 
+    /// Returns true if the item passes the filters for the mod and create revisions.
     fn passes(&self, item: &Item) -> bool {
         let within = |revision: i64, min: i64, max: i64| {
             (max == 0 || revision <= max) && (min == 0 || revision >= min)
@@ -165,7 +167,8 @@ pub enum RangeOutcome {
 pub struct RangeMemory {
     /// For the complete result.
     pub complete_bytes: u64,
-    /// For reading the records in parts with [`View::locate_range`], or `None` if this is not possible.
+    /// For reading the records a few at a time after [`View::locate_range`], or `None` if the request does not support
+    /// this.
     ///
     /// [`View::locate_range`]: crate::View::locate_range
     pub part_bytes: Option<u64>,
@@ -180,7 +183,8 @@ pub struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// Returns the revision at which to read for a request with `revision`.
+    /// Returns the revision at which to read: `revision`, or the current one if `revision` is 0 or less. Fails if that
+    /// revision is in the future or compacted.
     pub(crate) fn resolve(&self, revision: i64) -> Result<i64> {
         if revision > self.revision {
             return Err(Error::FutureRev);
@@ -190,17 +194,18 @@ impl Scope<'_> {
     }
 }
 
-/// The keys that were found.
+/// The keys that a search of the index has found, and the memory that they need. Sizes are in bytes.
 #[derive(Default)]
 struct Matches {
+    /// The keys that passed the filters. The list is incomplete if `bytes` exceeds the memory limit.
     hits: Vec<Hit>,
-    /// Number of keys in the range, including those that the filters excluded.
+    /// Number of visited keys, including those that the filters excluded. It is at most `RangeQuery::visit_limit`.
     visited: usize,
     /// Number of keys that passed the filters.
     passed: u64,
-    /// Size in memory of the [`Hit`]s of these keys, with the records that are created from the index.
+    /// Size in memory of the [`Hit`]s of all keys that passed, including records that are built from the index.
     bytes: u64,
-    /// Size of their records that must be read.
+    /// Total size of the records that must be read from the store for the keys that passed.
     record_bytes: u64,
     /// Size of the largest of these records.
     record_bytes_max: u64,
@@ -209,9 +214,11 @@ struct Matches {
 impl Matches {
     /// Returns the memory that the result of `query` needs. `complete_bytes` is the size of the complete result.
     fn needs(&self, query: &RangeQuery, complete_bytes: u64) -> RangeMemory {
+        // To sort by a field other than the key, `locate` also keeps the index item of each record.
         let sorted = if query.is_by_key() { 0 } else { size_of::<Item>() };
         let located_bytes = self.passed * (LOCATED_RECORD_BYTES + sorted) as u64;
-        // A part contains at least one record, and reading it needs a copy.
+        // A part contains at least one record, and reading a record needs a copy of it. So the largest record counts
+        // twice.
         let part_bytes =
             query.can_be_read_in_parts().then_some(located_bytes + 2 * self.record_bytes_max);
         RangeMemory { complete_bytes, part_bytes }
@@ -298,7 +305,8 @@ pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Locati
     Ok((locations, RangeResult { records: Vec::new(), count, more, revision: scope.revision }))
 }
 
-/// Returns the number of keys in the range. If fewer than the maximum were visited, these were all.
+/// Returns the number of keys in the range at revision `at`. If the search ended before the visit limit, it has visited
+/// all keys, and the index need not count them again.
 fn count(scope: Scope<'_>, query: &RangeQuery, at: i64, visited: usize) -> i64 {
     match visited < query.visit_limit() {
         true => i64::try_from(visited).expect("counts fit into 63 bits"),
@@ -314,7 +322,8 @@ fn apply_limit<T>(hits: &mut Vec<T>, query: &RangeQuery) -> bool {
     more
 }
 
-/// Collects the keys that pass the filters while they need at most `memory_max` bytes, and only counts further ones.
+/// Visits up to `limit` keys at revision `at`, and collects those that pass the filters. Once the hits need more than
+/// `memory_max` bytes, further keys are only added to the counters.
 fn find(index: &Index, query: &RangeQuery, at: i64, limit: usize, memory_max: u64) -> Matches {
     let mut matches = Matches::default();
     let from_index = query.is_from_index();
@@ -332,8 +341,8 @@ fn find(index: &Index, query: &RangeQuery, at: i64, limit: usize, memory_max: u6
     matches
 }
 
-/// Visits the first `limit` live keys, and passes those that match the filters to `take`. Returns the number of visited
-/// keys. If it is below `limit`, there are no more keys.
+/// Visits the first `limit` keys that exist at revision `at`, and passes those that match the filters to `take`.
+/// Returns the number of visited keys. If it is below `limit`, there are no more keys.
 fn visit_matches(
     index: &Index,
     query: &RangeQuery,
@@ -342,6 +351,7 @@ fn visit_matches(
     mut take: impl FnMut(&[u8], &Item),
 ) -> usize {
     let mut visited = 0;
+    // With the revision 0, `visit` skips no keys.
     let _ = index.visit(query.keys(), 0, |key, history| {
         let Some(item) = history.at(at) else { return ControlFlow::Continue(()) };
         visited += 1;
@@ -392,7 +402,7 @@ fn sort_by_index<T>(hits: &mut [T], query: &RangeQuery, item: impl Fn(&T) -> &It
             return;
         }
     };
-    // `go::sort` returns records with equal fields in the same order as etcd.
+    // `go::sort` is Go's unstable sort, so records with equal fields end up in the same order as in etcd.
     let field = |hit: &T| field(item(hit));
     match query.sort_order {
         SortOrder::Descend => go::sort(hits, |a, b| field(b) < field(a)),

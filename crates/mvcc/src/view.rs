@@ -1,9 +1,10 @@
-//! [`View`], the part that reads, on any thread. It is a state that [`Mvcc::publish`](crate::Mvcc::publish) has made
-//! visible.
+//! [`View`], through which any thread can read the keys. It shows a state that [`Mvcc::publish`](crate::Mvcc::publish)
+//! has made visible.
 //!
-//! A view consists of a root of the index and its revisions, and never changes. To publish a new state, the writer
-//! replaces a pointer. This is the only moment at which readers wait for it. Records are read from the store when they
-//! are needed. If a later compaction has removed such a record from the files, the read returns [`Error::Compacted`].
+//! A view consists of a root of the index, the current revision and the compact revision, and never changes. To publish
+//! a new state, the writer replaces a pointer. Only then do readers wait for the writer. The records with the values
+//! are read from the store when they are needed. If a later compaction has removed such a record from the files, the
+//! read returns [`Error::Compacted`].
 
 use crate::hash::{HashJob, KeyHash, Parameters};
 use crate::index::Index;
@@ -21,15 +22,15 @@ limits::limit! {
     const COMPACTION_HASHES_MAX: usize = 10, least 1;
 }
 
-/// A published state.
+/// A published state of the keys. It is unrelated to raft's snapshots.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub index: Index,
     pub revision: i64,
     pub compact_revision: i64,
-    /// See [`Mvcc::pruned_raft_index`](crate::Mvcc).
+    /// The raft index at which the store recorded the last compaction that has removed revisions from `index`.
     pub pruned_raft_index: u64,
-    /// See [`Mvcc::pruned_revision`](crate::Mvcc).
+    /// The revision of the last finished compaction.
     pub pruned_revision: i64,
     /// The store with the records.
     pub reader: Reader,
@@ -76,8 +77,9 @@ impl Views {
         self.published.latest.read().unwrap_or_else(PoisonError::into_inner).revision
     }
 
-    /// Returns a [`LiveRevisions`] with the current state, which decides for the store's compactor which revisions are
-    /// unused. Get a new one for each step, because an older one treats more revisions as live.
+    /// Returns a [`LiveRevisions`] with the current state. The store's compactor, which frees disk space, uses it to
+    /// find unused revisions. Get a new one for each step of the compactor, because an older one treats more revisions
+    /// as live.
     #[must_use]
     pub fn live_revisions(&self) -> LiveRevisions {
         LiveRevisions { snapshot: self.snapshot() }
@@ -119,10 +121,10 @@ impl Views {
 
 impl View {
     /// Returns the hash of all keys at `revision`, by which members detect that their data differs. 0 means the current
-    /// revision. If one of the last compactions has computed the hash of this revision, returns that one.
+    /// revision. If one of the last compactions has computed the hash of this revision, returns that stored hash.
     ///
-    /// This reads the whole store, so it takes a long time. It uses the last published state, which can be newer than
-    /// this view.
+    /// Without a stored hash, the call reads the whole store, so it takes a long time. It uses the last published
+    /// state, which can be newer than this view.
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::FutureRev`], and errors of the store.
@@ -143,8 +145,9 @@ impl View {
             let revision = if revision == 0 { snapshot.revision } else { revision };
             let pin = snapshot.reader.pin();
             if self.views.snapshot().compact_revision != compact_revision {
-                // The store's compactor may have removed records between the snapshot and the pin.
-                // Try again with the new state.
+                // The pin keeps records readable only from the moment at which it was created. A compaction was
+                // published after `snapshot`, so the store's compactor may have removed records before that moment.
+                // Retry with the new state.
                 continue;
             }
             let parameters = Parameters { compact_revision, revision, by_compaction: false };
@@ -156,8 +159,9 @@ impl View {
         &self.snapshot.reader
     }
 
-    /// Converts the error of a read. All records of this view were live when it was created, so a missing one was
-    /// removed by a later compaction.
+    /// Converts the store's error for a removed record to [`Error::Compacted`], if a compaction was published after
+    /// this view. All records of this view existed when it was created, so only such a compaction explains a missing
+    /// one. Returns other errors unchanged.
     pub(crate) fn read_error(&self, error: Error) -> Error {
         let compacted = self.views.snapshot().compact_revision > self.snapshot.compact_revision;
         if error.is_compacted() && compacted { Error::Compacted } else { error }

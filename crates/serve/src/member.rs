@@ -63,6 +63,7 @@ struct ApiSettings {
     http2: Http2Limits,
     access: Access,
     extensive_metrics: bool,
+    /// Whether the JSON gateway to the gRPC API is served.
     gateway: bool,
     profiles: bool,
     tracing: Option<Tracing>,
@@ -94,7 +95,7 @@ impl Opened {
         if let Some(discovery) = checked.discovery.filter(|_| needs_discovery) {
             let (name, urls) = (&config.name, &config.advertise_peer_urls);
             let found = match config.auto_join {
-                // Such members often run in new pods, whose DNS records can still be missing.
+                // Members with `auto_join` often run in new Kubernetes pods, whose DNS records can still be missing.
                 true => discovery.wait_for_cluster(name, urls).await,
                 false => discovery.cluster(name, urls).await,
             };
@@ -204,7 +205,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Returns the server of this member. Its functions need no connection.
+    /// Returns the server of this member, whose methods the program can call directly, without a connection.
     #[must_use]
     pub fn server(&self) -> &Server {
         &self.server
@@ -216,7 +217,7 @@ impl Member {
         &self.peer_addresses
     }
 
-    /// Serves the ports until the member stops. Further calls have no effect.
+    /// Starts the tasks that serve the ports until the member stops, and returns at once. Further calls have no effect.
     pub fn serve(&mut self) {
         let metrics_ports = self.ports.as_ref().map_or(0, |ports| ports.metrics.len());
         self.serve_with_permits(&ConnectionPermits::for_open_files_limit(metrics_ports));
@@ -240,7 +241,8 @@ impl Member {
             let (server, permits) = (self.server.clone(), permits.clone());
             let (api, stopping) = (api.clone(), self.stop.subscribe());
             self.tasks.spawn(boxed(async move {
-                // Compat: before the member has received the data of its cluster, connections wait to be accepted.
+                // Compat: the port accepts no connections until the member has received the data of its cluster.
+                // Clients that connect earlier wait in the listen queue.
                 if server.has_data().await {
                     port.announce(api.traffic());
                     accept::run(port.listener, permits, api, stopping).await;
@@ -256,7 +258,7 @@ impl Member {
         }
     }
 
-    /// Serves the ports of the console once the member has data.
+    /// Serves the ports of the web console, once the member has received the data of its cluster.
     fn serve_consoles(
         &mut self,
         ports: Vec<(Listener, Url)>,
@@ -346,6 +348,7 @@ impl InProcessListener {
         let (server, api) = (self.server.clone(), self.api.clone());
         let stopping = self.stopping.clone();
         let mut connections = self.connections();
+        // Remove the tasks of closed connections, so that the set does not grow.
         while connections.try_join_next().is_some() {}
         if *stopping.borrow() {
             // The server side is dropped, so the client's connection fails.
@@ -387,7 +390,7 @@ mod tests {
         assert!(near.write(&[0; 20]).now_or_never().is_none());
     }
 
-    /// Starts a member with these flags and those for its own cluster.
+    /// Starts the only member of a new cluster, with its data in `folder` and with the additional `flags`.
     async fn start(folder: &Path, flags: &[String]) -> Member {
         let peer = free_address();
         let cluster = [
@@ -420,7 +423,8 @@ mod tests {
 
     const HEALTH: &str = "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
-    /// Kubernetes restarts a member whose health checks fail.
+    /// The metrics port must respond even if clients have reached their connection limit, because Kubernetes restarts a
+    /// member whose health checks fail.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn health_checks_succeed_while_clients_use_all_connections() {
         let folder = tempfile::tempdir().expect("a temporary folder");
@@ -452,7 +456,7 @@ mod tests {
         let mut member = start(folder.path(), &flags).await;
         member.serve();
         assert!(member.server().ready().await);
-        // These clients keep their connections.
+        // These two connections stay open, and exhaust the limit of the port `busy`.
         let _idle = [send(&busy, HEALTH).await, send(&busy, HEALTH).await];
         drop(send(&other, HEALTH).await);
         member.stop().await;

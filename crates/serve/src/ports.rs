@@ -26,7 +26,7 @@ pub struct Ports {
     pub http: Vec<ClientPort>,
     /// Ports for metrics and health checks, with their configured URLs.
     pub metrics: Vec<(Listener, String)>,
-    /// Ports for the console, with their configured URLs.
+    /// Ports for the web console, with their configured URLs.
     pub consoles: Vec<(Listener, Url)>,
     /// TLS options for connections to other members: the configured ones, or those with the
     /// generated certificate.
@@ -40,7 +40,7 @@ pub struct Ports {
 pub struct ClientPort {
     /// The listener.
     pub listener: Listener,
-    /// Its local address.
+    /// The local address of the listener.
     pub address: String,
     /// Whether a configured URL of this port has no TLS.
     insecure: bool,
@@ -66,7 +66,8 @@ impl Ports {
         let mut peers = Vec::new();
         let peer_acceptor = acceptor(&peer_tls, PortKind::Peer, &checked.peer_urls)?;
         let mut urls: Vec<_> = checked.peer_urls.iter().enumerate().collect();
-        // Ports on all addresses must be opened last, see `Endpoint::is_unspecified`.
+        // Open wildcard addresses such as `0.0.0.0` last. They can also occupy the port for IPv6, so that a later
+        // listener on a specific IPv6 address would fail (`Endpoint::is_unspecified`).
         urls.sort_by_key(|(_, url)| url.address.endpoint.is_unspecified());
         for (position, url) in urls {
             peers.push((position, bind(url, &peer_acceptor, tls.sockets).await?));
@@ -83,7 +84,7 @@ impl Ports {
             [&checked.client_urls[..], &checked.http_urls, &console_urls[..]].concat();
         let client_tls = client_options(tls, &checked.config.data_dir, &client_urls)?;
         if client_tls.is_empty() && !any_secure(&client_urls) && any_secure(&checked.metrics_urls) {
-            // Compat: the text of etcd, which differs from that for a client URL without a
+            // Compat: etcd has this separate error text for the case that only a metrics URL needs the missing
             // certificate.
             return Err(Error::Options(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
@@ -118,9 +119,10 @@ async fn bind(
     Listener::bind(&url.address.endpoint, sockets, security).await
 }
 
-/// Starts a member. Until it runs, connections to its peer ports are accepted and closed
-/// immediately. If the member has no data and looks for its cluster, `empty` responds to the request on each connection
-/// before it is closed.
+/// Awaits `start`, the future that starts the member, and returns its result. Until then, connections to the peer ports
+/// are accepted and closed immediately. `empty` is set if the member has no data and must find out whether its cluster
+/// exists already (`Config::auto_join`). It then responds to the requests of other members that do the same, before
+/// their connections are closed.
 ///
 /// During its start, each member of a new cluster checks which other members already run. If the
 /// connections stayed open without a response, members that start together would wait for each
@@ -134,7 +136,7 @@ pub async fn reject_peers_until_started<T>(
     let mut start = pin!(start);
     tokio::select! {
         started = &mut start => started,
-        // There are no peer ports.
+        // `reject_peers` never returns, so this branch is only taken if there are no peer ports.
         _ = rejecting_all => start.await,
     }
 }
@@ -171,7 +173,7 @@ async fn client_ports(
     }
     let mut ports = Vec::new();
     let mut endpoints: Vec<_> = endpoints.into_iter().collect();
-    // As for peers, ports on all addresses must be opened last.
+    // Open wildcard addresses last, as for the peer ports in `Ports::open`.
     endpoints.sort_by_key(|(endpoint, _)| endpoint.is_unspecified());
     for (endpoint, (insecure, secure)) in endpoints {
         let security = match acceptor {
@@ -187,7 +189,7 @@ async fn client_ports(
 }
 
 impl ClientPort {
-    /// Logs that the port is served.
+    /// Logs that the port is served. `traffic` names its protocols: `grpc`, `http` or `grpc+http`.
     pub fn announce(&self, traffic: &str) {
         let address = &self.address;
         if self.insecure {
@@ -203,7 +205,7 @@ impl ClientPort {
     }
 }
 
-/// Reads the certificate and the key, if any URL uses TLS.
+/// Reads the certificate and the key, and returns a TLS acceptor. Returns `None` if no URL uses TLS.
 fn acceptor(
     options: &TlsOptions,
     kind: PortKind,
@@ -304,14 +306,14 @@ fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions
     Ok(options)
 }
 
-/// Returns true if ports with these options verify the certificates of their clients. Otherwise, a
-/// revocation list has no effect. Compat: etcd also starts with such a list.
+/// Returns true if ports with these options verify the certificates of their clients. Otherwise, a revocation list has
+/// no effect. Compat: an ineffective list is not an error, because etcd starts with one too.
 fn verifies_clients(options: &TlsOptions) -> bool {
     !options.is_empty() && options.requests_client_certificates()
 }
 
-/// Returns options with a generated certificate. Compat: only the cipher suites and versions of the
-/// configured options are used, as in etcd.
+/// Returns options with the self-signed certificate in `folder`. If there is none yet, generates one that is valid for
+/// `years`. Compat: only the cipher suites and TLS versions of the configured options are used, as in etcd.
 fn generated_options(
     configured: &TlsOptions,
     years: u32,
@@ -409,7 +411,7 @@ mod tests {
         let without_tls = Tls { client_auto: false, peer_auto: false, ..with_auto.clone() };
         for (tls, is_reported) in [
             (without_tls, true),
-            // The generated certificate replaces all files.
+            // Options with a generated certificate ignore all configured files, including the revocation list.
             (with_auto, true),
             (tls(certificate), true),
             (tls(authority), false),
@@ -437,7 +439,7 @@ mod tests {
         (port, address)
     }
 
-    /// Otherwise, members that start together would wait for each other.
+    /// If these connections stayed open without a response, members that start together would wait for each other.
     #[tokio::test]
     async fn connections_of_peers_are_closed_while_the_member_starts() {
         let (port, address) = listen().await;
@@ -454,10 +456,12 @@ mod tests {
         assert_eq!(started.await.expect("the connections are closed"), "started");
     }
 
-    /// This variable is set in the process without free file descriptors.
+    /// The environment variable that marks the child process of the following test.
     const CHILD: &str = "QUORATE_TEST_PORTS";
 
-    /// The limit of open files applies to all tests of a process, so this test starts its own program again.
+    /// After `accept` has failed for lack of file descriptors, the member must continue to accept and close
+    /// connections. The limit of open files would affect all tests of a process, so this test runs itself again in a
+    /// child process.
     #[tokio::test]
     async fn connections_of_peers_are_closed_after_an_error() {
         if std::env::var_os(CHILD).is_none() {

@@ -1,6 +1,6 @@
 //! Describes requests as text, for log lines about slow requests.
 //!
-//! Invariant: the text contains no values and no passwords, only the sizes of values.
+//! Invariant: the text contains keys, but no passwords and no values of keys. A value is described only by its size.
 //!
 //! Source: etcd `api/etcdserverpb/raft_internal_stringer.go`, `server/etcdserver/txn/util.go`.
 
@@ -15,8 +15,8 @@ use go::format_duration;
 use prost::Message as _;
 use std::time::Duration;
 
-/// Logs that a request took longer than expected. Compat: text and fields are etcd's. `prefix` is the value of the
-/// field `prefix`: the kind of a read, or empty for an entry of the log.
+/// Logs that a request took longer than expected. Compat: the message and the fields are etcd's. `prefix` names the
+/// kind of a read, such as `"read-only range "`, and is empty for a request from the raft log.
 pub fn took_too_long(
     took: Duration,
     expected: Duration,
@@ -26,7 +26,7 @@ pub fn took_too_long(
     error: Option<&str>,
 ) {
     let (took, expected_duration) = (format_duration(took), format_duration(expected));
-    // Without an error, the line does not have this field.
+    // Without an error, the log line has no field `error`.
     match error {
         Some(error) => tracing::warn!(
             took,
@@ -48,7 +48,7 @@ pub fn took_too_long(
     }
 }
 
-/// Describes the request in an entry of the log.
+/// Describes the request in the data of a raft log entry. Returns an empty string if the data cannot be decoded.
 #[must_use]
 pub fn entry(data: &[u8]) -> String {
     match InternalRaftRequest::decode(data) {

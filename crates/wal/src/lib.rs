@@ -6,8 +6,9 @@
 //! `docs/formats/snap.md` describe both formats and list the checks that are stricter than etcd's. Start reading at
 //! [`Wal`].
 //!
-//! A member starts as follows: it calls [`valid_snapshot_entries`], takes the last snapshot, and passes it to
-//! [`Wal::open`]. After [`Error::Torn`], it calls [`repair`] and opens the log once more.
+//! A member starts as follows: it calls [`valid_snapshot_entries`], selects the newest of these snapshots that it can
+//! use, and passes it to [`Wal::open`]. If a crash has left the end of the log incomplete ([`Error::Torn`]), the member
+//! calls [`repair`] and opens the log again.
 
 mod error;
 #[cfg(feature = "planted-bugs")]

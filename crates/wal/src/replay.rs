@@ -1,9 +1,9 @@
 //! Combines the records of a log into its contents: the last hard state, and the valid entries after a snapshot.
 //!
 //! The rules are those of etcd's `wal.go: ReadAll`. Entries up to the snapshot are skipped. An entry replaces an
-//! earlier one with the same index, and removes all entries after it. The last hard state is valid. The log must
-//! contain a record of the snapshot. Some checks are stricter than etcd's, where the log itself proves that the bytes
-//! are wrong.
+//! earlier one with the same index, and removes all entries after it. Each hard state replaces the previous one. The
+//! log must contain a record of the snapshot. Unlike etcd, this code also rejects records that contradict each other,
+//! such as entries with decreasing terms.
 //!
 //! The result differs from etcd's in three cases:
 //! - A snapshot cannot be used if a later, committed snapshot has replaced the log. If the file of the later snapshot
@@ -32,28 +32,33 @@ pub struct Contents {
 }
 
 limits::limit! {
-    /// Maximum number of bytes of applied entries that a start keeps in memory, for followers that lack them. Older
-    /// ones lose their data, and a follower that needs those receives a snapshot.
+    /// Maximum number of bytes of entry data that a starting member keeps in memory, for followers that lack these
+    /// entries. Above the limit, the data of the oldest applied entries is dropped, and a follower that needs them
+    /// receives a snapshot. Entries that are not applied always keep their data.
     pub(crate) const REPLAYED_BYTES_MAX: u64 = 64 << 20, least 1;
-    /// Bytes of the largest entry that always keeps its data. Membership changes are smaller, and a start needs their
-    /// data.
+    /// Entries with up to this number of bytes keep their data regardless of `REPLAYED_BYTES_MAX`. Membership changes
+    /// are smaller, and a starting member needs their data. Entries of a type other than `EntryNormal` keep their data
+    /// at any size.
     pub(crate) const REPLAYED_SMALL_BYTES: usize = 4096, least 2048;
 }
 
 /// Collects the contents of a log from a [`Scan`].
 #[derive(Debug)]
 pub(crate) struct Replay {
+    /// The snapshot after which the contents begin.
     start: Snapshot,
     contents: Contents,
+    /// Whether the log contains a record of `start`.
     found_start: bool,
     /// Term of the entry at the snapshot's index, if the log contains that entry.
     start_entry_term: Option<u64>,
     /// Index and term of later snapshot records.
     later_snapshots: Vec<(u64, u64)>,
+    /// True if the log is read with [`Replay::read`], and false with [`Replay::read_without_entries`].
     keeps_entries: bool,
     /// The caller has already applied the entries up to this index.
     applied: u64,
-    /// Entries up to this index can have lost their data.
+    /// The data of the entries up to this index may have been dropped to save memory.
     data_missing_to: u64,
     /// Bytes of data in the entries after `data_missing_to`.
     data_bytes: u64,
@@ -93,7 +98,7 @@ impl Replay {
     ///
     /// # Errors
     /// Errors of the scan, and corruption that is visible only across records. After an error, [`Replay::finish`]
-    /// returns the contents up to it.
+    /// returns the contents that were read before the error.
     pub(crate) fn read(&mut self, scan: &mut Scan<'_>) -> Result<()> {
         self.keeps_entries = true;
         self.read_with(scan, Self::add_entry)
@@ -123,8 +128,9 @@ impl Replay {
     /// Returns the contents.
     ///
     /// # Errors
-    /// [`Error::Superseded`] and [`Error::SnapshotNotFound`]. In write mode, etcd loses the latter, because a later call
-    /// overwrites the error.
+    /// [`Error::Superseded`] if a later snapshot has replaced the log, and [`Error::SnapshotNotFound`] if the log has
+    /// no record of `start`. etcd does not report a missing record when it opens the log for writing, because a later
+    /// call overwrites that error.
     pub(crate) fn finish(self) -> Result<Contents> {
         if !self.found_start {
             let (index, term) = (self.start.index(), self.start.term());
@@ -137,8 +143,8 @@ impl Replay {
     }
 
     /// Returns the index of a later, committed snapshot that replaced the log, if any. Such a snapshot came from a
-    /// leader: the log does not contain the snapshot's last entry, and its earlier entries may never have been
-    /// committed.
+    /// leader, which is visible because the log does not contain the snapshot's last entry. The entries that the log
+    /// has before that index may never have been committed.
     fn superseded_by(&self) -> Option<u64> {
         if !self.keeps_entries {
             return None;
@@ -178,8 +184,8 @@ impl Replay {
             check_replacement(old, &entry, commit, data_missing)
                 .map_err(|expected| scan.corrupt_record(expected, "another entry for its index"))?;
         }
-        // The terms in a log never decrease. The term of `start` comes from the caller, so it is
-        // compared with the snapshot's record instead.
+        // The terms in a log never decrease. The first entry is not compared with `start`, whose term comes from the
+        // caller and not from the log. `add_snapshot` checks that term against the snapshot's record.
         let before = at.checked_sub(1).map_or(0, |at| entries[at].term());
         if entry.term() < before {
             let found = format!("term {}", entry.term());
@@ -198,6 +204,7 @@ impl Replay {
         usize::try_from(count).expect("no more than the entries in memory")
     }
 
+    /// Keeps the first `len` entries, and updates `data_bytes` and `data_missing_to`.
     fn truncate(&mut self, len: usize) {
         let without_data = self.count_without_data();
         let entries = &mut self.contents.entries;
@@ -207,6 +214,8 @@ impl Replay {
         self.data_missing_to = self.data_missing_to.min(self.start.index() + len as u64);
     }
 
+    /// Advances `data_missing_to` over applied entries and drops their data, until `data_bytes` is within
+    /// `REPLAYED_BYTES_MAX`. See `REPLAYED_SMALL_BYTES` for the entries that keep their data.
     fn drop_oldest_data(&mut self) {
         let without_data = self.count_without_data();
         for oldest in self.contents.entries.iter_mut().skip(without_data) {
@@ -251,9 +260,11 @@ impl Replay {
     }
 }
 
-/// Checks that `new` can replace `old`. A committed entry is final, and a term has only one entry for an index.
-/// `--force-new-cluster` deliberately breaks the second rule: it replaces uncommitted entries by configuration changes
-/// of the current term. If the old entry has lost its data (`data_missing`), the data is not compared.
+/// Checks that `new` can replace `old`, which has the same index. There are two rules: a committed entry is final, and
+/// a term has only one entry for an index. `--force-new-cluster` deliberately breaks the second rule by replacing
+/// uncommitted entries with configuration changes of the current term, so these are accepted. If the old entry has lost
+/// its data (`data_missing`), the data is not compared. The error describes the entry that was expected instead of
+/// `new`.
 fn check_replacement(
     old: &Entry,
     new: &Entry,

@@ -8,9 +8,10 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use std::future::Future;
 
-/// A store for locks and elections. Every [`Kv`] is one.
+/// The key-value operations on which locks and elections are built. Every [`Kv`] implements this trait. A server
+/// implements it too, to run locks and elections without a connection.
 pub trait Store: Sync {
-    /// The watches of this store.
+    /// The type of an open watch, which `watch` returns.
     type Events: Events;
 
     /// Executes a transaction.

@@ -1,4 +1,4 @@
-//! Variables, TLS, and endpoints from DNS.
+//! Tests how a command connects: credentials, environment variables, TLS, and endpoints from DNS.
 
 use crate::commands::keys;
 use crate::testing::{TestServer, call};
@@ -36,8 +36,9 @@ fn a_password_can_contain_colons() {
 fn flags_replace_the_variables_of_flags_with_the_same_purpose() {
     let mut test_server = TestServer::start();
     let endpoint = test_server.address.to_string();
+    // Each variable would make the command fail, unless the flag overrides it.
     for (variable, value, flag, given) in [
-        // The name is too long for a domain.
+        // The name is too long for a domain, so a lookup would fail.
         ("ETCDCTL_DISCOVERY_SRV", "a.".repeat(130), "--endpoints", &*endpoint),
         // Without a password, the command would prompt for it.
         ("ETCDCTL_USER", "ann".to_owned(), "--auth-jwt-token", "token"),
@@ -51,7 +52,7 @@ fn flags_replace_the_variables_of_flags_with_the_same_purpose() {
 fn variables_without_effect_are_reported() {
     let mut test_server = TestServer::start();
     let variables = [
-        // An empty variable is not set.
+        // An empty variable counts as unset, and is not reported.
         ("ETCDCTL_WRITE_OUT", ""),
         ("ETCDCTL_DIAL_TIMEOUT", "soon"),
         ("ETCDCTL_COLOUR", "red"),
@@ -104,7 +105,8 @@ async fn certificates_are_read_from_the_files_in_flags() {
     get(other).await.expect_err("the server has another certificate");
 }
 
-/// No name server is queried, as the name is too long.
+/// A failed SRV lookup ends the command with an error. The domain is too long to be valid, so the test queries no name
+/// server.
 #[test]
 fn a_domain_without_members_is_an_error() {
     let test_server = TestServer::start();

@@ -1,5 +1,9 @@
-//! Moves responses from the outbox to the connection's queues. The [`Driver`] does this in each
-//! round, for the responses of the handler and of the service.
+//! Moves responses from the outbox to the send queues of the connection's streams. The outbox collects responses from
+//! any thread, and the [`Driver`] empties it in each iteration of its loop.
+//!
+//! A *fast call* is a gRPC call that the [`Handler`] processes within the connection's task. All other requests go to
+//! the [`Service`]. A *message in parts* is a large gRPC message that is produced piece by piece, as the client reads
+//! it.
 
 use super::calls::{content_type, fast_call};
 use super::{Call, Driver, Service};
@@ -25,8 +29,8 @@ where
     H: Handler,
     F: Service,
 {
-    /// Handles all entries of the outbox. Drops responses to streams that were closed or whose
-    /// response is complete.
+    /// Handles all entries of the outbox. Drops a response if its stream is closed, or has already received the end of
+    /// its response.
     pub(super) fn process_entries(&mut self) {
         let mut entries = std::mem::take(&mut self.entries);
         self.outbox.take_entries(&mut entries);
@@ -90,8 +94,8 @@ where
         });
     }
 
-    /// Starts a message in parts. The source of the parts keeps resources in use. So the call gets
-    /// a deadline, which a client misses if it reads too slowly.
+    /// Starts a message in parts. Until the last part is produced, the source of the parts keeps resources in use, such
+    /// as old revisions of the store. So the call gets a deadline, which a client misses if it reads too slowly.
     fn send_parts(&mut self, key: Key, parts: PendingParts) {
         let slowest_transfer =
             Duration::from_secs((parts.len() / RESPONSE_BYTES_PER_SECOND_MIN.get()) as u64);
@@ -101,8 +105,9 @@ where
         self.connection.send_parts(key, parts);
     }
 
-    /// Produces the next part of a message, if the output has space and the connection has its turn
-    /// ([`crate::Turns`]). Returns true if the connection had its turn.
+    /// Produces the next part of a message, if the output has space and the connection has a turn. Only a few
+    /// connections have a turn at a time, so that large responses do not delay small calls ([`crate::Turns`]). Returns
+    /// true if the connection had a turn.
     pub(super) fn produce_part(&mut self, cx: &mut Context<'_>) -> bool {
         if !self.connection.needs_part() {
             self.turn = TurnState::Idle;
@@ -140,6 +145,7 @@ where
                 }
             }
             Err(status) if is_first => self.finish_call(key, &status),
+            // A status cannot follow an incomplete message, so the stream must be reset.
             Err(status) => {
                 fast_call(&mut self.connection, key).code = Some(status.code);
                 self.connection.reset(key, Reason::INTERNAL_ERROR);
@@ -147,8 +153,8 @@ where
         }
     }
 
-    /// Must be called before each message. Notifies the handler of a message of `len` bytes, and
-    /// sends the header block if this is the first message.
+    /// Must be called before each message. Notifies the handler of a message of `len` bytes, and sends the header block
+    /// if this is the first message. `message` is `None` for a message in parts.
     fn send_head_once(&mut self, key: Key, message: Option<&H::Response>, len: usize) {
         let head_sent = self.connection.head_sent(key);
         let fast = fast_call(&mut self.connection, key);
@@ -165,7 +171,7 @@ where
     /// Ends a fast call. The status is sent after the queued data.
     pub(super) fn finish_call(&mut self, key: Key, status: &Status) {
         let head_sent = self.connection.head_sent(key);
-        // A message that is too large has closed the stream.
+        // The stream can be gone: `send_message` resets it if a message is too large for gRPC.
         let Some(Call::Fast(fast)) = self.connection.stream_data(key) else { return };
         fast.code = Some(status.code);
         if head_sent == Some(false) {
@@ -193,7 +199,8 @@ where
     }
 }
 
-/// Encodes the header block of a gRPC response.
+/// Replaces the contents of `block` with the header block of a gRPC response. `subtype` is the suffix of the request's
+/// content type, such as `+proto`.
 fn encode_grpc_head(block: &mut Vec<u8>, subtype: Option<&str>) {
     block.clear();
     if subtype.is_some() {
@@ -220,6 +227,6 @@ limits::limit! {
     /// revisions of the store in use for too long.
     pub(super) const RESPONSE_BYTES_PER_SECOND_MIN: usize = 64 << 10, least 1;
 
-    /// Maximum capacity that a connection keeps in its list of responses after a burst.
+    /// Maximum capacity, in entries, that a connection keeps in its list of outbox entries after a burst.
     pub(super) const IDLE_OUTBOX_ENTRIES_MAX: usize = 256, least 1;
 }

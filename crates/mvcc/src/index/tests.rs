@@ -1,4 +1,7 @@
-//! Tests the index against a map, with random changes and snapshots that stay in use.
+//! Tests the index by making the same random changes to it and to a simple model. Clones of the index must keep their
+//! contents while the original changes. Further tests check the shape of the tree.
+//!
+//! `main` is always the main part of a revision. A key is *live* at a revision if it exists and is not deleted then.
 
 use super::leaf::{LEAF_KEY_BYTES_MAX, LEAF_KEYS_MAX};
 use super::node::{Child, NODE_CHILDREN_MAX, NODE_KEY_BYTES_MAX, Node};
@@ -8,8 +11,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use testkit::Rng;
 
+/// The expected contents of an index: the revisions of each key, oldest first.
 type Model = BTreeMap<Vec<u8>, Vec<Item>>;
 
+/// Returns one of `keys` different keys at random. The multiplication scatters them over the key space. One key in 97
+/// is very long, to reach the byte limits of nodes.
 fn key(random: &mut Rng, keys: u64) -> Vec<u8> {
     let number = random.below(keys);
     let mut key = format!("{:x}", number * 0x9e37 % 0x1_0000).into_bytes();
@@ -27,11 +33,14 @@ fn item(main: i64, tombstone: bool) -> Item {
     }
 }
 
+/// Returns the put that a read at revision `main` finds in the model, or `None` if the key is not live then.
 fn at(items: &[Item], main: i64) -> Option<Item> {
     let floor = items.iter().rev().find(|item| item.main() <= main)?;
     (!floor.is_tombstone()).then_some(*floor)
 }
 
+/// Compacts one key of the model at revision `main`, and returns the number of removed revisions. The newest revision
+/// up to `main` stays, unless it is a tombstone from before `main`.
 fn prune(items: &mut Vec<Item>, main: i64) -> usize {
     let before = items.len();
     let old = items.iter().filter(|item| item.main() <= main).count();
@@ -42,7 +51,8 @@ fn prune(items: &mut Vec<Item>, main: i64) -> usize {
     before - items.len()
 }
 
-/// Compares the index with the model, and checks its counters.
+/// Compares the index with the model, and checks its counters. Also compares reads of random ranges, at random
+/// revisions in the last quarter up to `main`.
 fn check(index: &Index, model: &Model, main: i64) {
     check_counts(&index.root);
     assert_eq!(index.len(), i64::try_from(model.len()).unwrap());
@@ -99,12 +109,14 @@ fn check(index: &Index, model: &Model, main: i64) {
     }
 }
 
+/// Checks the counters and the balance of a subtree, and returns its height.
 fn check_counts(child: &Child) -> usize {
     match &child.node {
         Node::Leaf(leaf) => {
             assert_eq!(child.live, leaf.live());
             assert!(child.newest >= leaf.newest());
-            // A leaf with long keys can exceed the size limit until the next key is added.
+            // Only the number of keys is checked: a leaf with long keys can exceed the byte limit until the next key is
+            // added.
             assert!(leaf.len() <= LEAF_KEYS_MAX.get(), "{} keys", leaf.len());
             1
         }
@@ -126,6 +138,7 @@ fn the_index_equals_a_map() {
         let _limits = limits::draw(seed);
         let mut random = Rng::new(seed);
         let (mut index, mut model) = (Index::default(), Model::new());
+        // Clones of earlier states, each with its model and its revision. Later changes must not affect them.
         let mut held: Vec<(Index, Model, i64)> = Vec::new();
         let keys = [3, 60, 700, 4000, 4000, 4000][usize::try_from(seed % 6).unwrap()];
         let end = if seed < 6 { 6000 } else { 1200 };
@@ -182,7 +195,7 @@ fn an_index_that_shrinks_equals_a_map() {
             push(&mut index, &mut model, &key(&mut random, 150), false);
         }
         if random.one_in(2) {
-            // After a start, the index consists of the nodes of the builder.
+            // A member that starts creates its index with `IndexBuilder`, so test such a tree too.
             let mut builder = IndexBuilder::default();
             model.iter().for_each(|(key, items)| builder.push(key, items));
             index = builder.finish();
@@ -196,7 +209,7 @@ fn an_index_that_shrinks_equals_a_map() {
             let (first, count) = (random.below(keys.len()), 1 + random.below(30));
             let deleted = keys.iter().skip(first).take(count);
             let last = deleted.map(|key| push(&mut index, &mut model, key, true)).max().unwrap();
-            // The compaction does not remove these revisions.
+            // These puts are newer than the deletions, so the compaction leaves revisions in the leaves that it joins.
             for _ in 0..4 {
                 let key = &keys[random.below(keys.len())];
                 (0..random.below(12)).for_each(|_| _ = push(&mut index, &mut model, key, false));
@@ -207,6 +220,8 @@ fn an_index_that_shrinks_equals_a_map() {
     }
 }
 
+/// Compacts the index and the model at revision `main`, and checks that both remove the same number of revisions of
+/// each key.
 fn compact(index: &mut Index, model: &mut Model, main: i64) {
     let mut dropped = 0;
     for (key, items) in &mut *model {
@@ -267,6 +282,7 @@ fn leaves_that_lost_most_of_their_keys_are_joined() {
     check_counts(&index.root);
 }
 
+/// Counts the leaves and the inner nodes of a subtree.
 fn walk(child: &Child, leaves: &mut usize, inners: &mut usize) {
     match &child.node {
         Node::Leaf(_) => *leaves += 1,
@@ -288,6 +304,7 @@ fn unchanged_subtrees_are_skipped() {
         seen += 1;
         ControlFlow::Continue(())
     });
+    // Eleven keys have changed at revision 9,990 or later. The other keys of their leaves are visited too.
     assert!((11..100).contains(&seen), "{seen}");
 }
 
@@ -351,7 +368,8 @@ fn a_node_is_split_when_it_has_too_many_children_or_bytes() {
         assert_eq!(nodes(&["a", "b", "c", "d"]), (4, 1));
         assert_eq!(nodes(&["a", "b", "c", "d", "e"]), (5, 3));
     }
-    // A node contains the shortest separators between its children.
+    // The byte limit applies to the separators: the shortest key prefixes that distinguish neighboring children. They
+    // are `b`, `c`, `cb` (4 bytes) in the first case, and `b`, `bb`, `bc` (5 bytes) in the second.
     let _limit = NODE_KEY_BYTES_MAX.set(4);
     assert_eq!(nodes(&["a", "b", "ca", "cb"]), (4, 1));
     assert_eq!(nodes(&["a", "ba", "bb", "bc"]), (4, 3));

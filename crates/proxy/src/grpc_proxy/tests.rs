@@ -30,6 +30,8 @@ fn dial(server: &FakeServer) -> impl Fn() -> DuplexStream + Clone + Send + Sync 
     move || server.open()
 }
 
+/// An authenticated user must get the same results with and without a namespace, and with and without `Ordered`, which
+/// prevents serializable reads from returning older data than earlier responses.
 #[tokio::test(start_paused = true)]
 async fn users_have_the_same_results_with_all_views_of_the_keys() {
     for (namespace, is_ordered) in [("", false), ("", true), ("ns/", false), ("ns/", true)] {
@@ -40,6 +42,7 @@ async fn users_have_the_same_results_with_all_views_of_the_keys() {
             let ordered = Ordered::new(proxy.keys.call_client.clone());
             proxy.keys.ordered = is_ordered.then_some(ordered);
         });
+        // The fake server accepts the token "0" without a login.
         let ann = config(&proxy).token("0").connect().expect("the settings are valid");
         let mut watcher = ann.watch("a").await.expect("the user may watch the key");
         let lease = ann.grant(60).await.expect("the server responds").id;
@@ -106,7 +109,8 @@ async fn messages_can_be_longer_than_the_flow_control_windows() {
     }
 }
 
-/// A member that never responds, and reports each accepted call and the reason why its client has reset it.
+/// A member that never responds. It sends `None` to `events` when it accepts a call, and `Some(reason)` when the proxy
+/// resets that call.
 async fn silent_member(stream: DuplexStream, events: mpsc::Sender<Option<Reason>>) {
     let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
     while let Some(Ok((_request, mut response))) = member.accept().await {
@@ -119,7 +123,7 @@ async fn silent_member(stream: DuplexStream, events: mpsc::Sender<Option<Reason>
     }
 }
 
-/// Otherwise, the member would give a lock to a client that does not wait for it any more.
+/// If the proxy did not pass on a cancellation, the member would grant a lock to a client that no longer waits for it.
 #[tokio::test(start_paused = true)]
 async fn calls_that_clients_cancel_are_canceled_at_the_member() {
     let lock = frame(&LockRequest { name: "a".into(), lease: 0 });
@@ -181,6 +185,8 @@ async fn unknown_method(client: &Client) -> Error {
     called.expect_err("no server has this method")
 }
 
+/// A plain proxy forwards methods that it does not know, and a proxy with a namespace or leasing rejects them. A proxy
+/// with its own address lists itself instead of the members, and the metrics port forwards no calls.
 #[tokio::test(start_paused = true)]
 async fn only_permitted_calls_reach_the_members() {
     let server = FakeServer::default();
@@ -216,6 +222,8 @@ async fn only_permitted_calls_reach_the_members() {
     assert_eq!((unknown(), server.requests::<PutRequest>("Put").len()), (1, 0));
 }
 
+/// `/health` reads the key `a` in the namespace. A permission error counts as healthy, because the cluster has
+/// responded. A corrupt cluster and a timeout of one second do not.
 #[tokio::test(start_paused = true)]
 async fn health_is_that_of_the_cluster_and_not_that_of_a_user() {
     let server = FakeServer::default();
@@ -247,6 +255,7 @@ async fn silent_clients_are_disconnected() {
         let (mut stream, start) = (open(&proxy, Port::Clients), Instant::now());
         stream.write_all(first_bytes).await.expect("the proxy reads");
         assert_eq!(stream.read(&mut [0; 8]).await.expect("the connection ends"), 0);
+        // This is `PROXY_OPENING_TIMEOUT`. `PRI` is only the start of the HTTP/2 preface.
         assert_eq!(start.elapsed(), 10 * SECOND);
     }
 }
@@ -262,7 +271,7 @@ async fn read_head(stream: &mut DuplexStream) -> Option<String> {
 
 const GET: &[u8] = b"GET /v3/page HTTP/1.1\r\nHost: local.test\r\n\r\n";
 
-/// Responds to HTTP/1 requests with `ok`, and closes the connection after a number of them.
+/// Responds to HTTP/1 requests with `ok`, and closes the connection after `requests` requests.
 async fn http1_member(mut stream: DuplexStream, requests: usize) {
     for _ in 0..requests {
         if read_head(&mut stream).await.is_none() {
@@ -275,6 +284,7 @@ async fn http1_member(mut stream: DuplexStream, requests: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn http1_requests_use_another_connection_if_the_member_has_closed_the_last_one() {
+    // The number of requests after which the member closes a connection, and the connections needed for four requests.
     for (requests, connections) in [(1, 4), (2, 2), (9, 1)] {
         let opened = Arc::new(std::sync::Mutex::new(0));
         let count = Arc::clone(&opened);

@@ -4,10 +4,12 @@ use super::{ChangeError, Changer, ConfigAndProgress};
 use crate::tracker::ProgressTracker;
 use raftpb::{ConfChangeSingle, ConfChangeType, ConfState};
 
-/// Restores the configuration `state`, given a tracker without members.
+/// Restores the configuration `state`. `empty` is a tracker without members, and `last_index` is the last index of the
+/// log, from which the progress of each member starts.
 ///
-/// The configuration is built by the same changes that a cluster would make: the outgoing voters are added one by one,
-/// and then a joint change adds the rest. There is no second way to build a configuration.
+/// The configuration is built by the same changes that a cluster would make, so that it passes the same checks. If
+/// `state` is not joint, its members are added one by one. If it is joint, the outgoing voters are added one by one,
+/// and then a single joint change replaces them with the incoming voters and adds the learners.
 ///
 /// # Errors
 /// If `state` is not a valid configuration; [`ChangeError::Contradiction`] if the result would differ from `state`.

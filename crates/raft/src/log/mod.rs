@@ -6,8 +6,9 @@
 //!   applied <= applying <= committed <= last_index
 //! ```
 //!
-//! `applying` is the last index that was returned for applying. Committed entries never change: an append that would
-//! replace one means that the cluster is inconsistent, and stops the process.
+//! `applying` is the index of the last entry that raft has passed to the application, and `applied` is that of the last
+//! entry that the application has reported as applied. Committed entries never change: an append that would replace one
+//! means that the cluster is inconsistent, and causes a panic.
 
 mod unstable;
 
@@ -39,10 +40,12 @@ pub(crate) struct RaftLog<S> {
     pub(crate) committed: u64,
     pub(crate) applying: u64,
     pub(crate) applied: u64,
-    /// Maximum encoded bytes of entries that are returned for applying and not yet applied.
+    /// Limit of `applying_size`. A single larger entry can exceed it.
     pub(crate) applying_size_max: u64,
+    /// Encoded bytes of the entries that were passed to the application and are not yet applied.
     applying_size: u64,
-    /// Whether no entries are returned for applying until more are applied.
+    /// Whether the size limit is reached, so that the application receives no further entries until it has applied
+    /// some.
     applying_paused: bool,
 }
 
@@ -82,7 +85,8 @@ impl<S: Storage> RaftLog<S> {
         EntryId { term, index }
     }
 
-    /// Returns the term of the entry at `index`, or of the last compacted entry.
+    /// Returns the term of the entry at `index`. Returns `None` if `index` is after the end of the log or compacted.
+    /// The term of the last compacted entry is still known.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if let Some(term) = self.unstable.term(index) {
             return Some(term);
@@ -152,8 +156,9 @@ impl<S: Storage> RaftLog<S> {
     }
 
     /// Returns index and term of the last entry up to `index` whose term is at most `term`. Another log with `term` at
-    /// `index` can match this log only up to the returned index, because terms never decrease within a log. The
-    /// returned term is 0 if this log does not contain the entry.
+    /// `index` can match this log only up to the returned index, because terms never decrease within a log. If the
+    /// backward search reaches an index whose term is unknown, for example a compacted one, returns that index with the
+    /// term 0.
     pub(crate) fn find_conflict_by_term(&self, index: u64, term: u64) -> (u64, u64) {
         for index in (1..=index).rev() {
             match self.term(index) {
@@ -178,8 +183,9 @@ impl<S: Storage> RaftLog<S> {
         self.committed = index;
     }
 
-    /// Advances the commit index to `at`, if the log contains that entry. The leader passes its own term, because it
-    /// must not commit entries of earlier terms by counting their copies (raft section 5.4.2).
+    /// Advances the commit index to `at`, if the log contains that entry, and returns true if the index has increased.
+    /// The leader passes its own term in `at`, because it must not commit entries of earlier terms by counting their
+    /// copies (raft section 5.4.2).
     pub(crate) fn maybe_commit(&mut self, at: EntryId) -> bool {
         let advances = at.term != 0 && at.index > self.committed && self.matches(at);
         if advances {
@@ -188,8 +194,8 @@ impl<S: Storage> RaftLog<S> {
         advances
     }
 
-    /// Returns the next committed entries to apply. Without `allow_unstable`, only entries that are durable on this
-    /// node.
+    /// Returns the next committed entries to apply, within the size limit. If `allow_unstable` is false, returns only
+    /// entries that are durable on this node.
     pub(crate) fn next_committed_entries(&self, allow_unstable: bool) -> Vec<Entry> {
         if !self.has_next_committed_entries(allow_unstable) {
             return Vec::new();

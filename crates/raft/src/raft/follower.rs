@@ -41,7 +41,8 @@ impl<S: Storage> Raft<S> {
                 }
             }
             MessageType::MsgForgetLeader => {
-                // Lease-based reads rely on followers not voting for another leader.
+                // Lease-based reads rely on followers not voting for another node while the leader's lease lasts. A
+                // follower that forgot its leader would grant such a vote.
                 if self.lease_based_reads() {
                     warn!(
                         id = %Hex(self.id),
@@ -51,7 +52,8 @@ impl<S: Storage> Raft<S> {
                     self.lead = NONE;
                 }
             }
-            // The leader requested this election, so a pre-vote is not needed to protect it.
+            // The leader transfers the leadership to this node. The election skips the pre-vote, whose purpose is to
+            // avoid disrupting a working leader.
             MessageType::MsgTimeoutNow => self.hup(Campaign::Transfer),
             MessageType::MsgReadIndexResp => self.receive_read_index(message),
             _ => {}
@@ -96,7 +98,8 @@ impl<S: Storage> Raft<S> {
         let prev = EntryId { term: message.log_term(), index: message.index() };
         let mut response = message_to(from, MessageType::MsgAppResp);
         if prev.index < self.log.committed {
-            // An outdated append. Committed entries always match the leader's.
+            // The append is outdated: it starts within the committed entries. These always match the leader's, so
+            // acknowledge the commit index, and the leader continues from there.
             response.index = Some(self.log.committed);
             if planted::is(Bug::WholeMessageAcknowledged) {
                 response.index = Some(prev.index + message.entries.len() as u64);
@@ -110,8 +113,8 @@ impl<S: Storage> Raft<S> {
             self.send(response);
             return;
         }
-        // The logs can match only up to an entry whose term is at most that of `prev`. With this
-        // hint, the leader need not probe every index.
+        // The log does not contain `prev`, so reject the append. The two logs can match only up to an entry whose term
+        // is at most that of `prev`. Send the last such entry as a hint, so that the leader need not probe every index.
         let hint = prev.index.min(self.log.last_index());
         let (hint, hint_term) = self.log.find_conflict_by_term(hint, prev.term);
         debug!(
@@ -143,7 +146,8 @@ impl<S: Storage> Raft<S> {
         self.send(response);
     }
 
-    /// Replaces the log and the configuration with a snapshot. Returns true if the snapshot was needed.
+    /// Replaces the log and the configuration with a snapshot, and returns true. Returns false instead if the log
+    /// already covers the snapshot, or if the snapshot's membership is invalid or does not include this node.
     fn restore(&mut self, snapshot: Snapshot) -> bool {
         if snapshot.index() <= self.log.committed {
             return false;

@@ -1,7 +1,7 @@
 //! Metrics of watches, and of the events for their clients.
 //!
-//! The number of pending events is computed from the events that were queued, sent and discarded. The queueing and the
-//! sending thread each update their own counters, so that they do not compete for the same memory.
+//! The number of pending events is computed from three counters: queued, sent and discarded events. With a single
+//! gauge, the thread that queues events and the thread that sends them would contend for the same memory.
 
 use super::{Counter, Gauge, Histogram, Metrics, from_millis};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub struct WatchMetrics {
     pub events: Counter,
     /// Events that were discarded because their client disconnected.
     discarded: Counter,
-    /// Time to create a response with events.
+    /// Time to create and queue a response with events. The first bucket of each histogram here ends at 1 ms.
     pub event_sends: Histogram,
     /// Time to create a response with events, divided by the number of events.
     pub event_sends_each: Histogram,
@@ -62,7 +62,8 @@ impl WatchMetrics {
         self.queued.get().saturating_sub(finished)
     }
 
-    /// Records the time to create a response with this number of events. `progress` marks a progress notification.
+    /// Records the time `took` to create and queue a response that has `events` events. `progress` is true for a
+    /// progress notification.
     pub fn record_response(&self, took: Duration, events: usize, progress: bool) {
         match u32::try_from(events) {
             Ok(0) if progress => self.progress_sends.record(took),

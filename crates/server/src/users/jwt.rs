@@ -1,8 +1,8 @@
 //! Signed tokens (JWT, RFC 7519). They contain the name of the user, and every member with the key can verify them.
 //!
-//! The claims, and the rules by which tokens are accepted, are those of etcd, so that members of both accept each
-//! other's tokens. A signature is verified once: a valid token is cached with its claims, and later requests only look
-//! it up and check its times. Invalid tokens are not cached.
+//! The claims, and the rules by which tokens are accepted, are those of etcd, so that Quorate and etcd members accept
+//! each other's tokens. A valid token is cached with its claims, so that later requests need not verify its signature
+//! again. They only check that the token is within its validity period. Invalid tokens are not cached.
 //!
 //! Source: etcd `server/auth/jwt.go`, `golang-jwt`.
 
@@ -19,13 +19,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Compat: Go ignores the unused bits of the last character.
+/// Compat: Go's base64 decoder ignores the unused bits of the last character, so this one does too.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 limits::limit! {
-    /// Maximum number of verified tokens in the newer half of each part of the cache. When it is full, the older half
-    /// is dropped. Without the cache, each request would verify a signature.
+    /// Maximum number of tokens in `VerifiedTokens::newer`, for each shard of the cache. A shard holds up to twice this
+    /// number. Without the cache, each request would verify a signature.
     const VERIFIED_TOKENS_MAX: usize = 4096, least 1;
 }
 
@@ -38,7 +38,7 @@ pub struct JwtOptions {
     pub public_key: Option<PathBuf>,
     /// The file with the private key, or with the secret for `HS256` and its variants.
     pub private_key: Option<PathBuf>,
-    /// Time for which a token is valid after its login.
+    /// Time for which a token is valid after it was issued.
     pub ttl: Duration,
 }
 
@@ -54,7 +54,8 @@ struct Signer {
     verified_tokens: Shards<VerifiedTokens>,
 }
 
-/// A cache of valid tokens. When the newer half is full, the older half is dropped.
+/// One shard of the cache of valid tokens. New and recently used tokens are in `newer`. When `newer` is full, it
+/// replaces `older`, whose tokens are dropped.
 #[derive(Debug, Default)]
 struct VerifiedTokens {
     newer: FxHashMap<VerifiedToken, Claims>,
@@ -65,8 +66,11 @@ struct VerifiedTokens {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Claims {
     username: Arc<str>,
+    /// The auth revision at which the token was issued.
     revision: u64,
+    /// The claim `nbf`: the first second in which the token is valid, or `i64::MIN` without this claim.
     not_before: i64,
+    /// The claim `exp`: the first second in which the token is expired, or `i64::MAX` without this claim.
     until: i64,
 }
 
@@ -112,14 +116,14 @@ impl Jwt {
         let now = i64::try_from(since_epoch().as_secs()).unwrap_or(i64::MAX);
         self.user_at(token, now)
             .map_err(|reason| {
-                // Compat: a text that users search for.
+                // Compat: this is etcd's log message, which users search for.
                 tracing::warn!(error = reason, "failed to parse a JWT token");
             })
             .ok()
     }
 
     fn user_at(&self, token: &Arc<str>, now: i64) -> Result<(Arc<str>, u64), &'static str> {
-        // A token ends with its signature, whose bytes are as good as random.
+        // The last bytes of the token select the shard. They belong to the signature, so they are evenly distributed.
         let random = token.as_bytes().last_chunk().copied();
         let cached = self.0.verified_tokens.lock(random).claims(token);
         let is_new = cached.is_none();
@@ -208,7 +212,8 @@ impl Hash for VerifiedToken {
 }
 
 impl VerifiedTokens {
-    /// Returns the claims of a token if it is in the cache. The token then belongs to the newer half.
+    /// Returns the claims of a token if it is in the cache. Moves a token from `older` to `newer`, so that tokens in
+    /// use stay cached.
     fn claims(&mut self, token: &Arc<str>) -> Option<Claims> {
         let token = VerifiedToken(Arc::clone(token));
         if let Some(claims) = self.newer.get(&token) {
@@ -273,7 +278,7 @@ mod tests {
         Jwt::open(JwtOptions { public_key, private_key, ..options(method) }).unwrap()
     }
 
-    /// Returns a token with any header and claims, and a valid signature.
+    /// Returns a token with the given header and claims, which may be invalid, and a valid signature.
     fn signed(by: &Jwt, header: &Value, claims: &str) -> Arc<str> {
         let text = format!("{}.{}", BASE64.encode(header.to_string()), BASE64.encode(claims));
         let signature = by.0.keys.sign(text.as_bytes()).unwrap();
@@ -360,6 +365,7 @@ mod tests {
 
     #[test]
     fn invalid_signatures_are_rejected() {
+        // The keys differ: a trailing newline in the file is part of the secret.
         let (one, other) =
             (jwt("HS256", None, Some(b"secret")), jwt("HS256", None, Some(b"secret\n")));
         let valid: Arc<str> = one.sign("ann", 7).unwrap().into();
@@ -396,6 +402,7 @@ mod tests {
     fn the_cache_keeps_the_latest_tokens() {
         let _limit = VERIFIED_TOKENS_MAX.set(3);
         let claims = Claims { username: "a".into(), revision: 3, not_before: 0, until: NOW };
+        // Adds each character of `tokens` as a token, and looks up `used` after each. Returns the tokens that remain.
         let cached = |tokens: &str, used: &str| -> String {
             let mut cache = VerifiedTokens::default();
             for token in tokens.chars() {

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 limits::limit! {
     /// Maximum number of requests and changes that wait for the watch thread. If the queue is full, a sender blocks its
-    /// thread, but only for a short time: the watch thread never waits for a client. It processes up to this number of
-    /// inputs before it sends past events to watchers that lag.
+    /// thread, but only for a short time: the watch thread never waits for a client. The watch thread also processes up
+    /// to this number of inputs in a row before it sends past events to watchers that lag.
     pub(crate) const WATCH_INPUTS_MAX: usize = 4096, least 1;
 }
 
-/// Creates the queue.
+/// Creates the queue. The senders wake the watch thread through `parker`.
 pub(super) fn channel(parker: &Parker) -> (Watches, ChangesSender, Receiver<Input>, OpenStreams) {
     let (sender, receiver) = bounded(WATCH_INPUTS_MAX.get());
     let inputs = WakingSender::new(sender, parker);
@@ -26,11 +26,14 @@ pub(super) fn channel(parker: &Parker) -> (Watches, ChangesSender, Receiver<Inpu
 }
 
 /// The number of open watch streams. While it is 0, the apply stage sends no changes to the watch thread, which would
-/// otherwise wake up for each write. The first stream then starts from the published state.
+/// otherwise wake up for each write. The first stream then starts from the published state, the latest [`View`].
 ///
-/// The first stream misses no change: the apply stage publishes a change, and then reads this number. The stream
-/// increases the number, and then the watch thread reads the published state (`HubStage::take`). So the apply stage
-/// sends the change, or the published state contains it. Both sides need a fence between the two steps.
+/// The first stream misses no change, because each side writes before it reads:
+/// - The apply stage publishes a change, and then reads this number.
+/// - The stream increases this number, and then the watch thread reads the published state (`HubStage::take`).
+///
+/// So either the apply stage sees the stream and sends the change, or the published state contains the change. Both
+/// sides need a fence between their two steps.
 #[derive(Clone, Default)]
 pub(super) struct OpenStreams(Arc<AtomicUsize>);
 
@@ -53,15 +56,15 @@ impl OpenStreams {
 
 /// An input of the watch thread. `id` identifies a stream.
 pub(crate) enum Input {
-    /// Entries have changed keys. `view` is the state after the changes, from which the thread reads previous values.
-    /// The latest state does not work for this: if a snapshot has replaced the store, the locations in `changes` are
-    /// invalid there.
+    /// Entries have changed keys. `compacted` is the compact revision. `view` is the state after the changes, from
+    /// which the thread reads previous values. The thread cannot use the latest state instead: `changes` refers to
+    /// records by their locations in the store's files, which are invalid once a snapshot has replaced the store.
     Changed {
         changes: Vec<Arc<Changes>>,
         compacted: i64,
         view: View,
     },
-    /// A snapshot has replaced the store.
+    /// A snapshot has replaced the store. `revision` and `compacted` are the new current and compact revisions.
     Replaced {
         revision: i64,
         compacted: i64,
@@ -119,7 +122,8 @@ pub(crate) struct ChangesSender {
 }
 
 impl ChangesSender {
-    /// Reports the changes of a batch of entries, which are already published. `view` returns the state after them.
+    /// Reports the changes of a batch of entries, which are already published. `compacted` is the compact revision, and
+    /// `view` returns the state after the changes. Does nothing while there are no watch streams.
     pub(crate) fn send(
         &self,
         changes: Vec<Arc<Changes>>,
@@ -197,7 +201,8 @@ impl WatchCommands {
         self.send_command(Command::Cancel(watch_id));
     }
 
-    /// Requests a progress notification for all watchers. There is no response unless all of them are synced.
+    /// Requests a progress notification for all watchers of the stream. There is no response if one of them still lags
+    /// behind the current revision.
     pub fn progress(&self) {
         self.send_command(Command::Progress);
     }

@@ -23,7 +23,7 @@ pub struct WatchOptions {
     pub prev_kv: bool,
     /// Whether the watcher receives progress notifications while there are no events.
     pub progress_notify: bool,
-    /// Whether a large response may be divided.
+    /// Whether a large response may be split into several messages (fragments).
     pub fragment: bool,
 }
 
@@ -32,7 +32,7 @@ pub struct WatchOptions {
 pub struct WatchEvent {
     /// Whether the key was deleted.
     pub tombstone: bool,
-    /// The encoded `mvccpb.KeyValue`: as stored, or with key and revision for a deletion.
+    /// The encoded `mvccpb.KeyValue`. For a deletion, it contains only the key and the revision.
     pub record: Bytes,
     /// The previous `mvccpb.KeyValue`, if it was requested, exists, and is not compacted.
     pub previous: Option<Bytes>,
@@ -58,7 +58,7 @@ impl WatchEvents {
         &self.list
     }
 
-    /// Returns the result of `encode`, which is called once for all watchers.
+    /// Returns the encoded events. Only the first call runs `encode`; the other watchers reuse its result.
     pub fn encoded(&self, encode: impl FnOnce(&[WatchEvent]) -> Bytes) -> Bytes {
         self.encoded.get_or_init(|| encode(&self.list)).clone()
     }
@@ -87,18 +87,18 @@ pub enum WatchItem {
     Refused {
         /// The present revision.
         revision: i64,
-        /// The reason.
+        /// The reason that is reported to the client.
         reason: &'static str,
     },
     /// Events of a watcher.
     Events {
         /// The id of the watcher.
         watch_id: i64,
-        /// The revision of the events, or the present revision for past events.
+        /// The revision of the events. For a watcher that catches up on past events, it is the current revision.
         revision: i64,
         /// The events.
         events: Arc<WatchEvents>,
-        /// Whether the response may be divided.
+        /// Whether the response may be split into several messages (fragments).
         fragment: bool,
     },
     /// A watcher was canceled.
@@ -135,9 +135,10 @@ impl WatchItem {
 
 /// Receives the responses of a watch stream.
 ///
-/// While there is no space, watchers lag, and read their events from the store later. Responses to requests wait in
-/// memory. So the caller must take no further requests from a client that does not read, as etcd does: with gRPC, the
-/// flow-control window of the stream stays closed.
+/// While the outbox has no space, the watchers of the stream lag, and read their events from the store later. But
+/// responses to requests, such as `Created`, wait in memory. So the code that serves the stream must stop reading
+/// requests from a client that does not read its responses, as etcd does. With gRPC, it keeps the flow-control window
+/// of the stream closed.
 pub trait WatchOutbox: Send {
     /// Returns true if there is space for a response.
     fn has_room(&self) -> bool;

@@ -11,19 +11,24 @@ use grpc::PREFACE;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The server's side of a connection. The methods pass frames of a client to it.
+/// The server's side of a connection. The test plays the client: the methods pass the client's frames to the
+/// connection, and return the server's frames. `id` is a stream id, or 0 for the whole connection, except in
+/// `receive_setting`.
 pub(super) struct TestPeer {
     pub(super) connection: Connection<SentBytes>,
+    /// The time at which the connection was created.
     pub(super) start: Instant,
 }
 
-/// The header fields of a request without a body: POST http://x/.
+/// The header block of a minimal request, as indexes into HPACK's static table: `:method: POST`, `:scheme: http` and
+/// `:path: /`.
 pub(super) const REQUEST: &[u8] = b"\x83\x86\x84";
 
 /// A frame to the client: its type, its stream, and its payload.
 pub(super) type Sent = (u8, u32, Vec<u8>);
 
 impl TestPeer {
+    /// Returns a connection that has completed the handshake, and has no pending output.
     pub(super) fn new(options: Options) -> Self {
         let start = Instant::now();
         let mut peer = Self { connection: Connection::new(Arc::new(options), start), start };
@@ -64,12 +69,14 @@ impl TestPeer {
         }
     }
 
-    /// Receives the header fields of a request, and sends the whole response.
+    /// Receives the header fields of a request, and sends a complete response before the request's body has ended. The
+    /// byte 0x88 is HPACK for `:status: 200`.
     pub(super) fn respond_early(&mut self, id: u32) {
         let key = self.request(id);
         self.connection.send_head(key, b"\x88", true);
     }
 
+    /// Receives a DATA frame of `len` bytes, and checks that it causes no event.
     pub(super) fn data(&mut self, id: u32, len: usize) {
         let events = self.receive_frame(frame::DATA, 0, id, &vec![0; len]).expect("valid DATA");
         assert!(events.is_empty(), "nobody reads it");
@@ -81,11 +88,13 @@ impl TestPeer {
         self.receive_frame(frame::SETTINGS, 0, 0, &payload).expect("a valid setting");
     }
 
+    /// Receives a `WINDOW_UPDATE` frame that allows the server to send `by` more bytes.
     pub(super) fn widen(&mut self, id: u32, by: u32) {
         let payload = by.to_be_bytes();
         self.receive_frame(frame::WINDOW_UPDATE, 0, id, &payload).expect("a valid window");
     }
 
+    /// Sets the clock to `time` after `start`, and handles the timeouts that are due.
     pub(super) fn advance_time(&mut self, time: Duration) {
         self.connection.set_now(self.start + time);
         self.connection.handle_timeouts().expect("the client is not late");
@@ -112,6 +121,7 @@ impl TestPeer {
     }
 }
 
+/// Returns the expected `RST_STREAM` frame for a stream.
 pub(super) fn reset(id: u32, reason: Reason) -> Sent {
     (frame::RST_STREAM, id, reason.0.to_be_bytes().to_vec())
 }

@@ -1,4 +1,5 @@
-//! Metrics of etcd without a counterpart here: its v2 store, internals of bbolt, and its proxy.
+//! Metrics of etcd for which a Quorate member has nothing to measure: those of the v2 store, of bbolt's commits and
+//! defragmentation, and of the gRPC proxy. They are exported with etcd's names and help texts, and always stay at 0.
 
 use crate::metrics::text::Page;
 use server::metrics::Histogram;
@@ -35,6 +36,7 @@ pub(super) fn constant_metrics(page: &mut Page) {
     for (name, help) in counters {
         page.counter(name, help, 0);
     }
+    // The arguments of `Histogram::seconds` are the upper bound of the first bucket and the number of buckets.
     let millis = std::time::Duration::from_millis;
     let histograms = [
         (

@@ -1,20 +1,20 @@
 //! Leadership transfer away from a leader whose disk is stalled.
 //!
 //! The other members can commit entries without the leader's disk, so clients do not notice the stall. But entries that
-//! the disk has not written stay in memory, and the disk counts as a failed member: in a cluster of three, nothing can
-//! be committed if another member fails. So the leader transfers the leadership, as for an operator's request, which
-//! etcd members support too.
+//! the disk has not written stay in memory, and the leader does not count towards the quorum: in a cluster of three,
+//! nothing can be committed if another member fails. So the leader starts an ordinary leadership transfer, like one
+//! that an operator requests. This also works if the other members run etcd.
 
 use raft::Status;
 use raft::tracker::ProgressState;
 use std::time::Duration;
 
-/// Counts the ticks in which appends are outstanding and the log completes none.
+/// Counts consecutive ticks in which writes to the local log (appends) are outstanding and none of them completes.
 #[derive(Debug)]
 pub(super) struct DiskStall {
     ticks: u32,
-    /// Number of ticks in `NORMAL_TICK`, rounded up. The limit is multiplied by it, so that a sync of normal length is
-    /// no stall if ticks are short.
+    /// Number of configured ticks in one `NORMAL_TICK`, rounded up. `ticks` is divided by this number before it is
+    /// compared with `DISK_STALL_TICKS`, so that a sync of normal length does not count as a stall if ticks are short.
     divisor: u32,
 }
 
@@ -22,8 +22,8 @@ pub(super) struct DiskStall {
 const NORMAL_TICK: Duration = Duration::from_millis(100);
 
 limits::limit! {
-    /// Ticks without a reply of the log after which a leader transfers the leadership, and repeats the attempt. By
-    /// default, followers wait as long for a silent leader.
+    /// Number of ticks without a completed append after which a leader tries to transfer the leadership. It retries at
+    /// the same interval. The value equals the default election timeout.
     pub(super) const DISK_STALL_TICKS: u32 = 10, least 1;
 }
 
@@ -51,9 +51,11 @@ impl DiskStall {
     }
 }
 
-/// Returns the voter that should lead instead of this member: the one with the longest log. Returns `None` unless a
-/// quorum has entries that this member's disk has not written, because otherwise the other disks are no faster. Members
-/// that do not respond are in state `Probe`, and are not eligible.
+/// Returns the voter that should lead instead of this member: the one with the longest log among those that have all
+/// committed entries. Members that do not respond are in state `Probe`, and are not eligible.
+///
+/// Returns `None` if no voter is eligible, or if this member's disk has written all committed entries. In the latter
+/// case, the disks of the other members are no faster.
 pub(super) fn transfer_target(status: &Status) -> Option<u64> {
     let own = status.basic.id;
     let committed = status.basic.hard_state.commit();

@@ -1,12 +1,16 @@
 //! Delay of log writes on followers whose acknowledgements are usually not needed.
 //!
-//! An entry is committed once a majority has it. With three members, these are the leader and one follower. The other
-//! follower can write its log later, for several entries at once, and so saves most of its syncs. It applies the entries
-//! without a delay, because the commit index shows that others have them.
+//! An entry is committed once a majority has it. With three members, the leader and one follower are a majority. The
+//! other follower can write its log later, for several entries at once, and so saves most of its syncs. It still
+//! applies the entries without a delay, because the commit index shows that a majority has stored them.
 //!
-//! Each follower decides this alone: in the order of the ids, starting after the leader, the first followers complete
-//! the majority, and the rest can wait. If one of the first is slow or has failed, the commit index increases late.
-//! Then the rest write at once, and continue to do so for a while.
+//! Each follower decides locally whether it is needed. The voters are ordered by id, starting with the leader and
+//! wrapping around. The first voters that form a majority write at once. The remaining voters and all learners are
+//! *spare*, and can delay their writes. If one of the first voters is slow or has failed, the commit index increases
+//! late. A spare follower then writes at once, and continues to do so for a while: the *prompt period*.
+//!
+//! In this file, an *append* is a write request from raft to the member's own log (`MsgStorageAppend`). It includes the
+//! responses that must be sent after the write.
 //!
 //! A follower that must catch up receives entries that are committed already. It writes them at once, because the leader
 //! waits for its acknowledgements before it sends more.
@@ -22,50 +26,53 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 limits::limit! {
-    /// The longest time that a follower delays the write of entries whose acknowledgement is not needed. With more, a
-    /// transfer of the leadership to this follower takes longer.
+    /// The longest time that a follower delays the write of entries whose acknowledgement is not needed. A higher limit
+    /// would slow down a leadership transfer to this follower.
     const LATE_SYNC_PERIOD: Duration = Duration::from_millis(50), least Duration::from_millis(1);
-    /// Maximum number of appends that a follower delays. At a high rate, a sync has many entries without a delay, and
-    /// the leader would stop sending entries that are not acknowledged.
+    /// Maximum number of appends that a follower delays. At a high rate, each sync covers many entries even without a
+    /// delay. A higher limit could also stall replication: the leader stops sending if too many entries are not
+    /// acknowledged.
     const LATE_APPENDS_MAX: usize = 64, least 1;
-    /// The shortest time that a follower waits for the commit index of delayed entries, before it assumes that the
-    /// other members need its acknowledgement. With more, requests take longer when a member fails; with less, a slow
-    /// network ends the delay.
+    /// Lower bound of the time that a follower waits for delayed entries to be committed, before it assumes that the
+    /// other members need its acknowledgement. A higher value would delay requests for longer when a member fails. With
+    /// a lower value, a slow network would start prompt periods.
     const COMMIT_WAIT: Duration = Duration::from_millis(4), least Duration::from_millis(1);
-    /// The longest time that a follower waits for the commit index of delayed entries, with slow disks and networks.
+    /// Upper bound of the time that a follower waits for delayed entries to be committed. The time grows towards this
+    /// bound if disks or networks are slow.
     const COMMIT_WAIT_MAX: Duration = Duration::from_millis(40), least Duration::from_millis(1);
-    /// Time for which a follower writes at once after the others needed its acknowledgement. With less, requests wait
-    /// more often while a member is missing.
+    /// Maximum length of a prompt period. While a member is down, a request waits at the end of each period, so a lower
+    /// limit would delay requests more often.
     const PROMPT_SYNC_PERIOD: Duration = Duration::from_secs(10), least Duration::from_millis(1);
-    /// Time for which a follower writes at once after the others first needed its acknowledgement. It grows up to
-    /// `PROMPT_SYNC_PERIOD` while they continue to need it, so that a short pause of a busy machine does not end the
-    /// delay for long.
+    /// Length of the first prompt period. It is short, so that a brief pause of a busy machine does not disable delayed
+    /// writes for long. The periods grow up to `PROMPT_SYNC_PERIOD` while the other members continue to need this
+    /// follower.
     const FIRST_PROMPT_SYNC_PERIOD: Duration = Duration::from_millis(20), least Duration::from_millis(1);
 }
 
 /// The time that a follower waits for the commit index, as a multiple of the usual time until it arrives.
 const COMMIT_WAIT_FACTOR: u32 = 8;
 
-/// The growth of the time in which a follower writes at once, if the others need its acknowledgement again.
+/// The factor by which the prompt period grows if the other members need this follower's acknowledgement again.
 const PROMPT_SYNC_FACTOR: u32 = 8;
 
-/// Decides whether the appends of a follower wait.
+/// Decides whether a follower delays its appends. Points in time are values of the driver's clock (`now`).
 #[derive(Debug, Default)]
 pub(super) struct LateSync {
-    /// Time since which the first append waits.
+    /// The time at which the oldest waiting append was first delayed. `None` if no append is delayed.
     since: Option<Duration>,
-    /// The last index of the delayed appends.
+    /// The index of the last entry in the delayed appends, or 0 if no append is delayed.
     last: u64,
     /// The last index of each delayed append that is not known to be committed, with the time of its arrival.
     uncommitted: VecDeque<(u64, Duration)>,
-    /// Until this time, appends do not wait.
+    /// The end of the latest prompt period. Until then, appends do not wait.
     prompt_until: Duration,
-    /// The length of the last time in which appends did not wait.
+    /// The length of the latest prompt period, or zero before the first one.
     prompt_period: Duration,
-    /// Whether the others have committed a delayed entry without this member, since they last needed its
-    /// acknowledgement.
+    /// Whether the other members have committed a delayed entry without this member since the latest prompt period
+    /// started.
     others_commit: bool,
-    /// The usual time between the arrival of an entry and that of its commit index.
+    /// Moving average of the time from the arrival of an entry until this member learns that the entry is committed.
+    /// Each new sample has a weight of 1/8.
     commit_time: Duration,
 }
 
@@ -100,7 +107,8 @@ impl LateSync {
         let last =
             appends.back().and_then(|append| append.entries.last()).map_or(0, |last| last.index());
         if last != self.last {
-            // This member must catch up.
+            // The entries were already committed when they arrived. So this member is catching up, and the leader waits
+            // for its acknowledgement.
             if last <= committed {
                 return false;
             }
@@ -125,9 +133,9 @@ impl LateSync {
         now.saturating_sub(since) < LATE_SYNC_PERIOD.get()
     }
 
-    /// Starts a time in which appends do not wait, because the other members need this member's acknowledgements. It is
-    /// longer than the last such time if the others have committed no delayed entry since then, or if less than the
-    /// length of that time has passed since its end.
+    /// Starts a prompt period, because the other members need this member's acknowledgements. The period is longer than
+    /// the previous one if the cause seems to persist: the other members have committed no delayed entry since the
+    /// previous period, or that period ended less than its own length ago.
     fn start_prompt_period(&mut self, now: Duration) {
         let others_commit = std::mem::take(&mut self.others_commit);
         let is_repeated =
@@ -145,7 +153,7 @@ impl LateSync {
         write.into_iter().chain(commit).min()
     }
 
-    /// Returns the time after which an entry without a commit index shows that the others need this member.
+    /// Returns how long a delayed entry may stay uncommitted before a prompt period starts.
     fn commit_wait(&self) -> Duration {
         let wait_min = COMMIT_WAIT.get();
         (self.commit_time * COMMIT_WAIT_FACTOR).clamp(wait_min, COMMIT_WAIT_MAX.get().max(wait_min))
@@ -157,8 +165,8 @@ impl LateSync {
     }
 }
 
-/// Returns true if the append has entries and no snapshot, and its only responses are acknowledgements. Others, such as
-/// votes, must be sent at once.
+/// Returns true if the append has entries and no snapshot, and its only responses are acknowledgements. Other
+/// responses, such as votes, must be sent at once.
 fn has_only_entries(append: &Message) -> bool {
     let is_ack = |response: &Message| {
         matches!(response.r#type(), MessageType::MsgAppResp | MessageType::MsgStorageAppendResp)
@@ -174,7 +182,8 @@ fn is_spare(raw: &RawNode<MemoryStorage>) -> bool {
         return false;
     }
     let (mut is_learner, mut is_voter, mut voters) = (false, false, 0);
-    // The position of this voter in the order that starts with the leader.
+    // The position of this voter in the order of the ids, with the leader at 0. The positions up to `voters / 2` form a
+    // majority.
     let mut position = 0;
     raw.with_progress(|other, progress| {
         is_learner |= other == id && progress.is_learner;
@@ -252,7 +261,8 @@ mod tests {
         assert_eq!([holds(2, 5), holds(3, 103), holds(4, 104)], [false, false, true]);
     }
 
-    /// Otherwise, a request would wait for the first follower's failure again and again.
+    /// While a needed follower is down, one request is delayed at the end of each prompt period. The periods must grow,
+    /// so that such delays become rare.
     #[test]
     fn the_time_without_a_delay_grows_while_the_others_need_this_member() {
         let _limits = (
@@ -263,7 +273,8 @@ mod tests {
         let raw = follower(5, &[3, 5, LEADER]);
         for pause in [0, 1000] {
             let (mut late_sync, mut index, mut now) = (LateSync::default(), 0, 1000);
-            // Returns the time in which appends do not wait after one had to wait for its commit index.
+            // Leaves an append uncommitted for `COMMIT_WAIT`, and returns the length of the resulting prompt period in
+            // milliseconds.
             let mut prompt_time = |late_sync: &mut LateSync| {
                 index += 1;
                 now += pause;
@@ -282,7 +293,7 @@ mod tests {
         }
     }
 
-    /// Otherwise, rare pauses of a busy machine would end the delay for long.
+    /// If the prompt period never shrank, rare pauses of a busy machine would disable delayed writes for a long time.
     #[test]
     fn the_time_without_a_delay_is_short_again_after_the_others_have_committed() {
         let _limits = (COMMIT_WAIT.set(at(4)), FIRST_PROMPT_SYNC_PERIOD.set(at(10)));
@@ -302,7 +313,7 @@ mod tests {
         assert_eq!([3013, 3014].map(|now| holds(&raw, 3, now)), [false, true]);
     }
 
-    /// On a slow disk or network, all commits take longer.
+    /// On a slow disk or network, all commits take longer, which must not be mistaken for a failed member.
     #[test]
     fn the_wait_for_the_commit_index_depends_on_its_usual_time() {
         let _limits = (COMMIT_WAIT.set(at(4)), COMMIT_WAIT_MAX.set(at(40)));

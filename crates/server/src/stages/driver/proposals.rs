@@ -1,7 +1,8 @@
 //! Passes proposals to raft.
 //!
-//! Proposals that arrive without a leader wait for one until their clients time out, as in etcd. Proposals that other
-//! members have forwarded, and those that arrive during a leadership transfer, wait too; etcd drops them.
+//! While there is no leader, the proposals of this member's clients wait until one is elected or the clients time out,
+//! as in etcd. Proposals that other members have forwarded, and proposals that arrive during a leadership transfer,
+//! wait too; etcd drops these two kinds.
 
 use super::{Driver, Outbox, WaitingRequest};
 use crate::Error;
@@ -14,8 +15,8 @@ limits::limit! {
     /// Maximum number of proposals of this member's clients that wait for a leader; further ones are rejected. An
     /// election takes a second, and the new leader can accept this number of proposals at once.
     pub(super) const LEADERLESS_PROPOSALS_MAX: usize = 4096, least 1;
-    /// Maximum number of messages with proposals of other members that wait for a leader; further ones are dropped, as
-    /// etcd drops all.
+    /// Maximum number of messages with forwarded proposals that wait for a leader; further ones are dropped. Dropping
+    /// is safe: etcd drops every such message.
     pub(super) const LEADERLESS_FORWARDS_MAX: usize = 4096, least 1;
     /// Maximum number of membership changes that wait for a leader; further ones are rejected. Operators make one at a
     /// time.
@@ -23,9 +24,11 @@ limits::limit! {
 }
 
 impl Driver {
-    /// Proposes an entry that only the leader may propose. This happens at once, because later inputs of the same step
-    /// can end the leadership. If this member does not know yet that it was deposed, the entry can only reach its own
-    /// log, and is never committed.
+    /// Proposes an entry that only the leader may propose, such as the revocation of an expired lease. `id` identifies
+    /// the request. The entry is passed to raft at once: if it waited for the next batch, a later input of the same
+    /// driver step could end the leadership, and raft would forward the entry to the new leader. If this member does
+    /// not know yet that it was deposed, it appends the entry in its old term, and the majority rejects appends of that
+    /// term.
     pub(super) fn propose_as_leader(&mut self, id: u64, data: Bytes, out: &mut Outbox) {
         if planted::is(Bug::RevocationsForwarded) {
             return self.proposals.push((id, data));
@@ -38,7 +41,8 @@ impl Driver {
         }
     }
 
-    /// Returns true if the waiting proposals are delayed (`proposal_groups.rs`).
+    /// Returns true if the leader should delay the waiting proposals to collect a larger group (`proposal_groups.rs`).
+    /// If it should not, records that they start a group now.
     fn delays_proposals(&mut self) -> bool {
         let waiting = self.proposals.len() + self.waiting_forwards.len();
         if self.lead != self.id || self.raw.is_only_member() {
@@ -53,7 +57,9 @@ impl Driver {
         delays
     }
 
-    /// Passes all waiting proposals to raft as one batch.
+    /// Passes the waiting membership changes and forwarded messages to raft, and then the proposals of this member's
+    /// clients as one batch. All of them continue to wait while there is no leader. A leader can also delay the
+    /// forwarded messages and the proposals briefly (`delays_proposals`).
     pub(super) fn propose(&mut self, out: &mut Outbox) {
         if self.lead != raft::NONE {
             for WaitingRequest { id, content, .. } in self.waiting_conf_changes.drain(..) {
@@ -92,7 +98,7 @@ impl Driver {
                     self.lost_proposals.proposal_accepted(proposal.id);
                 }
             }
-            // A leadership transfer is in progress, or the leadership was just lost. There is no other error.
+            // Raft rejects the batch only if a leadership transfer is in progress, or the leadership was just lost.
             Err(_) => batch.into_iter().for_each(|proposal| self.wait_for_leader(proposal, out)),
         }
     }
@@ -149,7 +155,8 @@ impl Driver {
         }
     }
 
-    /// Passes a forwarded message to raft. If no leader accepts it now, it waits until the tick `until`.
+    /// Passes a forwarded message to raft. If no leader accepts it now, it waits until the tick `until`, or is dropped
+    /// if too many messages wait.
     fn step_forward(&mut self, until: u64, message: Message) {
         let from = message.from();
         match self.raw.step(message.clone()) {
@@ -165,7 +172,8 @@ impl Driver {
         }
     }
 
-    /// Drops the requests whose clients have received a timeout: they must not take effect later.
+    /// Drops the waiting requests whose deadline has passed. Their clients have received a timeout, so the requests
+    /// must not take effect later.
     pub(super) fn drop_expired(&mut self) {
         let now = self.ticks;
         while self.waiting_conf_changes.pop_front_if(|change| change.deadline < now).is_some() {}
