@@ -1,10 +1,12 @@
 //! `quorate-container`: the entry point of the container image. It selects a program, and replaces itself with it.
 //!
-//! etcd's image has no entry point, so that `etcd`, `etcdctl` and `etcdutl` are started by name. Earlier images of
-//! Quorate accepted flags of the server only, stored data in `/data`, and accepted clients from everywhere. This image
-//! supports the command lines of both. An empty command line, or one that starts with a flag, starts the server with
-//! the settings of the earlier images, unless the user sets others. Any other command line starts the program that it
-//! names. Compose files for Bitnami's image, which have no command either, keep their volume.
+//! The image supports the command lines of three kinds of images:
+//! - etcd's image has no entry point, so users start `etcd`, `etcdctl` and `etcdutl` by name. So a command line that
+//!   does not start with a flag starts the program that it names.
+//! - Earlier images of Quorate accepted only flags of the server, stored data in `/data`, and listened for clients on
+//!   all addresses. So an empty command line, or one that starts with a flag, starts the server with these defaults.
+//! - Compose files for Bitnami's image have an empty command line too. The server then keeps its data in the volume
+//!   that they mount.
 
 use crate::print_to_stderr;
 use serve::config::{Action, Flag, parse};
@@ -27,31 +29,33 @@ const BITNAMI_DATA: &str = "/bitnami/etcd/data";
 
 /// The variable with the password that Bitnami's image sets at the first start.
 const ROOT_PASSWORD: &str = "ETCD_ROOT_PASSWORD";
-/// The error if this variable is set for a new server. Otherwise, the server would accept all clients although the user
-/// has set a password.
+/// The error if `ETCD_ROOT_PASSWORD` is set for a server without data. Quorate does not set this password, so the
+/// server would accept all clients although the user expects authentication.
 const PASSWORD_ERROR: &str = "ETCD_ROOT_PASSWORD is not supported for a new server. Start it without this variable, \
     then set the password: quoratectl auth init --user root --password PASSWORD\n";
 
-/// Exit statuses of shells and container engines.
+/// The exit statuses that shells and container engines use for a program that cannot be executed, or is not found.
 const CANNOT_START: u8 = 126;
 const NOT_FOUND: u8 = 127;
 /// The exit status for invalid settings.
 const INVALID: u8 = 1;
 
-/// Starts the selected program if this one was called as the entry point. Returns only after a failure.
+/// Replaces this process with the selected program, and returns an exit status only if that fails. Returns `None` at
+/// once if this program was not called under the name `quorate-container`.
 pub fn run() -> Option<ExitCode> {
     let mut args = env::args_os();
     if Path::new(&args.next()?).file_name()? != NAME {
         return None;
     }
-    // The entry point is a script that names this program as its interpreter. The kernel adds the
-    // path of the script.
+    // The entry point is a script that names this program as its interpreter. The kernel passes the path of the script
+    // as the first argument, which is skipped.
     let args: Vec<OsString> = args.skip(1).collect();
     if let Some((program, rest)) = args.split_first()
         && !is_flag(program)
     {
         let error = Command::new(program).args(rest).exec();
-        // A sub-command of the server's program, such as `gateway`, is not a separate program.
+        // A name without a slash that is not found as a program can be a sub-command of the server, such as `gateway`.
+        // It is then passed to the server.
         if error.kind() != ErrorKind::NotFound || program.as_encoded_bytes().contains(&b'/') {
             return Some(fail(program, &error));
         }
@@ -60,8 +64,8 @@ pub fn run() -> Option<ExitCode> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let data = data_dir(Path::new(DATA).join("member").exists(), &mounts);
     let is_set = |variable: &str| env::var_os(variable).is_some_and(|value| !value.is_empty());
-    // A command line with flags does not come from a compose file for Bitnami's image, so `ETCD_ROOT_PASSWORD` is
-    // ignored. It is also ignored if the data directory has data, which already contains the password.
+    // `ETCD_ROOT_PASSWORD` is an error only for an empty command line, as in a compose file for Bitnami's image, and
+    // only without data. Existing data already contains the password.
     let defaults = defaults(&args, is_set, data);
     if args.is_empty()
         && is_set(ROOT_PASSWORD)
@@ -84,9 +88,11 @@ fn is_flag(arg: &OsStr) -> bool {
     arg.as_encoded_bytes().starts_with(b"-")
 }
 
-/// Returns `/data`, or the directory in the volume that the user mounted for another image. `None` keeps the server's
-/// default, which is in the working directory, as in etcd's image. If `/data` already has data, it is always used.
+/// Returns the default data directory: `/data`, unless the user has mounted a volume for etcd's or Bitnami's image.
+/// `None` keeps the server's own default, which is in the working directory, as in etcd's image. `has_data` is true if
+/// `/data` has the data of a member; it is then always used. `mounts` is the text of `/proc/self/mountinfo`.
 fn data_dir(has_data: bool, mounts: &str) -> Option<&'static str> {
+    // The fifth field of a line is the mount point.
     let mut targets = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
     let is_bitnami = |target: &Path| {
         target.starts_with("/bitnami") && Path::new(BITNAMI_DATA).starts_with(target)
@@ -119,7 +125,8 @@ fn server_data_dir(
     })
 }
 
-/// Returns the variables for settings that are neither among the flags nor in the environment.
+/// Returns the environment variables with the image's defaults, for the settings that the user has set neither with a
+/// flag in `args` nor with a variable (`is_set`).
 fn defaults(
     args: &[OsString],
     is_set: impl Fn(&str) -> bool,

@@ -50,7 +50,8 @@ fn export_and_report(
     Ok(())
 }
 
-/// Returns the message about a finished export.
+/// Returns the message about a finished export. `has_wal_dir` is true if the server had its log in a separate
+/// directory. The export has its log inside `new_dir`, so etcd must start without `--wal-dir`.
 fn summary(exported: &Exported, new_dir: &Path, has_wal_dir: bool) -> String {
     let Exported { release, lowered_from, revision, members, entries, .. } = exported;
     let (new_dir, minor) = (new_dir.display(), release.minor);
@@ -72,6 +73,8 @@ fn summary(exported: &Exported, new_dir: &Path, has_wal_dir: bool) -> String {
 mod tests {
     use super::*;
 
+    /// If the export has lowered the cluster version, the summary tells the user to export the other members too. A
+    /// cluster with a single member needs no such advice.
     #[test]
     fn members_of_a_downgraded_cluster_are_exported_together() {
         let version = |minor| Version { major: 3, minor, patch: 0 };

@@ -1,5 +1,5 @@
-//! A member of an etcd cluster inside a program. It has the same store, protocol and ports as the server `quorate`, and
-//! a client that needs no port.
+//! Runs a member of an etcd cluster inside your program. The member has the same store, protocol and ports as the
+//! server `quorate`, and provides an in-process client that needs no port.
 //!
 //! ```
 //! use quorate::Config;
@@ -18,11 +18,11 @@
 //! ```
 //!
 //! With [`Config::client_url`], every client of etcd can connect to the member. With [`Config::peer_url`] and
-//! [`Config::cluster`], it is one of several members, which run in this program, in others like it, or as `quorate` or
-//! etcd. A program can have any number of members, because there is no global state. Log lines are events of `tracing`,
-//! which are dropped unless the program installs a subscriber.
+//! [`Config::cluster`], the member is part of a larger cluster. The other members can be embedded in this or other
+//! programs, or run as `quorate` or etcd servers. A program can have any number of members, because there is no global
+//! state. Log lines are events of `tracing`, which are dropped unless the program installs a subscriber.
 //!
-//! Depend on the library without the programs, which have more dependencies:
+//! The default features build the command-line programs, which have more dependencies. To use only the library:
 //!
 //! ```toml
 //! quorate = { git = "https://github.com/quorate/quorate", default-features = false }

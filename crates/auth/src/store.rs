@@ -14,6 +14,7 @@ use std::sync::Arc;
 /// The name of the user and of the role with all permissions.
 pub const ROOT: &str = "root";
 
+/// Key in the bucket `auth` whose value is the byte 1 while authentication is enabled.
 const ENABLED: &[u8] = b"authEnabled";
 
 /// Key of the auth revision in the bucket `auth`.
@@ -138,7 +139,8 @@ impl AuthStore {
         self.user(user).is_some_and(|user| user.roles.iter().any(|granted| granted == role))
     }
 
-    /// Checks whether a user has all permissions, like root.
+    /// Checks whether a user has the role root. Always succeeds while authentication is disabled. Unlike the checks of
+    /// keys, this does not compare the auth revision.
     ///
     /// # Errors
     /// `UserEmpty` without a user, `UserNotFound`, `PermissionDenied`.
@@ -153,10 +155,12 @@ impl AuthStore {
         if is_root(user) { Ok(()) } else { Err(api::Error::PermissionDenied) }
     }
 
-    /// Checks whether a user may read a key or a range of keys.
+    /// Checks whether a user may read a key or a range of keys. `range_end` is as in requests: empty for a single key,
+    /// and `\0` for all keys from `key` on. Always succeeds while authentication is disabled.
     ///
     /// # Errors
-    /// `UserEmpty` without a user, `AuthOldRevision`, `PermissionDenied`.
+    /// `UserEmpty` without a user; `AuthOldRevision` if users or roles have changed since the user was authenticated;
+    /// `PermissionDenied`, also if the user does not exist.
     pub fn check_read(
         &self,
         auth_info: AuthInfo<'_>,
@@ -179,7 +183,8 @@ impl AuthStore {
         self.check(auth_info, key, range_end, |permissions| &permissions.write)
     }
 
-    /// Returns the ranges of keys that a user may read, or `None` for all keys. They can overlap.
+    /// Returns the ranges of keys that a user may read, which can overlap. Returns `None` if the user may read all
+    /// keys, because the user has the role root or authentication is disabled.
     ///
     /// # Errors
     /// Same as [`check_read`](Self::check_read), but a user without any permission has an empty list.
@@ -192,7 +197,7 @@ impl AuthStore {
         Ok(not_root.map(|permissions| permissions.read.ranges().collect()))
     }
 
-    /// Checks a range against the intervals that `select` returns.
+    /// Checks a key or range against the user's read or write permissions, which `select` chooses.
     fn check(
         &self,
         auth_info: AuthInfo<'_>,
@@ -246,6 +251,7 @@ impl AuthStore {
         self.update_users_with_role(name);
     }
 
+    /// Deletes a role. The caller must then remove it from all users, whose permissions still include it.
     pub(crate) fn delete_role(&mut self, store: &mut Store, name: &str) {
         store.delete(Bucket::AuthRoles, &name_to_bytes(name));
         self.roles.remove(name);
@@ -256,7 +262,7 @@ impl AuthStore {
         self.enabled = enabled;
     }
 
-    /// Increases the auth revision, at the end of each change.
+    /// Increases the auth revision. Each change ends with this call, except for enabling authentication.
     pub(crate) fn increase_revision(&mut self, store: &mut Store) {
         self.revision += 1;
         store.set(Bucket::Auth, REVISION, &self.revision.to_be_bytes());
@@ -278,7 +284,8 @@ impl AuthStore {
         self.users.extend(updated);
     }
 
-    /// Computes the permissions of a user's roles, in the same order as etcd.
+    /// Computes the permissions of a user's roles. They are inserted in the same order as in etcd, because the shape of
+    /// the tree can affect the result of a check (see `intervals.rs`).
     fn permissions_of(&self, user: User) -> UserPermissions {
         let (mut read, mut write) = (Intervals::default(), Intervals::default());
         let roles = user.roles.iter().filter_map(|name| self.roles.get(name));

@@ -10,15 +10,16 @@
 //! - Existing locations stay valid, because [`Slot::moved`] contains the new offset of each record.
 //! - A segment is rewritten only after the checkpoint of a later segment is synced. So the small buckets can be
 //!   restored without the rewritten segment.
-//! - A deletion is removed only after all records that it deleted. Otherwise, the next start would treat an older
-//!   record of the key as live. So a rewrite keeps an unused deletion while an older file can contain such records.
-//!   Once these kept deletions use a tenth of the store, a *sweep* removes them: it rewrites all files with unused
-//!   records, starting with the oldest.
+//! - A deletion (a tombstone) is removed only after all records that it deleted. Otherwise, the next start would treat
+//!   an older record of the key as live. So a rewrite keeps an unused deletion while an older file can contain such
+//!   records. Once these kept deletions use a tenth of the store, a *sweep* removes them: it rewrites all files with
+//!   unused records, starting with the oldest.
 //! - If the new file cannot be written, for example because the disk is full, the rewrite is repeated later, because
 //!   the old files have all data. If an old file cannot be read, the compactor stops.
 //!
-//! `mvcc` decides which revisions are unused. It provides the decision through [`Liveness`]. In addition, it counts the
-//! unused records with [`crate::Reader::mark_unused`], which determines the segment to rewrite.
+//! `mvcc` decides which revisions are unused, and provides the decision through [`Liveness`]. It also reports the
+//! unused records with [`crate::Reader::mark_unused`]. Their total size in each file determines which file is
+//! rewritten.
 
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameBuilder, FrameKind, FrameRef, FrameScan, RaftPosition, location};
@@ -56,10 +57,10 @@ impl From<vfs::Error> for Failure {
 type Attempt<T> = std::result::Result<T, Failure>;
 
 limits::limit! {
-    /// Bytes of copied records after which the rewrite of a store file writes them. More would need more memory.
+    /// Bytes of copied records that a rewrite collects before it writes them. A higher limit needs more memory.
     const COPIED_FRAME_BYTES: usize = 512 << 10, least 1;
-    /// Steps that the compactor skips after its new file could not be written: a few seconds. With fewer, a full disk
-    /// is tried too often.
+    /// Steps that the compactor skips after its new file could not be written, which takes a few seconds in a server. A
+    /// lower number would retry too often on a full disk.
     const COMPACTION_REST_STEPS: u32 = 200, least 1;
     /// The share of the store that kept deletions must have before all files are rewritten to remove them, in percent.
     const SWEEP_PERCENT: u64 = 10, least 1;
@@ -110,19 +111,21 @@ pub struct Compactor {
     rewrite: Option<Rewrite>,
     /// The value of [`Liveness::compacted_to`] at the start of the current sweep, if one is in progress.
     sweep: Option<i64>,
-    /// The same value for the last finished sweep. The next sweep starts only after a later compaction.
+    /// [`Liveness::compacted_to`] at the start of the last finished sweep, or `i64::MIN` before the first. The next
+    /// sweep starts only after a later compaction.
     swept_to: i64,
     /// Remaining steps to skip after a new file could not be written.
     steps_to_skip: u32,
     /// Files with little unused space are rewritten as well. See [`Compactor::set_thorough`].
     thorough: bool,
-    /// The first failure; it is final.
+    /// The error that has stopped the compactor. Every later step returns it.
     failure: Option<Error>,
     /// Keeps the directory locked as long as the store can be written. Readers can exist for longer.
     _lock: Arc<dyn File>,
 }
 
-/// Percentage of a file that must be unused for a rewrite, if thorough rewrites are enabled.
+/// Percentage of a file that must be unused for a rewrite, if thorough rewrites are enabled. This is the value of
+/// release builds, also if a test changes the limit.
 pub const THOROUGH_PERCENT: u64 = THOROUGH_REWRITE_PERCENT.in_release();
 
 /// A rewrite in progress.
@@ -135,6 +138,7 @@ struct Rewrite {
     /// Index of the input that is being read, and the offset up to which it was read.
     input: usize,
     read_to: u64,
+    /// The final name of the new file, which is written at the path `tmp` first.
     name: Name,
     tmp: PathBuf,
     file: Box<dyn File>,
@@ -146,9 +150,9 @@ struct Rewrite {
     footer: FooterBuilder,
     /// The raft position of the last copied frame.
     position: RaftPosition,
-    /// Size of the records of revisions that were not copied.
+    /// Bytes of the unused revisions that were not copied.
     dropped: u64,
-    /// Size of the unused deletions that were kept.
+    /// Bytes of the unused deletions that were copied, because they are later than `deletions_to`.
     kept_tombstones: u64,
     /// [`Liveness::compacted_to`] at the start of the rewrite.
     compacted_to: i64,
@@ -193,8 +197,9 @@ impl Compactor {
     /// Reads about `bytes` of old segments, and copies their live records. The caller determines the pace.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if an old segment is damaged; it is not changed. Disk errors, except those of the new file.
-    /// After an error, every later call returns the same error.
+    /// [`Error::Corrupt`] if an old segment is damaged; the segment is not changed. Disk errors. After an error, every
+    /// later call returns the same error. A failure to write or rename the new file is not an error: the result is
+    /// [`Step::Waiting`], and a later step starts the rewrite again.
     pub fn step(&mut self, liveness: &impl Liveness, bytes: u64) -> Result<Step> {
         if let Some(error) = &self.failure {
             return Err(error.clone());
@@ -239,9 +244,11 @@ impl Compactor {
         self.finish(rewrite)
     }
 
-    /// Selects the files for the next rewrite: the next file of a sweep, or the file with the most unused space if this
-    /// is enough for a rewrite, together with its neighbors that fit into the same new file.
+    /// Selects the files for the next rewrite: one file, and its neighbors that fit into the same new file. During a
+    /// sweep, this is the next file of the sweep. Otherwise, it is the file with the highest percentage of unused
+    /// space, if that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
     fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<Segment>>> {
+        // Only the files before the last synced checkpoint may be rewritten.
         let limit = self.shared.checkpointed();
         let state = self.shared.snapshot();
         let files: Vec<_> = state.files().filter(|file| file.name.last < limit).collect();
@@ -255,9 +262,9 @@ impl Compactor {
             waste.filter(|(_, waste)| *waste >= self.rewrite_percent()).collect();
         has_waste.sort_by_key(|(_, waste)| std::cmp::Reverse(*waste));
         let mut inputs = has_waste.into_iter().map(|(index, _)| self.with_neighbors(&files, index));
-        // Do not rewrite a single file that is itself the result of a rewrite and has no unused
-        // records. The result would be the same. A small file always appears to have much unused
-        // space because of its headers.
+        // Do not rewrite a single file that is itself the result of a rewrite (its generation is above 0) and has no
+        // unused records. The result would be the same. Such a file can pass the filter above if it is small, because
+        // its headers count as unused space.
         inputs.find(|inputs| match &**inputs {
             [only] => only.unused_bytes() > 0 || only.name.generation == 0,
             _ => true,
@@ -308,6 +315,7 @@ impl Compactor {
         let (first, last) = (inputs[0].name.first, inputs[inputs.len() - 1].name.last);
         let state = self.shared.snapshot();
         let older = state.files().take_while(|file| file.name.last < first);
+        // Deletions can be removed up to the lowest revision to which all older files are free of unused records.
         let deletions_to = older.map(|file| file.cleaned_to()).fold(compacted_to, i64::min);
         let newest = inputs.iter().map(|input| input.name.generation).max().unwrap_or_default();
         let name = Name { first, last, generation: newest + 1 };
@@ -356,9 +364,9 @@ impl Compactor {
         segment.set_revision_bytes(footer.revision_bytes);
         segment.set_cleaned(rewrite.compacted_to, rewrite.kept_tombstones);
         self.publish(&segment, &rewrite.inputs, &rewrite.moves);
-        // Records that became unused during the copying must be counted as unused in the new file.
-        // Compute their size after `publish`, because nothing is added to the counters of the old
-        // files after it.
+        // Records that became unused after they were copied must be counted as unused in the new file. Their size is
+        // that of all unused records of the old files, minus those that the rewrite has already found to be unused.
+        // Compute it after `publish`, because from then on nothing is added to the counters of the old files.
         let unused =
             rewrite.inputs.iter().map(|input| input.unused_bytes() + input.kept_tombstone_bytes());
         segment.add_unused(
@@ -374,10 +382,11 @@ impl Compactor {
         Ok(Step::Done { before, after })
     }
 
-    /// Makes readers use the new file, by replacing the slots of all its segments.
+    /// Makes readers use the new file `segment`: replaces the [`Slot`] of each segment number that the file contains. A
+    /// slot maps a segment number to its file, and the original offsets of records to the current ones.
     fn publish(&self, segment: &Arc<Segment>, inputs: &[Arc<Segment>], moves: &[MovedOffsets]) {
         let range = segment.name.first..=segment.name.last;
-        // No other stage changes the slots of full segments.
+        // No other stage changes the slots of full segments, so they stay the same until `replace_slots`.
         let old: Vec<(u32, Slot)> =
             self.shared.snapshot().slots.range(range).map(|(n, slot)| (*n, slot.clone())).collect();
         let new: Vec<(u32, Slot)> = old
@@ -396,7 +405,8 @@ impl Compactor {
     }
 }
 
-/// Combines the moved offsets of two rewrites of the same records.
+/// Combines the moved offsets of two consecutive rewrites: maps each original offset to the offset after the second
+/// rewrite. Omits the records that the second rewrite has dropped.
 fn compose(first: &MovedOffsets, second: &MovedOffsets) -> MovedOffsets {
     let moves = first.from.iter().zip(&first.to);
     let (from, to) =
@@ -405,7 +415,7 @@ fn compose(first: &MovedOffsets, second: &MovedOffsets) -> MovedOffsets {
 }
 
 impl Rewrite {
-    /// Reads about `bytes` of the inputs.
+    /// Reads about `bytes` of the inputs, in whole frames, and copies their live records.
     fn copy(&mut self, liveness: &impl Liveness, bytes: u64) -> Attempt<()> {
         let mut remaining = bytes.max(1);
         while self.input < self.inputs.len() && remaining > 0 {
@@ -466,6 +476,7 @@ impl Rewrite {
         if self.frame.records() > 0 {
             let at = u32::try_from(self.written).expect("segments stay below 4 GiB");
             let start = (self.name.first, at);
+            // 0 is the number of bytes of the file that are known to be synced.
             let bytes = self.frame.finish(FrameKind::Copied, start, 0, self.position);
             self.file.write_at(&bytes, self.written).map_err(Failure::NewFile)?;
             self.written += bytes.len() as u64;

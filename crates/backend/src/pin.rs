@@ -1,7 +1,8 @@
 //! The [`Pin`], which keeps the store readable in its state at one moment, for images, exports and hashes.
 //!
-//! A pin keeps the files open, and the frames that were not yet in a file. Rewrites continue: the files that they
-//! replace are removed from the directory, but stay readable until the pin is dropped.
+//! A pin keeps the store's files open, and holds the frames that were only in memory (the overlay). The compactor
+//! continues to rewrite files: those that it replaces are removed from the directory, but stay readable until the pin
+//! is dropped.
 
 use crate::frame::FrameScan;
 use crate::segment::{HEAD_BYTES, Segment};
@@ -13,6 +14,7 @@ use std::sync::Arc;
 pub struct Pin {
     /// The files, each with the end of its frames at that moment.
     files: Vec<(Arc<Segment>, u64)>,
+    /// The frames that were not yet written to a file at that moment.
     overlay: Vec<Arc<UnwrittenFrame>>,
 }
 
@@ -25,8 +27,8 @@ impl Pin {
         Self { files, overlay: state.overlay.iter().cloned().collect() }
     }
 
-    /// Passes key and value of each revision to `take`, in ascending order, after checking its CRC. This includes
-    /// unused revisions that are not yet removed.
+    /// Passes the record of each revision to `take`, in ascending order, after checking its CRC: the encoded revision
+    /// as the key, and the encoded `KeyValue` as the value. This includes unused revisions that are not yet removed.
     ///
     /// # Errors
     /// Errors of `take`, [`crate::Error::Corrupt`], and disk errors.
@@ -37,8 +39,8 @@ impl Pin {
         self.scan(&mut PinScan::default(), u64::MAX, take).map(drop)
     }
 
-    /// Like [`Pin::for_each`], but only for the next frames, about `bytes` in total and at least one. Returns false at
-    /// the end.
+    /// Like [`Pin::for_each`], but continues at the position `scan`, and reads only about `bytes` bytes, at least one
+    /// frame. Returns false if the scan has reached the end, and true if the caller must call again.
     ///
     /// # Errors
     /// The same as [`Pin::for_each`]. The scan cannot be continued after an error.
@@ -83,6 +85,7 @@ impl Pin {
 /// Position of a scan in a pin. The default is the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PinScan {
+    /// Index of the current file in `Pin::files`.
     file: usize,
     /// Offset of the next frame in the file, or 0 for the first one.
     offset: u64,

@@ -1,8 +1,9 @@
 //! [`Store`], which appends records to segments. The apply stage owns it.
 //!
-//! The changes between two commits become a frame, with the raft index of the second commit. Only a very large commit has
-//! several frames. After a crash, a frame is either complete or absent. No function here accesses the disk: frames stay
-//! in the overlay, where readers see them, until the [`Flusher`](crate::Flusher) has written them.
+//! A commit turns the changes since the previous commit into a frame, which also contains the commit's raft index. Only
+//! a very large commit has several frames. After a crash, a frame is either complete or absent. No function here
+//! accesses the disk: frames stay in memory (the overlay), where readers see them, until the
+//! [`Flusher`](crate::Flusher) has written them.
 //!
 //! The location of a record is known when it is appended. A segment ends when it has reached
 //! [`Options::segment_bytes`](crate::Options::segment_bytes), or earlier if [`Store::end_segment`] finds that enough of
@@ -11,9 +12,9 @@
 //! checkpoint is longer ([`full_bytes`]).
 //!
 //! A commit has no maximum size, because a single request can delete all keys. If it is larger than
-//! [`Options::commit_part_bytes`](crate::Options::commit_part_bytes), it continues in the next segment. The frames before
-//! the last one are parts, with the raft position of the previous commit. If the last frame is missing at the next
-//! start, [`crate::open()`] removes the parts.
+//! [`Options::commit_part_bytes`](crate::Options::commit_part_bytes), it continues in the next segment. Its frames
+//! before the last one are called *parts*. They have the raft position of the previous commit, because only the last
+//! frame completes the commit. If the last frame is missing at the next start, [`crate::open()`] removes the parts.
 
 use crate::frame::{FrameBuilder, FrameKind, HEAD_BYTES, RaftPosition, location, usize_of};
 use crate::record::{self, Kind};
@@ -33,15 +34,16 @@ pub struct Store {
     segment_bytes: u32,
     /// [`Options::commit_part_bytes`](crate::Options::commit_part_bytes).
     commit_part_bytes: usize,
-    /// Size in bytes at which the current segment is full. After a start, this is `segment_bytes`.
+    /// Size in bytes at which the current segment is full: `segment_bytes`, or more after a large checkpoint. For the
+    /// segment that is continued after a restart, it is always `segment_bytes`.
     full_bytes: u32,
     /// Number of the current segment.
     segment: u32,
     /// Offset of the current frame in the segment, or 0 if the segment has no frames yet.
     offset: u32,
-    /// No further frames are appended to the segment.
+    /// True if the segment has ended before it was full, so that the next frame starts a new one.
     ended: bool,
-    /// The changes since the last commit.
+    /// The changes since the last commit, or since the last part of a very large commit.
     frame: FrameBuilder,
     /// The small buckets, including uncommitted changes.
     buckets: Buckets,
@@ -115,8 +117,8 @@ impl Store {
         &self.buckets
     }
 
-    /// Returns the value at `location` if it was put since the last commit. Returns `None` for committed records and for
-    /// those in earlier parts of a very large commit, which a [`Reader`](crate::Reader) returns.
+    /// Returns the value at `location` if it is in the unfinished frame. Returns `None` for committed records and for
+    /// those in earlier parts of a very large commit; the caller reads these with a [`Reader`](crate::Reader).
     #[must_use]
     pub fn uncommitted(&self, location: Location) -> Option<&[u8]> {
         if location.segment != self.segment {
@@ -139,11 +141,12 @@ impl Store {
         self.finish_frame(FrameKind::Commit);
     }
 
-    /// Ends the current segment if its unused records have at least `unused_min` bytes and are at least `percent` percent
-    /// of it. A rewrite can then remove them. Otherwise, they would take up space until the segment is full, because only
-    /// segments that have ended are rewritten. Returns true if the segment ends. The next commit then starts a new one.
+    /// Ends the current segment if its unused records have at least `unused_min` bytes and are at least `percent`
+    /// percent of it. A rewrite can then remove them. Otherwise, they would take up space until the segment is full,
+    /// because only segments that have ended are rewritten. Returns true if the segment ends. The next commit then
+    /// starts a new one.
     ///
-    /// Call this between a commit and the next change.
+    /// Call this between a commit and the next change. While there are uncommitted changes, the call has no effect.
     pub fn end_segment(&mut self, unused_min: u64, percent: u64) -> bool {
         let unused = self.shared.unused_in(self.segment);
         let is_enough =
@@ -170,8 +173,8 @@ impl Store {
         self.last_revision
     }
 
-    /// Prepares the frame for a record: if the record would make the frame too large, finishes the frame as a part of the
-    /// current commit. Starts a new segment if necessary.
+    /// Prepares the frame for a record: if the record would make the frame too large, finishes the frame as a part of
+    /// the current commit. Starts a new segment if necessary.
     fn begin_record(&mut self, key: &[u8], value: &[u8]) {
         let bytes = self.frame.len() + record::HEAD_BYTES + key.len() + value.len();
         if bytes > self.commit_part_bytes && self.frame.records() > 0 {
@@ -181,8 +184,8 @@ impl Store {
         self.begin_segment_if_needed();
     }
 
-    /// Starts a new segment if the current one is full or has ended. Does nothing if the frame already has records,
-    /// because a frame is in a single segment.
+    /// Starts a new segment with a checkpoint, if the current segment is full, has ended, or has no frames yet. Does
+    /// nothing if the frame already has records, because a frame is in a single segment.
     fn begin_segment_if_needed(&mut self) {
         let is_first_record = self.frame.len() == HEAD_BYTES;
         let has_space = self.offset > 0 && self.offset < self.full_bytes && !self.ended;
@@ -190,7 +193,7 @@ impl Store {
             return;
         }
         self.ended = false;
-        // If the current segment has no frames yet, it is the new one.
+        // A segment without frames (`offset` is 0) keeps its number, and only needs the checkpoint.
         if self.offset > 0 {
             self.segment += 1;
         }
@@ -219,6 +222,7 @@ impl Store {
         (self.segment, self.offset)
     }
 
+    /// Adds a finished frame with `records` records to the overlay, and advances `offset` past it.
     fn push(&mut self, kind: FrameKind, records: u32, bytes: Vec<u8>) {
         let (segment, offset) = (self.segment, self.offset);
         let len = u32::try_from(bytes.len()).expect("larger commits have several frames");
@@ -256,6 +260,7 @@ mod tests {
             store.opened.store.set(Bucket::Lease, &id.to_be_bytes(), &[7; 13]);
         }
         assert_eq!(store.put(100).segment, 0);
+        // The checkpoint of segment 1 contains the leases. Three times its size remains for frames of 100 bytes.
         let checkpoint_end = FIRST_FRAME + 3300;
         let commits = (3 * checkpoint_end).div_ceil(100);
         for number in 0..2 * commits {
@@ -276,7 +281,7 @@ mod tests {
     fn a_segment_ends_early_if_enough_of_it_is_unused() {
         let end = |unused: usize, unused_min, percent| {
             let mut store = TestStore::new(Options::default());
-            // The frames take 1000 bytes.
+            // The segment has 1000 bytes in total. The record of revision 1 has `unused` bytes and becomes unused.
             store.put(unused);
             store.frame(1000 - FIRST_FRAME - FRAME - unused);
             store.mark_unused(1);
@@ -308,7 +313,8 @@ mod tests {
 
     #[test]
     fn a_commit_continues_in_the_next_segment_when_its_part_is_full() {
-        // A frame head of 24 bytes, and two records of 100 bytes.
+        // A frame head of 24 bytes and two records of 100 bytes need 224 bytes. `second` is the expected segment of the
+        // second record.
         for (part_bytes, second) in [(224, 0), (223, 1)] {
             let _limit = STORE_COMMIT_PART_BYTES.set(part_bytes);
             let mut store = TestStore::new(Options::default());

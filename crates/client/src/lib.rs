@@ -15,8 +15,9 @@
 //! }
 //! ```
 //!
-//! Requests are values: methods set their options, `.await` sends them, and a [`Txn`] can contain them. Dropping a
-//! future cancels its call. Responses are the protocol's own messages, in [`pb`].
+//! A method such as `get` or `put` returns a request without sending it. The request's methods set its options, and
+//! `.await` sends it. A request can also become part of a [`Txn`]. Dropping a future cancels its call. Responses are
+//! the protocol's own messages, in [`pb`].
 //!
 //! # Other features
 //!
@@ -25,8 +26,8 @@
 //! changes. [`Client::range_stream`] reads a range that does not fit into memory, and [`Client::search`] finds keys by
 //! parts of their names. [`Kubernetes`] has the operations that the API server of Kubernetes needs.
 //!
-//! Three views of a store have the same methods as a [`Client`]: [`Namespace`] adds a prefix to all keys, [`Ordered`]
-//! never returns older data than an earlier response, and [`Leasing`] keeps the keys that it reads in memory.
+//! Three wrappers have the same methods for keys as a [`Client`]: [`Namespace`] adds a prefix to all keys, [`Ordered`]
+//! never returns older data than an earlier response, and [`Leasing`] caches the keys that it reads.
 //!
 //! # Failures
 //!
@@ -35,8 +36,8 @@
 //! true. A [`Watcher`] continues at another member without missing or repeating an event. Lease renewals continue there
 //! too.
 //!
-//! Layer F3 of ARCHITECTURE.md: this crate does not depend on the server. Start reading at `Caller::unary` in
-//! `call.rs`.
+//! For contributors: this crate does not depend on the server (layer F3 in ARCHITECTURE.md). Start reading at
+//! `Caller::unary` in `call.rs`.
 
 mod cache;
 mod call;

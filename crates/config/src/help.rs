@@ -26,7 +26,7 @@ replaces flags and variables. Durations are written like 100ms, 5s or 1h30m.
 Defaults are in brackets.
 ";
 
-/// The longest default that is shown. Longer ones are explained in the description of the flag.
+/// Maximum length in bytes of a default that the help shows. The description of the flag explains a longer one.
 const DEFAULT_MAX: usize = 40;
 
 /// Returns the text of `--help`.
@@ -50,7 +50,7 @@ pub fn help() -> String {
     text
 }
 
-/// Describes a flag with its default.
+/// Returns the description of a flag, followed by its default in brackets, and by a note if the flag has no effect.
 pub(super) fn line(flag: Flag) -> String {
     let row = flag.row();
     let default = match row.default {

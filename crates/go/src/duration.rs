@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Parses a duration such as `1m30s`, `1.5h` or `-10ms` (`time.ParseDuration`). Returns nanoseconds.
 ///
 /// # Errors
-/// [`ParseError`].
+/// [`ParseError`] with Go's message, if the text is malformed or the result does not fit into an `i64`.
 pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
     let error = |message| ParseError { message, is_out_of_range: false };
     let invalid = || error(format!("time: invalid duration {}", quote(text)));
@@ -51,6 +51,7 @@ pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
         rest = after;
         let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
         sum += i128::from(whole) * unit_nanos + fraction(part, unit_nanos);
+        // The sum has no sign yet. 2^63 is still valid if the duration is negative.
         if sum > 1 << 63 {
             return Err(invalid());
         }
@@ -58,12 +59,13 @@ pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
     i64::try_from(if is_negative { -sum } else { sum }).map_err(|_| invalid())
 }
 
+/// Splits `text` into its leading digits and the rest.
 fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// Returns the nanoseconds for the digits after the decimal point of a number, with Go's rounding.
-/// Digits that do not fit into 63 bits are ignored.
+/// Returns the nanoseconds for the digits after the decimal point of a number, with Go's rounding. `unit_nanos` is the
+/// length of the number's unit. Digits that do not fit into 63 bits are ignored.
 #[expect(clippy::cast_possible_truncation, reason = "the result is less than an hour")]
 fn fraction(digits: &str, unit_nanos: i128) -> i128 {
     let (mut number, mut scale) = (0_u64, 1.0);
@@ -141,7 +143,7 @@ mod tests {
         check("+.5s", 500_000_000);
         check("5.s", 5_000_000_000);
         check("0.3333333333333333333h", 1_200_000_000_000);
-        // The last digits do not fit into 63 bits.
+        // The last digits do not fit into 63 bits and are ignored. The remaining nines are rounded up to 1 s.
         check("0.99999999999999999999999s", 1_000_000_000);
         check("9223372036854775807ns", i64::MAX);
         check("-9223372036854775808ns", i64::MIN);

@@ -23,7 +23,7 @@ pub struct Txn<'a> {
 }
 
 impl Mvcc {
-    /// Starts a write transaction. Its changes are added to the open frame of `store`.
+    /// Starts a write transaction. Its changes become part of the next commit of `store`.
     pub fn begin<'a>(&'a mut self, store: &'a mut Store) -> Txn<'a> {
         Txn { begin: self.revision, mvcc: self, store, changes: Vec::new() }
     }
@@ -35,6 +35,8 @@ impl Txn<'_> {
     pub fn put(&mut self, key: Bytes, value: &[u8], lease: i64) -> i64 {
         let revision = self.next();
         let history = self.mvcc.index.get(&key);
+        // `live` includes the earlier changes of this transaction. `previous`, which watchers receive as `prev_kv`, is
+        // the state before the transaction.
         let live = history.and_then(|history| history.at(revision.main));
         let (create, version) =
             live.map_or((revision.main, 1), |item| (item.create(), item.version() + 1));
@@ -67,6 +69,7 @@ impl Txn<'_> {
     pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> i64 {
         let at = self.mvcc.revision;
         let mut deleted = Vec::new();
+        // 0 visits all keys of the range, regardless of when they have changed.
         let _ = self.mvcc.index.visit(KeyRange::new(key, range_end), 0, |key, history| {
             if history.at(at).is_some() {
                 let previous = history.at(self.begin).map(Item::location);
@@ -81,8 +84,10 @@ impl Txn<'_> {
         i64::try_from(count).expect("counts fit into 63 bits")
     }
 
+    /// Deletes a live key. `previous` is the location of its record before the transaction, if it existed then.
     fn delete(&mut self, key: Bytes, previous: Option<Location>) {
         let revision = self.next();
+        // The stored tombstone contains only the key. The record for watchers also has the revision of the deletion.
         let stored = KeyValue { key: &key, ..KeyValue::default() };
         let location = self.store.put(revision, true, &stored.encode());
         let sent = KeyValue { mod_revision: revision.main, ..stored };
@@ -92,7 +97,7 @@ impl Txn<'_> {
         self.changes.push(Change { key, revision, tombstone, record, version, lease, previous });
     }
 
-    /// Returns the revision of the next change.
+    /// Returns the revision of the next change, and advances the current revision to that of the transaction.
     fn next(&mut self) -> Revision {
         self.mvcc.revision = self.begin + 1;
         let sub = i64::try_from(self.changes.len()).expect("counts fit into 63 bits");
@@ -113,6 +118,7 @@ impl Read for Txn<'_> {
     }
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {
+        // The reader does not see records that are not committed yet, so these come from `store`.
         let mut records = vec![Bytes::new(); locations.len()];
         let (mut rest, mut positions) = (Vec::new(), Vec::new());
         for (position, location) in locations.iter().enumerate() {

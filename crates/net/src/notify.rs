@@ -7,12 +7,12 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Notifies the init system that this process is ready, if it requested a notification.
+/// Notifies systemd that this process is ready, if `NOTIFY_SOCKET` is set. A failure is only logged.
 pub fn notify_ready() {
     notify_ready_at(std::env::var_os("NOTIFY_SOCKET"));
 }
 
-/// Compat: like etcd, also logs success if there is no socket.
+/// Sends the notification to `socket`, and logs the result. Compat: like etcd, also logs success if there is no socket.
 fn notify_ready_at(socket: Option<OsString>) {
     tracing::info!("notifying init daemon");
     match notify(socket, b"READY=1") {

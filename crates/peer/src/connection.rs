@@ -1,4 +1,5 @@
-//! Connections to peers, and requests with a dedicated connection: streams and snapshots, which take long.
+//! Opens HTTP/1 connections to peers, and sends the requests that need a connection of their own because they take
+//! long: streams and snapshots.
 
 use crate::settings::Settings;
 use crate::url::PeerUrl;
@@ -12,7 +13,7 @@ use std::error::Error;
 use std::io::ErrorKind;
 use tokio::task::JoinHandle;
 
-/// The reason why there is no response.
+/// The reason why a request to a peer has no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
     /// The connection could not be established.
@@ -24,8 +25,8 @@ pub(crate) enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// Returns true if probably no process is listening: the connection was refused, or it was closed before any
-    /// response, as a proxy does.
+    /// Returns true if the peer's process is probably not running: the connection was refused, or it was closed before
+    /// any response. A proxy in front of a stopped peer closes connections in this way.
     pub(crate) fn is_refused(&self) -> bool {
         let closed = |error: &std::io::Error| {
             use ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
@@ -63,7 +64,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Connects to `url`.
+/// Connects to `url`. Returns the sender of requests, and the task that drives the connection.
 pub(crate) async fn dial<B>(
     settings: &Settings,
     url: &PeerUrl,
@@ -75,7 +76,7 @@ where
     let stream = settings.dialer.connect(url.address(), settings.dial_timeout).await?;
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let connection = tokio::spawn(boxed(async move {
-        // An error is also reported where the response or its body is read.
+        // The error can be ignored, because the code that reads the response or its body receives an error too.
         let _ = connection.await;
     }));
     Ok((sender, AbortOnDrop(connection)))

@@ -15,18 +15,19 @@ pub(crate) struct IdleConnections(Mutex<IdleOrder>);
 
 #[derive(Debug, Default)]
 struct IdleOrder {
-    /// Number of times that any connection has become idle.
+    /// Number of times that any connection has become idle. It is the next key of `idle`.
     count: u64,
-    /// The signal that closes each idle connection, in the order in which they became idle.
+    /// The signal that closes each idle connection. The lowest key belongs to the connection that became idle first.
     idle: BTreeMap<u64, Arc<Notify>>,
 }
 
-/// A connection, idle or not.
+/// The state of one connection, idle or busy. Dropping it removes the connection from [`IdleConnections`].
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
     all: Arc<IdleConnections>,
     close: Arc<Notify>,
-    /// The connection's last key in [`IdleOrder::idle`], which contains the key while the connection is idle.
+    /// The key that the connection received when it last became idle. [`IdleOrder::idle`] no longer contains this key
+    /// once the connection is busy or was selected for closing.
     key: AtomicU64,
 }
 
@@ -35,7 +36,7 @@ pub(crate) struct ConnectionState {
 pub(crate) struct BusyGuard(Arc<ConnectionState>);
 
 impl IdleConnections {
-    /// Closes the connection that has been idle for the longest time. Returns false if none is idle.
+    /// Signals the connection that has been idle for the longest time to close. Returns false if none is idle.
     pub(crate) fn close_oldest(&self) -> bool {
         let oldest = lock(&self.0).idle.pop_first();
         oldest.is_some_and(|(_, close)| {
@@ -102,7 +103,7 @@ mod tests {
         let closed = || -> Vec<bool> {
             connections.iter().map(|its| its.wait_for_close().now_or_never().is_some()).collect()
         };
-        // The first connection was idle, then busy, and is idle again after the others.
+        // The first connection is the oldest, but is skipped while it is busy. Afterwards, it counts as the newest.
         let busy = connections[0].start_request();
         assert!(all.close_oldest());
         assert_eq!(closed(), [false, true, false]);
@@ -111,6 +112,7 @@ mod tests {
         assert_eq!(closed(), [false, false, true]);
         let _busy = connections[0].start_request();
         assert!(!all.close_oldest());
+        // A connection that has ended is no longer a candidate.
         drop(ConnectionState::new(&all));
         assert!(!all.close_oldest());
     }

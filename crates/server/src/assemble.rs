@@ -1,7 +1,8 @@
 //! Creates a member's stages, and the channels between them.
 //!
-//! [`crate::Server`] runs each stage on its own thread; [`crate::simulated`] runs all of them on one. The stages are the
-//! same, and do not depend on how they are run.
+//! A stage is a struct that does one step of a member's work, such as writing the log or applying entries. It has no
+//! thread of its own, so the same stages work in both modes: [`crate::Server`] runs them on several threads, and
+//! [`crate::simulated`] runs all of them on one.
 
 use crate::Config;
 use crate::boot::bootstrap::Booted;
@@ -36,20 +37,24 @@ use tokio::sync::watch;
 pub(crate) struct Parts<P: Peers> {
     pub shared: Arc<Shared>,
     pub peers: P,
+    /// The handle that opens watch streams.
     pub watches: Watches,
+    /// The stage that distributes events to watchers.
     pub hub: HubStage,
+    /// The driver, which runs the raft node.
     pub driver_loop: DriverLoop<DriverOutputHandler<P>>,
+    /// The driver's ends of the channels.
     pub ports: DriverPorts,
     pub stages: Stages<LogStage, ApplyStage<ApplyEventHandler<P>>>,
-    /// `None` once the code that runs the stages has taken it.
+    /// The stage that writes the store's files; `None` once the code that runs the stages has taken it.
     pub store: Option<StoreStage>,
     pub snapshot_writer: SnapshotWriter,
     pub receivers: StageReceivers,
     pub task_ports: TaskPorts,
 }
 
-/// Creates a member from the content of its data directory. `unix_millis` is the time of its start. `connect` creates
-/// the connections to the other members.
+/// Creates a member from `booted`, the content of its data directory. `unix_millis` is the time of its start, from
+/// which request ids are derived. `connect` creates the connections to the other members.
 pub(crate) fn assemble<P: Peers>(
     config: Config,
     booted: Booted,
@@ -123,8 +128,8 @@ fn shared_state(
 ) -> Shared {
     let (id, machine) = (booted.id, &booted.restored.machine);
     let mvcc = machine.mvcc();
-    // The apply stage continues a compaction that a crash interrupted, and publishes its revision
-    // when it is complete.
+    // -1 means that no compaction is known to be complete. The apply stage continues a compaction that a stop or a
+    // crash has interrupted, and publishes its revision when it is complete.
     let compacted = if mvcc.is_compacting() { -1 } else { mvcc.compact_revision() };
     metrics.stages.set_threshold(config.warning_request);
     let mut expiry = Expiry::new(lease::Options { checkpoints: config.lease_checkpoints });
@@ -168,8 +173,8 @@ fn shared_state(
     }
 }
 
-/// Adds the members that the applied entries contain, and `remotes`: members that a new member must reach before it has
-/// received the entries that add them.
+/// Adds peers for the other members that are known from the applied entries, and for `remotes`: members that a new
+/// member must reach before it has received the entries that add them.
 fn add_members(peers: &impl Peers, shared: &Shared, remotes: &[Member]) {
     for member in shared.cluster().members().filter(|member| member.id != shared.id) {
         peers.add(member.id, &member.peer_urls);

@@ -18,30 +18,31 @@ pub enum AutoCompaction {
     Revision(i64),
 }
 
-/// Maximum time between two periodic compactions.
+/// Maximum interval of periodic compactions, also if the period is longer.
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Number of times in a period that the current revision is recorded.
+/// Number of times that the current revision is recorded in a period, or in an hour if the period is longer.
 const RECORDS_PER_PERIOD: u32 = 10;
 
 /// Minimum time between two records. The configured period can be 0.
 const RECORD_PERIOD_MIN: Duration = Duration::from_millis(1);
 
-/// Time between two checks of the number of revisions.
+/// Time between two checks with [`AutoCompaction::Revision`].
 const REVISION_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// Selects the revisions to compact.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     keep: AutoCompaction,
-    /// The recorded revisions, the oldest first. Once a period has passed, the first one was current a period ago.
+    /// The recorded revisions, the oldest first; empty with [`AutoCompaction::Revision`]. Once a period has passed, the
+    /// first one was current about a period ago.
     revisions: VecDeque<i64>,
     wake_at: Duration,
-    /// The last compacted revision.
+    /// The last revision that this member has compacted automatically, or 0.
     last_compacted: i64,
-    /// The time of the last compaction, or of the start.
+    /// The time of the last successful compaction, or of the start.
     last_at: Duration,
-    /// Whether the first period has passed.
+    /// Whether this member has attempted a compaction. Until then, it waits for a whole period.
     first_period_passed: bool,
 }
 
@@ -74,8 +75,8 @@ impl Compactor {
         }
     }
 
-    /// Returns the revision to compact now, if any. The caller then reports the result with [`Compactor::compacted`],
-    /// before it calls this function again.
+    /// Returns the revision to compact now, if any. `revision` is the current revision. If a revision is returned, the
+    /// caller must report the result with [`Compactor::compacted`] before it calls this function again.
     pub(crate) fn step(&mut self, now: Duration, revision: i64, is_leader: bool) -> Option<i64> {
         if now < self.wake_at {
             return None;
@@ -118,6 +119,7 @@ impl Compactor {
         self.record(now, revision);
     }
 
+    /// Records the current revision, drops a record that is no longer needed, and schedules the next step.
     fn record(&mut self, now: Duration, revision: i64) {
         if let AutoCompaction::Periodic(period) = self.keep {
             self.revisions.push_back(revision);
@@ -136,8 +138,8 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// Runs a compactor for some minutes, in each of which the revision increases by one. Returns the minute and the
-    /// revision of each compaction.
+    /// Runs a compactor for `minutes` minutes. Minutes are counted from 1, and the current revision equals the minute.
+    /// Returns the minute and the compacted revision of each compaction.
     fn run(keep: AutoCompaction, minutes: u32, is_leader: impl Fn(i64) -> bool) -> Vec<(i64, i64)> {
         let minute = |now: Duration| i64::try_from(now.as_secs() / 60).expect("a short test") + 1;
         let mut compactor = Compactor::new(keep, Duration::ZERO, 1);
@@ -163,6 +165,8 @@ mod tests {
     #[test]
     fn a_period_above_an_hour() {
         let done = run(AutoCompaction::Periodic(120 * MINUTE), 250, |_| true);
+        // The first compaction waits for the whole period, and later ones for an hour. The revision is recorded every 6
+        // minutes, so up to 6 minutes more than the period are kept.
         assert_eq!(done, [(121, 1), (181, 55), (241, 115)]);
     }
 
@@ -185,6 +189,7 @@ mod tests {
         compactor.compacted(None, MINUTE * 10, 6);
         assert_eq!(compactor.step(MINUTE * 11, 7, true), Some(1));
         compactor.compacted(None, MINUTE * 11, 7);
+        // Revision 1 has been dropped from the records by now, so the next attempt uses a later one.
         assert_eq!(compactor.step(MINUTE * 12, 8, true), Some(5));
     }
 

@@ -1,11 +1,12 @@
-//! The keys of revoked leases, and the users who created these leases, for an audit log. The results of requests
-//! contain neither these keys nor these users.
+//! Records which keys the revocation of a lease deletes, and which user has created the lease. The audit log needs
+//! both, and the response to a revocation contains neither.
 //!
-//! Only members with [`crate::Config::audit_leases`] record them, in memory. After a restart, the creators of older
-//! leases are unknown. The stored leases do not contain the user, because members of etcd would drop the field, and the
-//! files of the members would differ.
+//! Only members with [`crate::Config::audit_leases`] keep these records, in memory. After a restart, the creators of
+//! older leases are unknown. The stored leases do not contain the user, because members of etcd would drop the field,
+//! and the files of the members would differ.
 //!
-//! Invariant: the keys of a revocation are those that the same entry deletes.
+//! Invariant: the recorded keys are exactly those that the revocation deletes, because the apply stage records them
+//! immediately before it applies the entry.
 
 use crate::{Error, RequestResult};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
@@ -33,26 +34,28 @@ pub struct ExpiredLease {
 /// A callback for expired leases.
 type Observer = Box<dyn Fn(ExpiredLease) + Send + Sync>;
 
-/// The records of a member.
+/// The creators of leases, and the revocations for whose result this member waits.
 #[derive(Default)]
 pub(crate) struct LeaseAudit {
     state: Mutex<State>,
-    /// The number of revocations that wait to be applied. While it is 0, the apply stage does not lock `state`.
+    /// The sum of `requests` of all records. While it is 0, `before_entry` neither decodes the entry nor locks `state`.
     pending: AtomicUsize,
     observer: OnceLock<Observer>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The creators of the leases that were granted since the start.
+    /// The creators of the leases that were granted since the start, by lease id.
     creators: BTreeMap<i64, Arc<str>>,
+    /// The leases that are being revoked, by lease id.
     revocations: BTreeMap<i64, RevocationRecord>,
 }
 
 /// The record of a lease that is being revoked.
 #[derive(Debug, Default)]
 struct RevocationRecord {
-    /// The number of requests that revoke the lease. At most one of them succeeds.
+    /// The number of this member's requests to revoke the lease that still need the record. At most one of them
+    /// succeeds.
     requests: usize,
     keys: Vec<Bytes>,
     creator: Option<Arc<str>>,
@@ -75,10 +78,11 @@ impl RevocationRecord {
 pub(crate) struct ExpiryRequest {
     /// The id of the request.
     pub id: u64,
+    /// Whether authentication was enabled when the request ended. If not, an unknown creator is reported as empty.
     pub is_auth_enabled: bool,
 }
 
-/// Keeps the record of a lease, from before its revocation is proposed until the result is known.
+/// A guard that keeps the record of a lease, from before its revocation is proposed until the result is known.
 pub struct Revocation {
     audit: Arc<LeaseAudit>,
     id: i64,
@@ -91,13 +95,14 @@ impl std::fmt::Debug for Revocation {
 }
 
 impl Revocation {
-    /// Returns the keys that the revocation has deleted. Must be called only if it was successful.
+    /// Takes the keys that the revocation has deleted; a second call returns no keys. Must be called only if the
+    /// revocation was successful.
     #[must_use]
     pub fn keys(&self) -> Vec<Bytes> {
         self.take().0
     }
 
-    /// Returns the keys and the creator.
+    /// Takes the keys and the creator out of the record.
     fn take(&self) -> KeysAndCreator {
         let mut state = self.audit.lock();
         let record = state.revocations.get_mut(&self.id);
@@ -141,8 +146,8 @@ impl LeaseAudit {
         self.observer.get().map(|_| self.record(id))
     }
 
-    /// Reports an expired lease if its revocation was successful. If the revocation has timed out, the lease is reported
-    /// when it is applied.
+    /// Handles the result of the request that revokes an expired lease: reports the lease to the observer if the
+    /// request was successful. A request that has timed out can still be applied, and the lease is reported then.
     pub(crate) fn completed(
         &self,
         revocation: &Revocation,
@@ -156,6 +161,7 @@ impl LeaseAudit {
         }
     }
 
+    /// Keeps the record for a request that has timed out, unless the lease has been revoked already.
     fn timed_out(&self, revocation: &Revocation, request: ExpiryRequest) {
         let mut state = self.lock();
         let record = state.revocations.entry(revocation.id).or_default();
@@ -189,8 +195,8 @@ impl LeaseAudit {
         }
     }
 
-    /// Records the keys of a lease if the next entry, `data`, revokes it, and a client or this member waits for the
-    /// revocation.
+    /// Records the keys and the creator of a lease, if `data` revokes the lease and a request of this member waits for
+    /// that. `data` is the entry that is applied next.
     pub(crate) fn before_entry(&self, data: &[u8], lessor: &Lessor) {
         if self.pending.load(Ordering::Acquire) == 0 {
             return;
@@ -205,7 +211,7 @@ impl LeaseAudit {
         }
     }
 
-    /// Records the creator of a new lease, and removes that of a revoked one.
+    /// Records the creator of a new lease, or handles a revoked lease, after the entry `data` was applied.
     pub(crate) fn after_entry(&self, data: &[u8], applied: &AppliedRequest) {
         if applied.reply.is_err() || !matches!(applied.op, Op::LeaseGrant | Op::LeaseRevoke) {
             return;
@@ -220,7 +226,8 @@ impl LeaseAudit {
         }
     }
 
-    /// Reports a revoked lease if the request that revoked it had timed out on this member.
+    /// Removes the creator of the revoked lease `id`, and records which request has revoked it. Reports the lease if
+    /// that is a request of this member that had timed out.
     fn revoked(&self, id: i64, applied: &AppliedRequest) {
         let revision = applied.reply.as_ref().map_or(0, revision);
         let mut state = self.lock();
@@ -272,7 +279,7 @@ struct LeaseEntry {
     lease_revoke: Option<LeaseRevokeRequest>,
 }
 
-/// The user of an entry. Old names can contain bytes that are not UTF-8.
+/// The user of an entry. The name is decoded as bytes, because old names need not be valid UTF-8.
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(bytes = "vec", tag = "2")]
@@ -287,7 +294,7 @@ fn revision(reply: &Reply) -> i64 {
     }
 }
 
-/// Decodes an entry. The apply stage reports invalid ones.
+/// Decodes an entry. An invalid entry is treated as empty here, because the apply stage reports it.
 fn decode(data: &[u8]) -> LeaseEntry {
     LeaseEntry::decode(data).unwrap_or_default()
 }
@@ -362,14 +369,15 @@ mod tests {
             let request = shared.submit_as_leader(revoke_request(id), Box::new(drop));
             (revocation, ExpiryRequest { id: request, is_auth_enabled: true })
         };
-        // The timeout is before the request is applied, or after it.
+        // The request for lease 7 times out before it is applied. The one for lease 8 times out afterwards.
         let (early, late) = (revoke(7), revoke(8));
         shared.lease_audit.completed(&early.0, early.1, &timeout);
         drop(early);
         single.settle();
         shared.lease_audit.completed(&late.0, late.1, &timeout);
         drop(late);
-        // A client revokes the lease, and the request that has timed out never enters the log.
+        // A client revokes leases 9 and 10, after and before the timeout of this member's request, which never enters
+        // the log. Neither lease is reported as expired.
         let revocation = shared.lease_audit.expiring(9).expect("there is an observer");
         let lost = ExpiryRequest { id: 1, is_auth_enabled: true };
         shared.lease_audit.completed(&revocation, lost, &timeout);
@@ -415,7 +423,7 @@ mod tests {
             let header = Some(RequestHeader { id: request, ..<_>::default() });
             apply::encode_request(&InternalRaftRequest { header, ..revoke_request(id) })
         };
-        // Both members apply the same entries.
+        // Both members apply the same entries. The number of each entry is added to the current term.
         let mut apply = |entries: Vec<(u64, Bytes)>| {
             for single in &mut members {
                 let entries = (single.member.applied() + 1..).zip(entries.clone());
@@ -428,12 +436,14 @@ mod tests {
                 single.apply(entries.collect()).expect("the entries are valid");
             }
         };
-        // The revocation of lease 7 is applied after its timeout. Those of leases 8 and 9 are lost.
+        // The revocation of lease 7 is applied after its timeout, and then an empty entry starts a new term. The
+        // revocations of leases 8 and 9 are lost.
         fail(&previous, 7, 1, api::Error::Timeout);
         fail(&previous, 8, 2, api::Error::Timeout);
         apply(vec![(0, revoke(7, 1)), (1, Bytes::new())]);
         fail(&previous, 9, 3, api::Error::TimeoutDueToLeaderFail);
-        // Clients can renew the leases forever, so the previous leader must not keep records of them.
+        // Leases 8 and 9 may never be revoked, because clients can keep renewing them. So the previous leader must have
+        // dropped its records, which would otherwise stay in memory.
         assert!(previous.lock().revocations.is_empty());
         fail(&next, 8, 4, api::Error::Timeout);
         fail(&next, 9, 5, api::Error::Timeout);

@@ -1,5 +1,5 @@
-//! The types with which threads pass work to each other. Unit tests replace them, to run the same code with many interleavings
-//! of its threads (`tests/schedules`).
+//! The types with which threads pass work to each other. Unit tests replace them with those of the crate `schedules`
+//! (`tests/schedules` in the workspace), to run the same code with many interleavings of its threads.
 
 #[cfg(not(test))]
 pub(crate) use crossbeam_channel::{Receiver, Sender, bounded, unbounded};

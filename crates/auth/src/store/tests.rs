@@ -1,4 +1,4 @@
-//! Tests of the permission checks, and of the tests themselves with missing checks.
+//! Tests of the permission checks. The last test verifies that these tests notice each planted bug (`planted.rs`).
 
 use super::{AuthInfo, AuthStore, ROOT};
 use crate::planted::{Bug, plant};
@@ -19,6 +19,7 @@ fn store() -> Store {
     opened.expect("an empty disk").store
 }
 
+/// Adds a user without a password, and grants `role` to the user.
 fn add(auth: &mut AuthStore, store: &mut Store, name: &str, role: &str) {
     let options = Some(UserAddOptions { no_password: true });
     let add = AuthUserAddRequest { name: name.to_owned(), options, ..Default::default() };
@@ -27,6 +28,7 @@ fn add(auth: &mut AuthStore, store: &mut Store, name: &str, role: &str) {
     auth.user_grant_role(store, &AuthUserGrantRoleRequest { user, role }).unwrap();
 }
 
+/// Grants a permission to the role `guests`.
 fn permit(
     auth: &mut AuthStore,
     store: &mut Store,
@@ -40,8 +42,9 @@ fn permit(
     auth.role_grant_permission(store, &AuthRoleGrantPermissionRequest { name, perm }).unwrap();
 }
 
-/// Returns all wrong results. The guest may read `[b, f)`, in two permissions, the key `h`, and all keys from `s` on,
-/// and may write `w`. A permission to read `0` was revoked.
+/// Runs permission checks, and returns a description of each wrong result. The user `guest` may read `[b, f)`, through
+/// two adjacent permissions, the key `h`, and all keys from `s` on, and may write `w`. A permission to read the key `0`
+/// was granted and then revoked.
 fn unexpected_results() -> Vec<String> {
     let (mut auth, mut store) = (AuthStore::default(), store());
     auth.role_add(&mut store, &AuthRoleAddRequest { name: "guests".to_owned() }).unwrap();

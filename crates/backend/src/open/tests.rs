@@ -1,4 +1,7 @@
-//! Tests of the size of segments, and of starts with a full disk.
+//! Tests of the size of segments, and of opening a store after damage, after a crash, or on a full disk.
+//!
+//! `store.frame(n)` commits one put, in a frame of `n` bytes. `FIRST_FRAME` is the offset of the first commit in a
+//! segment. Before `open` cuts off a torn frame, it saves a copy in a `.broken` file.
 
 use super::*;
 use crate::options::STORE_SEGMENT_BYTES;
@@ -18,6 +21,8 @@ fn a_commit_that_fills_the_segment_starts_the_next_one() {
     }
 }
 
+/// On a file system that does not support locks, the error is a disk error. It must not claim that another process uses
+/// the store.
 #[test]
 fn a_store_without_locks_is_not_reported_as_locked() {
     let fs = MemFs::new();
@@ -34,6 +39,7 @@ fn a_store_continues_after_an_unreadable_last_segment() {
     store.flush();
     let path = store.opened.flusher.tail().unwrap().path();
     drop(store.opened);
+    // Truncate the last segment within its first frame, the checkpoint.
     store.fs.open(&path, OpenMode::Write).unwrap().set_len(FIRST_FRAME as u64 - 1).unwrap();
     // The segment before the unreadable one is full, so the next commit starts a new segment with
     // the same name.
@@ -63,6 +69,7 @@ fn a_damaged_footer_is_logged_and_not_needed() {
     store.flush();
     drop(store.opened);
     let path = Name::new(0).path(Path::new("/store"));
+    // The footer of segment 0 is at `start..end`. Without it, the revisions are read from the frames.
     let (start, end) = (FIRST_FRAME + 600, store.fs.read(&path).unwrap().len());
     for (at, damage) in [(end - 1, &b"x"[..]), (start, b"x"), (start, &[0; 64])] {
         let fs = Arc::new(store.fs.duplicate());
@@ -92,8 +99,8 @@ fn zeros_after_the_last_frame_are_removed_without_a_copy() {
     assert_eq!(store.fs.read_dir(Path::new("/store")).unwrap().len(), 2, "a segment and the lock");
 }
 
-/// Returns the disk of a store with a complete commit and half of another one, as after a power
-/// failure, and the path of its last segment.
+/// Returns the disk of a store with one complete commit and a part of a second one, as after a power failure, and the
+/// path of its last segment. The file has 300 bytes.
 fn torn() -> (MemFs, PathBuf) {
     let mut store = TestStore::new(Options::default());
     store.frame(100);
@@ -106,6 +113,8 @@ fn torn() -> (MemFs, PathBuf) {
     (store.fs.duplicate(), path)
 }
 
+/// If the disk is too full for the `.broken` copy of a torn frame, `open` cuts the frame off without a complete copy.
+/// After any other error, `open` fails and leaves the segment unchanged.
 #[test]
 fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
     let (image, path) = torn();
@@ -115,7 +124,7 @@ fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
         let opened = open(Arc::new(fs.clone()), Path::new("/store"), Options::default());
         (opened.map(|opened| opened.store.consistent_index()), fs)
     };
-    // These operations create, write, extend and sync the copy, and sync its directory.
+    // The first five operations on the disk create, write, extend and sync the copy, and sync its directory.
     for nth in 1..=5 {
         let (index, fs) = start(nth, ErrorKind::StorageFull);
         assert_eq!(index.unwrap(), 1, "{nth}");
@@ -153,6 +162,7 @@ fn delete_all(store: &mut TestStore) -> Vec<crate::Location> {
     locations
 }
 
+/// Options with which the commit of `delete_all` is divided into four frames, in segments 0 to 3.
 const SMALL_PARTS: Options =
     Options { segment_bytes: 10_000, commit_part_bytes: 500, rewrite_percent: 50 };
 
@@ -179,6 +189,7 @@ fn a_very_large_deletion_continues_in_the_next_segments() {
     assert_eq!(store.opened.restored.count(), 42);
 }
 
+/// `open` removes the earlier parts of a commit whose last frame is missing, so that the entry can be applied again.
 #[test]
 fn a_very_large_deletion_is_repeated_if_its_last_part_is_missing() {
     let mut store = TestStore::new(SMALL_PARTS);
@@ -190,6 +201,8 @@ fn a_very_large_deletion_is_repeated_if_its_last_part_is_missing() {
     drop(store.opened);
     let last = Name::new(3).path(Path::new("/store"));
     let len = store.fs.open(&last, OpenMode::Read).unwrap().len().unwrap();
+    // `kept` is the remaining length of the last segment: no file, its head, its head and checkpoint, or all but a
+    // byte.
     for kept in [None, Some(HEAD_BYTES as u64), Some(FIRST_FRAME as u64), Some(len - 1)] {
         let fs = store.fs.duplicate();
         match kept {
@@ -200,7 +213,7 @@ fn a_very_large_deletion_is_repeated_if_its_last_part_is_missing() {
         assert_eq!(store.opened.store.consistent_index(), 1, "{kept:?}");
         assert_eq!(*store.opened.store.buckets(), before, "{kept:?}");
         assert_eq!(store.opened.restored.count(), 1, "{kept:?}");
-        // Only the segment with the incomplete frame is kept.
+        // There is a `.broken` copy only if the last segment has an incomplete frame.
         let names = store.fs.read_dir(Path::new("/store")).unwrap();
         let copies = names.iter().filter(|name| name.contains(".broken")).count();
         assert_eq!(copies, usize::from(kept == Some(len - 1)), "{kept:?}: {names:?}");

@@ -1,4 +1,4 @@
-//! Files in YAML and JSON, and their errors in Go's words.
+//! Tests of configuration files in YAML and JSON. The expected errors have the texts of etcd's Go decoders.
 
 use super::*;
 use crate::table::Flag;
@@ -26,15 +26,18 @@ fn yaml_and_json() {
     assert!(!raw.has(Flag::MaxWals), "nothing is the default");
     let raw = read("{\"Name\": \"j\", \"max-wals\": 1e1, \"socket-options\": {}}");
     assert_eq!((raw.get(Flag::Name), raw.get(Flag::MaxWals)), ("j", "10"));
+    // The last of two equal keys takes precedence, and only the first document is used.
     assert_eq!(read("name: a\nname: b\n---\nname: c\n").get(Flag::Name), "b");
     assert_eq!(read("<<: {name: q, data-dir: d}\ndata-dir: e\n").get(Flag::DataDir), "e");
     assert_eq!(read("").get(Flag::Name), "default");
     let raw = read("name: !!str 1\nlog-outputs: !!seq [~, a]\n");
     assert_eq!((raw.get(Flag::Name), raw.get(Flag::LogOutputs)), ("1", ",a"));
-    // Tags of other programs have no effect.
+    // An unknown YAML tag, such as `!own`, is ignored.
     assert_eq!(read("log-outputs: !own [a, b]\n").get(Flag::LogOutputs), "a,b");
 }
 
+/// The YAML key `<<` merges other maps into a map. Merged keys replace the keys before `<<`, and the keys after it
+/// replace merged ones. In a list of maps, the first map takes precedence.
 #[test]
 fn merged_maps_have_the_precedence_of_gos_decoder() {
     let names = |text: &str| {
@@ -65,6 +68,7 @@ fn merged_maps_have_the_precedence_of_gos_decoder() {
     }
 }
 
+/// A key that is a number, a boolean (`yes`) or null (`~`) is converted to text. The notes about unknown keys show it.
 #[test]
 fn keys_have_the_text_of_their_value() {
     let raw = read("1: a\nyes: a\n~: a\nx: a\n");
@@ -140,6 +144,7 @@ fn invalid_files_are_rejected() {
     assert!(spaces.ends_with("line 1 has a no-break space after the colon"), "{spaces}");
     check("? [a]\n: b\n", "error converting YAML to JSON: yaml: invalid map key");
     check("name: &a [*a]", "error converting YAML to JSON: yaml: no value");
+    // Six levels of nine aliases each would expand to 9^6 values.
     let levels = (1..7)
         .map(|level| format!("a{level}: &a{level} [{}]\n", format!("*a{},", level - 1).repeat(9)));
     let expanding = "a0: &a0 x\n".to_owned() + &levels.collect::<String>();
@@ -149,6 +154,7 @@ fn invalid_files_are_rejected() {
         check(&format!("max-wals: {value}"), &want);
     }
     check("listen-peer-urls: foo", "unexpected error setting up listen-peer-urls: URL scheme");
+    // Compat: etcd's error names the wrong key.
     check("advertise-client-urls: x", "unexpected error setting up advertise-peer-urls: URL");
     check("feature-gates: Foo=true", "unrecognized feature gate: Foo");
     check("peer-transport-security:", "invalid peer-transport-security");
@@ -197,6 +203,8 @@ fn byte_order_marks_select_the_encoding() {
     assert!(wrong.contains("c.yml: line 2: byte 0xfc is not valid UTF-8"), "{wrong}");
 }
 
+/// The notes for the log report a misspelled key, a duration that is implausibly short as nanoseconds, and typographic
+/// quotes, which are removed.
 #[test]
 fn probable_mistakes_are_noted() {
     let raw = read("data_dir: d\ngrpc-keepalive-interval: 5\nwal-dir: \u{201c}/w\u{201d}\n");

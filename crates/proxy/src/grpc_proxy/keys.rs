@@ -2,8 +2,8 @@
 //! flags select: `--namespace` adds a prefix to the keys, `--experimental-leasing-prefix` caches them, and
 //! `--experimental-serializable-ordering` repeats a read whose revision is lower than that of an earlier response.
 //!
-//! Compat: as in etcd, the leasing view is below the namespace view, so the keys that record which proxy caches a key
-//! are in the namespace.
+//! Compat: as in etcd, the namespace also applies to the keys with which the leasing view records that this proxy
+//! caches a key.
 
 use super::messages::{self, Messages};
 use api::schema::Method;
@@ -18,14 +18,15 @@ use std::future::poll_fn;
 /// The views through which clients access keys.
 #[derive(Debug)]
 pub(super) struct KeyViews {
+    /// A client with a time limit, which the shared watches and the leasing view use.
     pub(super) client: Client,
     /// Executes the calls of clients. It has no time limit: a call ends when its client stops waiting.
     pub(super) call_client: Client,
     /// The prefix that is added to each key.
     pub(super) namespace: String,
-    /// Ensures that serializable reads never return older data than earlier responses.
+    /// Ensures that serializable reads never return older data than earlier responses. Unused if `leasing` is set.
     pub(super) ordered: Option<Ordered<Client>>,
-    /// Caches keys that clients read often.
+    /// Caches the keys that clients read (`--experimental-leasing-prefix`).
     pub(super) leasing: Option<Leasing>,
 }
 
@@ -35,7 +36,7 @@ pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 impl KeyViews {
-    /// Returns true if a view concerns the call, so that [`respond`](KeyViews::respond) must execute it.
+    /// Returns true if a view applies to the call, so that [`respond`](KeyViews::respond) must decode and execute it.
     pub(super) fn must_parse(&self, path: &str) -> bool {
         let has_views = self.is_exclusive() || self.ordered.is_some();
         let key_methods = ["Range", "RangeStream", "Put", "DeleteRange", "Txn"];
@@ -45,8 +46,8 @@ impl KeyViews {
             || (is_time_to_live && !self.namespace.is_empty())
     }
 
-    /// Returns true if clients may access the members' keys only through these views, because they are restricted to a
-    /// namespace, or because the proxy must see all changes.
+    /// Returns true if clients may access the members' keys only through these views: because they are restricted to a
+    /// namespace, or because the proxy caches keys and must see all changes.
     pub(super) fn is_exclusive(&self) -> bool {
         !self.namespace.is_empty() || self.leasing.is_some()
     }
@@ -106,7 +107,8 @@ impl KeyViews {
         }
     }
 
-    /// Returns the remaining time of a lease, with those of its keys that are in the namespace.
+    /// Returns the remaining time of a lease. Of the lease's keys, the response has only those in the namespace,
+    /// without its prefix.
     async fn time_to_live(
         &self,
         client: &Client,
@@ -122,8 +124,8 @@ impl KeyViews {
     }
 }
 
-/// Services whose calls concern the cluster and not its keys. Compat: a snapshot contains all keys,
-/// regardless of the proxy's namespace.
+/// Services that the proxy forwards even if it restricts the access to keys. Compat: this includes the snapshot call of
+/// Maintenance, which returns all keys, regardless of the proxy's namespace.
 const CLUSTER_SERVICES: [&str; 5] = [
     "etcdserverpb.Auth/",
     "etcdserverpb.Cluster/",
@@ -132,8 +134,9 @@ const CLUSTER_SERVICES: [&str; 5] = [
     "grpc.health.v1.Health/",
 ];
 
-/// Returns true for a method that does not access keys. Returns false for unknown paths, because a member
-/// may serve keys there, as its JSON gateway does.
+/// Returns true for a method that concerns the whole cluster, and is forwarded regardless of the views: `Compact`, and
+/// the methods of `CLUSTER_SERVICES`. Returns false for unknown paths, because a member may serve keys there, as its
+/// JSON gateway does.
 pub(super) fn is_of_cluster(path: &str) -> bool {
     let method = path.strip_prefix('/').and_then(Method::by_name);
     method.is_some_and(|Method { name, .. }| {
@@ -142,6 +145,8 @@ pub(super) fn is_of_cluster(path: &str) -> bool {
     })
 }
 
+/// Executes a call of the service KV on `store`, and returns the encoded response. `RangeStream` responds with the
+/// whole range in a single message.
 async fn call_store<K: Kv>(
     store: &K,
     path: &str,
@@ -166,6 +171,7 @@ mod tests {
     use super::*;
     use api::schema::METHODS;
 
+    /// Fails if a new method is added without a decision on how a proxy with a namespace treats it.
     #[test]
     fn a_namespace_applies_to_all_methods_with_keys() {
         let client = Client::connect(["127.0.0.1:1"]).expect("an address");

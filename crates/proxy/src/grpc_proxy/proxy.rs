@@ -23,14 +23,16 @@ pub(super) enum Port {
 pub(super) struct Proxy {
     pub(super) members: Members,
     pub(super) keys: KeyViews,
+    /// The addresses of the cluster's proxies, which clients receive instead of the member list.
     pub(super) registry: Arc<Registry>,
     pub(super) counters: Arc<Counters>,
-    /// The shared watches by the token of the clients.
+    /// The shared watches for each auth token; the key `None` is for clients without a token. Clients with different
+    /// tokens share no watch, because their permissions can differ.
     pub(super) watches: Mutex<HashMap<Option<String>, Weak<Watches>>>,
 }
 
 impl Proxy {
-    /// Returns the watches that clients with the same token share.
+    /// Returns the watches that clients with this token share, and creates them if no client uses them yet.
     pub(super) fn watches(&self, token: Option<&str>) -> Result<Arc<Watches>, Status> {
         let mut all = self.watches.lock().unwrap_or_else(PoisonError::into_inner);
         let key = token.map(str::to_owned);

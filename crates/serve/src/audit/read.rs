@@ -1,4 +1,5 @@
-//! The lines of ranges, read-only transactions and new watchers. Without rules, only denied ones are logged.
+//! The audit log lines for reads: ranges, read-only transactions and new watchers. A read is logged only if a rule of
+//! `--audit-log-rules` selects it, or if it is denied and no rule skips it.
 
 use crate::audit::Requester;
 use crate::audit::buffer::Importance;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use grpc::Status;
 use server::WatchOptions;
 
+/// `key` and `range_end` of a request.
 type KeyAndEnd = (Bytes, Bytes);
 
 /// A read whose line is added when its result is known.
@@ -18,7 +20,7 @@ type KeyAndEnd = (Bytes, Bytes);
 pub(crate) struct PendingRead {
     requester: Requester,
     method: Method,
-    /// The first key or range.
+    /// The first key or range. It is separate from `others`, so that a read with a single one needs no vector.
     key: KeyAndEnd,
     /// The other keys and ranges.
     others: Vec<KeyAndEnd>,
@@ -30,8 +32,8 @@ impl Requester {
         self.read(Method::Range, range_of(range), Vec::new())
     }
 
-    /// Returns the pending read of a read-only transaction, which has no nested ones. Its line has the compared keys, and
-    /// the ranges of both branches.
+    /// Returns the pending read of a read-only transaction. Its line has the compared keys, and the ranges of both
+    /// branches. A read-only transaction has no nested transactions, because these count as writes.
     pub(crate) fn txn(self, txn: &TxnRequest) -> Box<PendingRead> {
         let compared =
             txn.compare.iter().map(|compare| (compare.key.clone(), compare.range_end.clone()));
@@ -56,7 +58,7 @@ impl Requester {
 }
 
 impl PendingRead {
-    /// Adds the line of the complete read.
+    /// Adds the line of the finished read to the audit log, unless the rules omit it.
     pub(crate) fn completed(&self, result: Result<(), &Status>) {
         let is_denied = result.err().is_some_and(is_denied);
         let client = &self.requester.client;
@@ -80,6 +82,7 @@ impl PendingRead {
                 KeyRange::read(key, range_end).push(fields.out());
             }
             fields.raw(b"]");
+            // 0 omits the revision from the line.
             add_result(fields, result.map(|()| 0));
         });
     }

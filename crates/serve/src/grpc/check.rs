@@ -59,6 +59,8 @@ pub(crate) fn delete_range(request: &DeleteRangeRequest) -> Result<(), Error> {
     if request.key.is_empty() { Err(Error::EmptyKey) } else { Ok(()) }
 }
 
+/// Checks a transaction: its operations, and that it writes no key twice. `ops_max` is `--max-txn-ops`, which limits
+/// the comparisons and each of the two branches separately.
 pub(crate) fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     check_operations(request, ops_max)?;
     // The number of operations must be checked first, because it limits the work of these checks.
@@ -68,7 +70,7 @@ pub(crate) fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
 
 fn check_operations(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
-    // Compat: a nested transaction may use the rest of its parent's limit.
+    // Compat: the limit of each nested transaction is its parent's limit minus the longest list of the parent.
     let remaining_ops = ops_max.checked_sub(ops).ok_or(Error::TooManyOps)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(Error::EmptyKey);
@@ -79,6 +81,7 @@ fn check_operations(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestDeleteRange(request)) => delete_range(request)?,
             Some(Request::RequestTxn(request)) => check_operations(request, remaining_ops)?,
+            // Compat: etcd's error for an operation without a request.
             None => return Err(Error::KeyNotFound),
         }
     }
@@ -121,12 +124,15 @@ mod tests {
         check(vec![put_op("a"), delete_op("a", "")], false);
         check(vec![put_op("b"), delete_op("a", "c")], false);
         check(vec![put_op("c"), delete_op("a", "c")], true);
+        // Compat: etcd does not detect an overlap with a range that ends with `\0`.
         check(vec![put_op("c"), delete_op("a", "\0")], true);
         check(vec![delete_op("a", "c"), delete_op("b", "")], true);
         check(vec![txn_op(vec![put_op("a")], vec![put_op("a")])], true);
         check(vec![txn_op(vec![put_op("a")], vec![]), put_op("a")], false);
         check(vec![txn_op(vec![delete_op("a", "")], vec![]), put_op("a")], false);
         check(vec![txn_op(vec![put_op("a")], vec![]), delete_op("a", "")], false);
+        // A put with `ignore_value` is rejected after such a deletion of its key, because etcd would panic when it
+        // applies the put.
         let keep = |key: &'static str| {
             let put = PutRequest { key: key.into(), ignore_value: true, ..Default::default() };
             RequestOp { request: Some(Request::RequestPut(put)) }
@@ -141,6 +147,7 @@ mod tests {
 
     #[test]
     fn nested_transactions_share_the_operation_limit() {
+        // The parent has one operation, and the nested transaction has two.
         let leaf = || (0..2).map(|_| delete_op("a", "")).collect::<Vec<_>>();
         let request = TxnRequest { success: vec![txn_op(leaf(), vec![])], ..TxnRequest::default() };
         assert_eq!(txn(&request, 3), Ok(()));

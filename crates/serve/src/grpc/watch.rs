@@ -1,6 +1,6 @@
-//! The service Watch. [`RequestHandler`] checks requests and passes them to the member, and
-//! [`response`] converts its items to responses. Fast calls (`fast_calls/watch.rs`) use both. All
-//! other transports use [`watch`].
+//! The service Watch. [`RequestHandler`] checks requests and passes them to the member. The member produces *items*
+//! ([`WatchItem`]), which [`response`] converts to responses. The gRPC implementation that needs no task for each call
+//! (`fast_calls/watch.rs`) uses these two directly. All other transports use [`watch`].
 
 use crate::caller::Caller;
 use crate::grpc::OVERHEAD_BYTES;
@@ -55,11 +55,13 @@ pub(crate) struct WatchSession {
     /// `None` after the client has closed its side of the stream. Compat: the watch continues.
     requests: Option<Requests>,
     items: WatchStream,
-    /// Responses that are sent before further items.
+    /// Responses that are sent before the next item is read. One item can become several fragments.
     ready: VecDeque<WatchResponse>,
-    /// The times of progress notifications.
+    /// The timer for periodic progress notifications.
     progress_ticks: Interval,
+    /// Completes if the call requires a leader, and there has been none for three election timeouts.
     leader_lost: BoxFuture<'static, ()>,
+    /// Completes if a user has lost the permission for a watched range; never if permissions are checked only once.
     permission_revoked: BoxFuture<'static, ()>,
 }
 
@@ -112,7 +114,7 @@ impl WatchSession {
                 request = request => match request {
                     Some(Ok(request)) => self.handler.handle(request).await,
                     Some(Err(error)) => {
-                        // Compat: a client that disconnects is not counted.
+                        // Compat: a client that disconnects does not count as a failure to receive.
                         if error.code != Code::Cancelled {
                             self.server.metrics().watches.receive_failures.inc();
                         }
@@ -160,8 +162,9 @@ pub(crate) struct RequestHandler {
     pub server: Server,
     pub caller: Caller,
     pub commands: WatchCommands,
-    /// The watched ranges, if permissions are checked repeatedly.
+    /// The watched ranges, whose permissions are checked again periodically. `None` unless `recheck_watches` is set.
     pub ranges: Option<RecheckedRanges>,
+    /// Counts watchers and events for the usage statistics.
     pub counter: WatchCounter,
 }
 
@@ -190,8 +193,8 @@ impl RequestHandler {
         }
     }
 
-    /// Checks that the caller may read the watched keys. Returns these keys, or `None` if the
-    /// member will reject the request as invalid.
+    /// Checks that the caller may read the watched keys, and returns their range. Returns `None` without a check if the
+    /// start revision is negative, because the member then rejects the request.
     async fn check(&self, options: &WatchOptions) -> Result<Option<WatchedRange>, Error> {
         if options.start_revision < 0 {
             // Compat: the member rejects an invalid revision, also for a caller without permission.
@@ -206,9 +209,9 @@ impl RequestHandler {
     }
 }
 
-/// Returns the reason why a watcher is rejected. Compat: these are statuses as formatted by Go.
-/// Clients compare them, and then authenticate again. All other errors are reported as
-/// PermissionDenied.
+/// Returns the `cancel_reason` for a rejected watcher. Compat: the texts are gRPC statuses as Go formats them. Clients
+/// compare the text to decide whether to authenticate again. Errors without their own text here are reported as
+/// `PermissionDenied`.
 fn rejection_reason(error: &Error) -> &'static str {
     match error {
         Error::Api(api::Error::InvalidAuthToken) => {
@@ -227,8 +230,8 @@ fn rejection_reason(error: &Error) -> &'static str {
 /// Converts a create request.
 fn options(create: WatchCreateRequest) -> WatchOptions {
     let filtered = |filter: FilterType| create.filters.contains(&(filter as i32));
-    // The fields of the request are parts of the connection's read buffer of up to 256 KiB. Each watcher would
-    // keep it in memory.
+    // The fields of the request are slices of the connection's read buffer of up to 256 KiB. Without a copy, the
+    // watcher would keep the whole buffer in memory.
     let copy = |field: &Bytes| Bytes::copy_from_slice(field);
     WatchOptions {
         watch_id: create.watch_id,
@@ -393,6 +396,7 @@ mod tests {
         };
         let requests = stream::iter([create(1, false), create(2, true)]);
         let mut session = WatchSession::new(member.resources(), &caller, requests.boxed());
+        // The confirmations of watchers 1 and 2, and then two notifications, which only watcher 2 has requested.
         for expected in [1, 2, 2, 2] {
             let response = tokio::time::timeout(Duration::from_secs(20), session.next()).await;
             let response = response.expect("a response").expect("no error");
@@ -463,7 +467,8 @@ mod tests {
         check(&[600, 600, 300], &[1, 2]);
     }
 
-    /// A deletion of many small keys. The thread of the watches divides the response, so all watches wait for it.
+    /// Such a response results from a deletion of many small keys. With `fast_calls`, the thread that serves all
+    /// watches divides it, so a slow division would delay every watch.
     #[test]
     fn a_response_with_many_events_is_divided_quickly() {
         let kv = Some(KeyValue { key: "key".into(), mod_revision: 9, ..KeyValue::default() });

@@ -37,12 +37,12 @@ use usage::Usage;
 pub struct Http {
     server: Server,
     metrics: Arc<Metrics>,
-    /// The allowed hosts and origins; `None` for a port with only metrics and health, which has no
-    /// restrictions.
+    /// The allowed hosts and origins of a client port. `None` for a metrics port, which has no such restrictions, and
+    /// for a console port, which has its own.
     access: Option<Arc<Access>>,
     /// The gRPC service for the JSON gateway, if that is enabled.
     grpc: Option<GrpcService>,
-    /// The handler of a console port, which serves nothing else; `None` for other ports.
+    /// The handler for the port of the web console, which serves nothing else; `None` for other ports.
     console: Option<Arc<ConsolePort>>,
     /// Whether `/debug/pprof` is served.
     #[cfg_attr(
@@ -53,7 +53,7 @@ pub struct Http {
 }
 
 impl Http {
-    /// Creates a handler with everything except for the JSON gateway and profiles.
+    /// Creates the handler of a client port, without the JSON gateway and without `/debug/pprof`.
     #[must_use]
     pub fn new(server: Server, metrics: Arc<Metrics>, access: Access) -> Self {
         let access = Some(Arc::new(access));
@@ -71,7 +71,7 @@ impl Http {
         &self.metrics.requests.usage
     }
 
-    /// Adds profiles if `profiles` is true.
+    /// Serves `/debug/pprof` if `profiles` is true. This needs a client port, and a build with the feature `profiles`.
     #[must_use]
     pub fn with_profiles(self, profiles: bool) -> Self {
         Self { profiles, ..self }
@@ -117,7 +117,7 @@ impl Http {
         let gateway = self.grpc.as_ref().zip(gateway::path(head.uri.path()));
         let mut response = match (gateway, &head.method) {
             (_, &Method::OPTIONS) => Response::default(),
-            // `route` redirects other forms of the path.
+            // A path that is not canonical, such as one with `//` or `..`, goes to `route`, which redirects it.
             (Some((grpc, path)), _) if path::clean(&path) == path => {
                 gateway::handle(grpc, caller, &path, Request::from_parts(head, body)).await
             }
@@ -189,7 +189,8 @@ mod tests {
     use http_body_util::BodyExt as _;
     use server::Config;
 
-    /// Connections are served for a moment after the member has stopped.
+    /// Connections are still served for a moment after the member has stopped. `/health` must then report an error, and
+    /// `/debug/vars` must still respond.
     #[tokio::test]
     async fn a_stopped_member_is_not_healthy() {
         let config = Config { strict_reconfig_check: false, ..Config::default() };
@@ -205,7 +206,8 @@ mod tests {
         };
         let (status, text) = get("/health").await;
         assert_eq!((status, &*text), (StatusCode::OK, r#"{"health":"true","reason":""}"#));
-        // A leader that is the only voter would not need the stopped threads.
+        // Add a second voter. A leader that is the only voter could serve the read of the health check without its
+        // stopped threads.
         let _port = member.add_silent_voter().await;
         member.server.stop().await;
         let (status, text) = get("/health").await;

@@ -6,17 +6,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use vfs::Fs;
 
-/// The directories of a member, and the options of their files.
+/// The directories of a member, and the options of their files. `fs`, `store_fs` and `snap_fs` access the same disk,
+/// and differ only in the metrics that they record.
 #[derive(Debug, Clone)]
 pub(crate) struct Dirs {
     /// File access for the log, and for operations on whole directories.
     pub fs: Arc<dyn Fs>,
+    /// File access for the store.
     pub store_fs: Arc<dyn Fs>,
     /// File access for snapshots and received databases.
     pub snap_fs: Arc<dyn Fs>,
     pub wal: PathBuf,
-    /// Snapshots of the log, received databases, and the database of an etcd that used the
-    /// directory.
+    /// Contains raft's snapshot files, the databases that a leader has sent with snapshots, and etcd's own database if
+    /// etcd has used the data directory.
     pub snap: PathBuf,
     pub store: PathBuf,
     /// A new store, until it replaces the current one.

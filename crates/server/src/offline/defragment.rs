@@ -17,7 +17,8 @@ limits::limit! {
     const DEFRAGMENT_STEP_BYTES: u64 = 8 << 20, least 1;
 }
 
-/// Rewrites all files with unused space. Returns the size of the store in bytes before and after.
+/// Rewrites the store's files of which at least `THOROUGH_PERCENT` percent is unused. Returns the size of the store in
+/// bytes before and after.
 ///
 /// # Errors
 /// [`Fatal`] if the store is damaged, if a server uses it, or if a new file cannot be written. No data is lost.
@@ -30,7 +31,8 @@ pub fn defragment(
     defragment_store(&config, &Dirs::new(&config, &metrics), &metrics, report_progress)
 }
 
-/// Rewrites the files in `dirs`. `metrics` are those to which `dirs.store_fs` reports its errors.
+/// Defragments the store in `dirs`. `dirs.store_fs` must record its errors in `metrics`, because the compactor does not
+/// return the error if it cannot write a new file.
 fn defragment_store(
     config: &Config,
     dirs: &Dirs,
@@ -50,8 +52,9 @@ fn defragment_store(
         }
         machine.commit_local_changes();
     }
-    // Only files before the last one are rewritten. If an earlier attempt has ended the last file and could not create
-    // the next one, for example on a full disk, create it now.
+    // The compactor never rewrites the last file of the store. So that file is ended below, and a commit creates the
+    // next one. An earlier attempt may have ended the last file without creating the next one, for example on a full
+    // disk. Then all files have a footer (`unsealed_bytes` is 0), and only the commit is needed.
     let lacks_next_file = usage.unsealed_bytes == 0 && usage.live_bytes < usage.file_bytes;
     let (_, store) = machine.mvcc_and_store();
     // The last file ends if at least 1 byte and `THOROUGH_PERCENT` percent of it are unused.
@@ -64,7 +67,8 @@ fn defragment_store(
     loop {
         match compactor.step(&views.live_revisions(), step_bytes)? {
             Step::Idle => break,
-            // A rewrite has failed. The compactor would repeat it later, which is only useful in a server.
+            // The new file of a rewrite could not be written. The compactor would retry later, which is only useful in
+            // a running server.
             Step::Waiting => match metrics.store_error() {
                 Some(error) => return Err(Fatal::disk(&dirs.store)(error)),
                 None => break,
@@ -103,6 +107,7 @@ mod tests {
         let mut reported = Vec::new();
         let (before, after) = defragment(dir.path(), &mut |progress| reported.push(progress.done))
             .expect("it is sound");
+        // The first two values of `key`, with 2000 bytes, are removed.
         assert!(after < before - 1900, "{before} {after}");
         assert_eq!(reported, [1000, 2000, 3000, 4000, before]);
     }
@@ -128,15 +133,16 @@ mod tests {
         let (before, after) = defragment(&whole).expect("there is space");
         assert!(after < before - 1900, "{before} {after}");
         let mut errors = 0;
+        // Each operation on the disk fails once.
         for operation in 1..=whole.operations() {
             let full = disk.duplicate();
             full.fail_nth_with(operation, io::ErrorKind::StorageFull);
             match defragment(&full) {
-                // Only the removal of old files may fail.
+                // If the defragmentation tolerates the failure, it must still free all unused space.
                 Ok((_, left)) => assert_eq!(left, after, "operation {operation}"),
                 Err(_) => errors += 1,
             }
-            // There is space again.
+            // Only one operation has failed, so a second defragmentation must succeed.
             let (_, left) = defragment(&full).expect("the data is complete");
             assert!(left <= after, "operation {operation}: {left}, not {after}");
             let single = SingleMember::start_on(Arc::new(full), config.clone());

@@ -1,22 +1,24 @@
 //! Decides whether the apply stage lags so far behind that new requests must be rejected.
 //!
-//! etcd rejects requests while more than 5,000 committed entries are not applied. Here, one sync can commit more entries
-//! than that if there are many clients, and they are applied within milliseconds. The rejected clients would retry at
-//! once, and take processor time from the others. So requests are rejected only if the lag also lasts.
+//! etcd rejects requests while more than 5,000 committed entries are not applied. In Quorate, one sync of the log can
+//! commit more entries than that if there are many clients, and these are applied within milliseconds. Rejected clients
+//! would retry at once, and take processor time from the other clients. So requests are rejected only if such a backlog
+//! is also not applied within `APPLY_DELAY_MAX`.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 limits::limit! {
-    /// Number of committed entries that can wait for the apply stage for any time, as in etcd. With more, requests are
-    /// rejected after `APPLY_DELAY_MAX`, because clients would wait longer than their timeout.
+    /// Number of committed entries that may wait for the apply stage for any length of time, as in etcd. If the backlog
+    /// is longer, requests are rejected after `APPLY_DELAY_MAX`, because clients would wait beyond their timeout.
     pub(super) const APPLY_LAG_MAX: u64 = 5000, least 1;
-    /// Time for which requests are still accepted while more than `APPLY_LAG_MAX` entries wait for the apply stage. It is
-    /// enough to apply the puts of 50,000 clients. With more, a member whose apply stage is slow collects more requests.
+    /// Time for which requests are still accepted while more than `APPLY_LAG_MAX` entries wait for the apply stage. It
+    /// is enough to apply the puts of 50,000 clients. A higher limit lets more requests accumulate on a member whose
+    /// apply stage is slow.
     pub(super) const APPLY_DELAY_MAX: Duration = Duration::from_millis(500), least Duration::from_millis(1);
 }
 
-/// The backlog that was last found to be longer than `APPLY_LAG_MAX`.
+/// Measures how long the apply stage takes for a backlog of more than `APPLY_LAG_MAX` entries.
 #[derive(Debug, Default)]
 pub(crate) struct ApplyLag(Mutex<Backlog>);
 
@@ -24,6 +26,7 @@ pub(crate) struct ApplyLag(Mutex<Backlog>);
 struct Backlog {
     /// The commit index at the time `since`.
     last_index: u64,
+    /// The time at which the backlog was found to be too long.
     since: Duration,
 }
 
@@ -40,6 +43,7 @@ impl ApplyLag {
         }
         let now = now();
         let mut backlog = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The measured backlog has been applied, so start to measure the current one.
         if applied >= backlog.last_index {
             *backlog = Backlog { last_index: committed, since: now };
         }
@@ -66,6 +70,7 @@ mod tests {
         assert!(!is_too_long(&lag, 12, 9, 111), "a short backlog can wait for any time");
     }
 
+    /// The apply stage is always 100 entries behind, but applies each of these backlogs within the time limit.
     #[test]
     fn a_backlog_that_is_applied_quickly_can_be_long_all_the_time() {
         let _limits = (APPLY_LAG_MAX.set(3), APPLY_DELAY_MAX.set(Duration::from_millis(10)));

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 limits::limit! {
-    /// Time after which a defragmentation continues in the background, and the client gets its response. By default,
-    /// etcdctl waits for 5 s.
+    /// Time after which the client gets its response, while the defragmentation continues in the background. It is
+    /// shorter than the 5 s for which etcdctl waits by default.
     const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(1);
 }
 
@@ -67,7 +67,7 @@ impl Server {
     }
 
     /// Returns the hash of all keys at a revision, or at the current one if `revision` is 0
-    /// ([`mvcc::View::hash_by_revision`]). Returns `None` if the computation was aborted.
+    /// ([`mvcc::View::hash_by_revision`]). Returns `None` if the computation has panicked, or the runtime is stopping.
     pub async fn hash_by_revision(&self, revision: i64) -> Option<mvcc::Result<mvcc::KeyHash>> {
         let (view, shared) = (self.view(), Arc::clone(&self.shared));
         let hashing = tokio::task::spawn_blocking(move || {
@@ -79,8 +79,9 @@ impl Server {
         hashing.await.ok()
     }
 
-    /// Returns the hash of the changes from one revision to another, both included, or of the first part of them
-    /// ([`mvcc::View::hash_history`]). Returns `None` if the computation was aborted.
+    /// Returns the hash of the changes from one revision to another, both included ([`mvcc::View::hash_history`]). If
+    /// there are more than about `HISTORY_CHANGES_MAX` changes, the hash covers only the first of them. Returns `None`
+    /// if the computation has panicked, or the runtime is stopping.
     pub async fn hash_history(&self, from: i64, to: i64) -> Option<mvcc::Result<mvcc::PastHash>> {
         let view = self.view();
         let changes_max = corruption::HISTORY_CHANGES_MAX.get();
@@ -94,7 +95,7 @@ impl Server {
         self.shared.waiters.pending()
     }
 
-    /// Returns the other members to which this member connects, and whether each of them responds.
+    /// Returns the ids of the other members to which this member connects, and whether each of them responds.
     #[must_use]
     pub fn peers(&self) -> Vec<(u64, bool)> {
         self.transport.peers()
@@ -122,11 +123,12 @@ impl Server {
         }
     }
 
-    /// Reclaims the space of compacted revisions. Waits until this is complete, but only for a shorter time than
-    /// clients wait by default. After that, the work continues in the background.
+    /// Reclaims the space of compacted revisions. Waits until this is complete, but at most for `DEFRAGMENT_TIMEOUT`.
+    /// After that time, it returns `Ok`, and the work continues in the background.
     ///
     /// # Errors
-    /// [`api::Error::TooManyRequests`], `Stopped`.
+    /// [`api::Error::TooManyRequests`] if a queue on the way to the store is full; `Stopped` if the member is stopping
+    /// or has failed.
     pub async fn defragment(&self) -> Result<(), Error> {
         let (reply, done) = oneshot::channel();
         self.send_to_apply(ApplyRequest::Defragment { reply })?;
@@ -199,6 +201,8 @@ impl Server {
             own.is_some_and(|own| was_active(own, cluster.version()))
         };
         let served_before = |applied: &u64| {
+            // While `unchecked` is true, the store may contain writes that the other members have rejected
+            // (`corruption/unchecked.rs`).
             !*shared.unchecked.borrow()
                 && *applied >= shared.raft.committed.load(Ordering::Acquire)
                 && has_started(&shared.cluster())
@@ -216,7 +220,7 @@ impl Server {
         let _ = self.shared.stopping.subscribe().wait_for(|stopping| *stopping).await;
     }
 
-    /// Returns true if the member is stopping, which can be the reason of other errors.
+    /// Returns true if the member is stopping. Callers can use this to explain errors that the stop has caused.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         *self.shared.stopping.borrow()
@@ -233,7 +237,8 @@ impl Server {
         let reply =
             self.propose(InternalRaftRequest { compaction, ..InternalRaftRequest::default() });
         let reply = reply.await;
-        // Compat: also waits if another request started the same compaction.
+        // Compat: also wait after the error `Compacted`, because the compaction of another request may still be
+        // running.
         let is_compacting = match &reply {
             Ok(_) => true,
             Err(error) => matches!(error, Error::Api(api::Error::Compacted)),
@@ -280,7 +285,7 @@ mod tests {
         (dir, server)
     }
 
-    /// Lets the store's thread wait for another store, until the returned sender is dropped.
+    /// Blocks the store's thread until the returned sender is dropped: announces a new store, and never sends it.
     fn block_store(server: &Server) -> impl Sized + use<> {
         let store = lock(&server.running).as_ref().expect("it runs").store.clone();
         let ((closed, is_closed), (next, next_store)) = (bounded(1), bounded(1));

@@ -5,7 +5,8 @@ use super::*;
 use crate::peers::Peers as _;
 use crate::stages::channels::APPLY_REQUESTS_MAX;
 
-/// Otherwise, raft would never send the follower another snapshot.
+/// The leader's raft node waits for the result of a snapshot. Without a report of the failure, it would never send the
+/// follower another one.
 #[test]
 fn raft_receives_a_report_if_a_snapshot_cannot_be_sent() {
     let _limit = APPLY_REQUESTS_MAX.set(1);
@@ -16,6 +17,7 @@ fn raft_receives_a_report_if_a_snapshot_cannot_be_sent() {
         assert_eq!(single.member.take_messages(), []);
         single.member.has_work(Stage::Driver)
     };
-    // The apply stage accepts only the first request for an image.
+    // Each snapshot needs an image of the store from the apply stage, whose queue has space for one request. So the
+    // second snapshot fails, and its report is work for the driver.
     assert_eq!([is_reported(), is_reported()], [false, true]);
 }

@@ -1,4 +1,4 @@
-//! Watch streams that queue their responses for a task.
+//! [`WatchStream`]: a watch stream whose responses wait in a bounded queue until an async task reads them.
 
 use super::{WatchHandle, WatchItem, WatchOutbox};
 use crate::Server;
@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
 limits::limit! {
-    /// Maximum number of responses that wait for the client of a watch stream. If there are as many, the watchers of
-    /// the stream lag, and read further events from the store later.
+    /// Maximum number of responses that wait for the client of a watch stream. While the queue is full, the watchers of
+    /// the stream lag: they receive no new events, and read them from the store later.
     const WATCH_ITEMS_MAX: usize = 128, least 1;
-    /// Maximum number of bytes of events that wait for the client of a watch stream. If there are as many, the watchers
-    /// of the stream lag.
+    /// Bytes of waiting events at which the queue of a watch stream is full, so that its watchers lag. The last
+    /// accepted response can exceed this limit.
     const WATCH_BYTES_MAX: usize = 1 << 20, least 1;
 }
 
-/// A watch stream that queues its responses for a task.
+/// A watch stream whose responses wait in a queue until the owner calls [`WatchStream::next`].
 pub struct WatchStream {
     handle: WatchHandle,
     items: mpsc::Receiver<WatchItem>,
@@ -25,7 +25,8 @@ pub struct WatchStream {
     event_counts: Arc<StreamEvents>,
 }
 
-/// The sender of a stream's responses. It returns items that exceed the limits.
+/// The sending end of the queue of a [`WatchStream`]. While the queue is full, `try_send` returns the response to the
+/// caller.
 struct StreamOutbox {
     items: mpsc::Sender<WatchItem>,
     bytes: Arc<AtomicUsize>,
@@ -49,8 +50,8 @@ impl Server {
         WatchStream { handle: self.open_watch_stream(Box::new(outbox)), items, bytes, event_counts }
     }
 
-    /// Returns a counter for the events of a stream: those that its outbox accepts, and those that are sent to the
-    /// client.
+    /// Returns new counters for the events of one stream: the events that its outbox has accepted, and those that were
+    /// sent to the client.
     #[must_use]
     pub fn stream_events(&self) -> Arc<StreamEvents> {
         Arc::new(StreamEvents::new(&self.shared.metrics))
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
     use crate::watches::{WatchEvent, WatchEvents};
 
-    /// Returns an event with a record of this size.
+    /// Returns a response with one event, whose record has `bytes` bytes.
     fn events(bytes: usize) -> WatchItem {
         let record = vec![b'r'; bytes].into();
         let events =
@@ -154,7 +155,7 @@ mod tests {
         outbox.try_send(events(1)).expect("there is space");
         assert!(!outbox.has_room(), "10 of 10 bytes wait");
         assert_eq!(outbox.try_send(events(0)).expect_err("there is no space").events(), 1);
-        // Events that are larger than the limit still reach a client that reads.
+        // An empty queue accepts a response that is larger than the limit. Otherwise, it could never be sent.
         let (mut outbox, mut items) = self::outbox();
         for _ in 0..2 {
             outbox.try_send(events(99)).expect("nothing else waits");

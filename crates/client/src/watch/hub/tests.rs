@@ -1,4 +1,6 @@
-//! Tests of the hub with a member whose responses the test chooses.
+//! Tests of the hub, the background task that reads the one stream which all watches of a client share. In most tests,
+//! the test itself acts as the member and sends each response. A `watch_id` of -1 means all watches of the stream in a
+//! progress response, and no watch in a rejection.
 
 use super::super::queue::UNREAD_EVENTS_BYTES;
 use super::*;
@@ -21,6 +23,7 @@ const BUFFER: usize = 1 << 16;
 /// The member's end of a watch stream.
 struct WatchStream {
     requests: RecvStream,
+    /// Received bytes that are not yet decoded.
     received: Vec<u8>,
     responses: SendStream<Bytes>,
     /// Runs the connection, which closes when this is dropped.
@@ -65,6 +68,8 @@ impl WatchStream {
 
     async fn next_request(&mut self) -> RequestUnion {
         loop {
+            // A gRPC message starts with a flag byte and a big-endian length of four bytes. The requests here are
+            // shorter than 256 bytes, so the last byte of the length is enough.
             let length = self.received.get(1..5).map(|header| usize::from(header[3]) + 5);
             if let Some(length) = length.filter(|length| *length <= self.received.len()) {
                 let message: Vec<u8> = self.received.drain(..length).skip(5).collect();
@@ -79,6 +84,8 @@ impl WatchStream {
         }
     }
 
+    /// Sends a response without events: the confirmation of a watch if `created` is true, and a progress response
+    /// otherwise.
     fn respond(&mut self, watch_id: i64, created: bool, revision: i64) {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         self.send(&WatchResponse { header, watch_id, created, ..WatchResponse::default() });
@@ -106,13 +113,13 @@ fn client() -> (Client, Receiver<DuplexStream>) {
     (config.connect().expect("it is valid"), connections)
 }
 
-/// Returns a response with an event for each key, all at one revision.
+/// Returns a response with an event for each key, all at revision 6. `fragment` means that more fragments follow.
 fn changed(watch_id: i64, keys: &[&'static str], fragment: bool) -> WatchResponse {
     let changes: Vec<_> = keys.iter().map(|key| (*key, 6)).collect();
     changed_at(watch_id, &changes, fragment)
 }
 
-/// Returns a response with an event for each of these keys with their revisions.
+/// Like [`changed`], with a revision for each key.
 fn changed_at(watch_id: i64, changes: &[(&'static str, i64)], fragment: bool) -> WatchResponse {
     let revision = changes.last().expect("there is a change").1;
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
@@ -194,7 +201,8 @@ async fn a_watch_that_the_server_ends_reports_the_reason_and_the_others_continue
     assert_eq!(kept.next().await.expect("the watch continues").events.len(), 1);
 }
 
-/// Proxies assign the ids themselves, and start watches in the order of the requests.
+/// A proxy ignores the ids that the client requests, and assigns its own. The client then matches the confirmations to
+/// its watches by the order of the requests.
 #[tokio::test(start_paused = true)]
 async fn watches_can_have_ids_of_the_server() {
     let (client, mut connections) = client();
@@ -236,7 +244,7 @@ async fn progress_applies_to_started_watches_which_continue_after_it() {
 
     let second = watch("second");
     let second_id = member.next_create().await.watch_id;
-    // This is the response to an earlier progress request. The second watch has not started yet.
+    // A progress response for the whole stream. It does not apply to the second watch, which is not confirmed yet.
     member.respond(-1, false, 9);
     member.respond(second_id, true, 9);
     member.respond(second_id, false, 12);
@@ -244,7 +252,8 @@ async fn progress_applies_to_started_watches_which_continue_after_it() {
     assert_eq!(revision(first.next().await), 9);
     assert_eq!(revision(second.next().await), 12, "nothing is said of it before it begins");
 
-    // As in etcd, the response to a progress request from before the watch arrives after the start of the watch.
+    // As with etcd, the response to a progress request from before the third watch arrives after the confirmation of
+    // that watch. The third watch must ignore this response, and receives only the next one.
     first.request_progress();
     let third = watch("third");
     let third_id = member.next_create().await.watch_id;
@@ -258,8 +267,8 @@ async fn progress_applies_to_started_watches_which_continue_after_it() {
     assert_eq!([revision(first.next().await), revision(first.next().await)], [12, 12]);
     drop(third);
 
-    // The watches continue after the last progress response: another member may lag behind, or have compacted older
-    // revisions.
+    // After a lost connection, the two remaining watches continue after the last progress response (12), and not at
+    // their original revision (5), which the next member may have compacted.
     drop(member);
     let mut member = WatchStream::accept(&mut connections).await;
     let resumed = [member.next_create().await, member.next_create().await];
@@ -286,6 +295,8 @@ async fn a_watch_that_is_dropped_before_its_start_is_canceled_with_the_servers_i
     assert_eq!(member.next_cancel().await, 1);
 }
 
+/// The server keeps a compacted watch, and sends no progress responses on the stream while it exists. So the client
+/// must cancel that watch.
 #[tokio::test(start_paused = true)]
 async fn a_compacted_watch_does_not_prevent_progress_responses() {
     let server = FakeServer::default();
@@ -302,8 +313,8 @@ async fn a_compacted_watch_does_not_prevent_progress_responses() {
     assert_eq!(revision(progress), revisions[2]);
 }
 
-/// A response can have thousands of revisions. If their events waited for the last fragment, a watch would receive
-/// nothing while its connections last only for the first fragments.
+/// A fragmented response can have thousands of revisions. The client must deliver the complete ones before the last
+/// fragment arrives. Otherwise, a watch would never advance if each connection failed after the first fragments.
 #[tokio::test(start_paused = true)]
 async fn each_connection_can_contribute_the_complete_revisions_of_a_fragment() {
     let (client, mut connections) = client();
@@ -335,7 +346,8 @@ async fn each_connection_can_contribute_the_complete_revisions_of_a_fragment() {
     assert_eq!(received.collect::<Vec<_>>(), expected);
 }
 
-/// The client pauses the watch between two fragments. The server then sends all events of the incomplete revision again.
+/// The queue of the reader is full, so the client cancels the watch between two fragments. When the watch resumes, the
+/// server sends all events of the incomplete revision 7 again.
 #[tokio::test(start_paused = true)]
 async fn a_slow_reader_receives_the_events_of_an_incomplete_revision_once() {
     let _limit = UNREAD_EVENTS_BYTES.set(1);
@@ -363,6 +375,7 @@ async fn a_slow_reader_receives_the_events_of_an_incomplete_revision_once() {
 async fn a_watch_continues_after_a_stream_that_ends_or_cannot_be_read() {
     let server = FakeServer::default();
     let client = connect(&server);
+    // The first stream ends without a message. The second has a message that cannot be decoded.
     for messages in [Vec::new(), vec![vec![0xff]]] {
         server.set_next_outcome("Watch", Outcome::Respond(messages));
     }
@@ -387,18 +400,21 @@ async fn a_repeated_confirmation_has_no_effect() {
     let watching = tokio::spawn(async move { watching.watch("a").await });
     let mut member = WatchStream::accept(&mut connections).await;
     let id = member.next_create().await.watch_id;
+    // The confirmation, a repeated one, and one for an unknown id.
     for (id, revision) in [(id, 5), (id, 9), (7, 9)] {
         member.respond(id, true, revision);
     }
     let mut watcher = watching.await.expect("no panic").expect("the watch has started");
     member.send(&changed(id, &["a"], false));
     assert_eq!(watcher.next().await.expect("the watch continues").events.len(), 1);
-    // The watch continues after its last event, and not after the second confirmation.
+    // The watch continues after its last event (revision 6), and not after the second confirmation (9).
     drop(member);
     let mut member = WatchStream::accept(&mut connections).await;
     assert_eq!(member.next_create().await.start_revision, 7);
 }
 
+/// Progress responses count towards the limit of the reader's queue. The second one exceeds it, so the client cancels
+/// the watch, drops the later responses, and resumes the watch when the queue is empty.
 #[tokio::test(start_paused = true)]
 async fn unread_progress_responses_pause_a_watch() {
     let _limit = UNREAD_EVENTS_BYTES.set(size_of::<WatchResponse>());

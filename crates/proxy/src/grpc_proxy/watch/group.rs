@@ -1,8 +1,9 @@
-//! The clients that watch the same keys, and the watch at a member that they share. Each group has a task ([`run`]),
-//! which owns the [`Group`]. A *watcher* is the watch of a client ([`ClientWatch`]).
+//! A *group* consists of the clients' watches of the same keys, and the one watch at a member that they share. Each
+//! group has a task ([`run`]), which owns the [`Group`]. A *watcher* is the watch of a client ([`ClientWatch`]). A
+//! watcher that lags behind the shared watch gets a *separate watch* at a member, until it has caught up.
 //!
-//! Invariant: a watcher receives each event from its first revision on once, in order. `next_revision` is the
-//! first revision that it has not received.
+//! Invariant: a watcher receives each event from its start revision on exactly once, in order. The watcher's
+//! `next_revision` is the first revision that it has not received.
 
 use super::client_watch::{ClientWatch, ProgressRequest, revision_of};
 use super::commands::{Command, Commands};
@@ -22,17 +23,17 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 limits::limit! {
-    /// Latest responses of a shared watch that the proxy keeps for clients that start at an earlier revision. A client
-    /// that needs older ones has a watch of its own first.
+    /// Number of the latest responses of a shared watch that the proxy keeps for clients that start at an earlier
+    /// revision. A client that needs older events gets them from a separate watch first.
     pub(super) const SHARED_WATCH_HISTORY: usize = 256, least 1;
 
-    /// Time between two progress requests while a client waits for the answer. A member does not answer for a watch
-    /// that lags behind.
+    /// Time between two progress requests to a member while a client waits for a progress response. The request must be
+    /// repeated, because a member does not respond while a watch lags behind.
     pub(super) const SHARED_PROGRESS_INTERVAL: Duration = Duration::from_millis(200), least Duration::from_millis(1);
 }
 
-/// The number of progress requests of a client that a group keeps. It is the length of etcd's queue of progress
-/// responses.
+/// Maximum number of pending progress requests that a group keeps for one client. It is the length of etcd's queue of
+/// progress responses.
 pub(super) const PENDING_PROGRESS_MAX: usize = 128;
 
 /// The state of a group. Each watcher is in one of the fields `shared`, `separate`, `without_revision` and
@@ -41,20 +42,23 @@ struct Group {
     commands: Commands,
     /// The error with which the group has ended, for the tasks of the separate watches.
     failure: watch::Sender<Option<Error>>,
-    /// The revision of the latest event.
+    /// The revision of the latest event of the shared watch; 0 before the first.
     last_revision: i64,
     /// The first revision from which `history` contains all events; 0 while it is unknown.
     history_start: i64,
     /// The latest responses of the shared watch.
     history: VecDeque<WatchResponse>,
-    /// The watchers that receive the events of the shared watch.
+    /// The watchers that receive the events of the shared watch, by `ClientWatch::number`.
     shared: HashMap<u64, ClientWatch>,
     /// The watchers with a separate watch, because they are slow, or need events that are no longer in `history`.
     separate: HashMap<u64, SeparateWatch>,
-    /// The watchers that need the latest revision, before it is requested.
+    /// The watchers that cannot join before the member's latest revision is known, because they start "now", or because
+    /// `history_start` is unknown. The request for this revision has not been sent yet.
     without_revision: Vec<ClientWatch>,
-    /// The watchers for which the latest revision was requested.
+    /// The watchers that wait for the response to the request for the latest revision. Watchers that arrive later need
+    /// a new request, because this response can be older than their start.
     awaiting_revision: Vec<ClientWatch>,
+    /// The progress requests of clients that wait for a progress response of the shared watch.
     progress_requests: Vec<Arc<ProgressRequest>>,
     /// When to request the progress again if there is no response.
     next_progress_request: Instant,
@@ -68,7 +72,7 @@ struct SeparateWatch {
 }
 
 impl Watches {
-    /// Sends a command to a group. Creates the group if it does not exist.
+    /// Sends a command to the group for `range`, and returns the group's queue. Creates the group if it does not exist.
     pub(super) fn send(self: &Arc<Self>, range: &WatchRange, command: Command) -> Commands {
         let mut groups = self.groups();
         let commands = groups.entry(range.clone()).or_insert_with(|| {
@@ -77,17 +81,17 @@ impl Watches {
             tokio::spawn(boxed(group));
             commands
         });
-        // A group removes itself from the map when it closes its queue, so this queue is open.
+        // A group closes its queue and removes itself from the map under the same lock, so this queue is open.
         drop(commands.push(command));
         commands.clone()
     }
 }
 
-/// Runs a group until its last watcher has left.
+/// Runs a group until its last watcher has left, or the shared watch fails.
 async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
     let mut group = Group::new(commands.clone());
-    // The shared watch does not start at the revision of the first client. A compacted revision would cancel the other
-    // clients too, and a future revision would keep them on separate watches.
+    // The shared watch starts now (0), and not at the revision of the first client. A compacted revision would cancel
+    // the other clients too, and a future revision would keep them on separate watches.
     let mut shared_watch = match watches.start(&range, 0).await {
         Ok(shared_watch) => shared_watch,
         Err(error) => return group.fail(&watches, &range, &error),
@@ -122,7 +126,7 @@ async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
             response = shared_watch.next() => response,
         };
         match response {
-            // The id is different for each client.
+            // `ClientWatch::send` adds each client's own id, and needs a response with the id 0.
             Ok(response) => {
                 group.distribute(&watches, &range, WatchResponse { watch_id: 0, ..response })
             }
@@ -158,7 +162,8 @@ impl Group {
         all == [0; 4]
     }
 
-    /// Adds the watchers that needed the latest revision, which a member has returned.
+    /// Handles the member's response with the latest revision: adds the watchers in `awaiting_revision` to the group,
+    /// or cancels them if the request has failed.
     fn set_latest_revision(
         &mut self,
         watches: &Arc<Watches>,
@@ -196,7 +201,8 @@ impl Group {
         let is_own = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
         let own: Vec<usize> = (0..requests.len()).filter(is_own).collect();
         if own.len() >= PENDING_PROGRESS_MAX {
-            // Other groups must not confirm a revision that this group has not reached.
+            // The other groups share the dropped request, and must not confirm a revision that this group has not
+            // reached. With 0, the client gets no response.
             requests.remove(own[0]).min_revision.store(0, Ordering::Relaxed);
         }
         requests.push(progress);
@@ -236,7 +242,7 @@ impl Group {
             Command::Progress(progress) => {
                 let is_slow = |watch: &SeparateWatch| watch.sender.same_channel(&progress.sender);
                 if self.separate.values().any(is_slow) {
-                    // A watch of this client lags behind. As with a member, there is no response.
+                    // A watch of this client lags behind. A member would not respond then, and 0 has the same effect.
                     progress.min_revision.store(0, Ordering::Relaxed);
                 }
                 self.add_progress_request(progress);
@@ -254,34 +260,35 @@ impl Group {
         Some(removed)
     }
 
-    /// Adds a watcher whose first revision is known.
+    /// Adds a watcher whose first revision is known: confirms its creation if necessary, and sends it the events from
+    /// `history` that it lacks.
     fn join(&mut self, watches: &Arc<Watches>, range: &WatchRange, mut watch: ClientWatch) {
         let revision = self.last_revision.max(watch.next_revision - 1);
-        let mut has_space = watch.is_created || watch.confirm(revision);
-        watch.is_created = has_space;
+        let mut can_share = watch.is_created || watch.confirm(revision);
+        watch.is_created = can_share;
         if watch.next_revision < self.history_start {
-            has_space = false;
+            can_share = false;
         } else if watch.next_revision <= self.last_revision {
             for response in &self.history {
-                has_space = has_space && watch.send_events(response, None);
+                can_share = can_share && watch.send_events(response, None);
             }
         }
-        self.keep(watches, range, watch, has_space);
+        self.keep(watches, range, watch, can_share);
     }
 
-    /// Keeps a watcher in the group, or starts a separate watch for it if `has_space` is false: the client's queue is
-    /// full, or the watcher needs events that are older than `history`.
+    /// Adds a watcher to `shared`, or starts a separate watch for it if `can_share` is false: the client's queue is
+    /// full, or the watcher needs events that are older than `history`. Drops the watcher of a disconnected client.
     fn keep(
         &mut self,
         watches: &Arc<Watches>,
         range: &WatchRange,
         watch: ClientWatch,
-        has_space: bool,
+        can_share: bool,
     ) {
         if watch.sender.is_closed() {
             return;
         }
-        if has_space {
+        if can_share {
             if !self.shared.is_empty() {
                 watches.counters.add_shared_watchers(1);
             }
@@ -307,7 +314,8 @@ impl Group {
             // A response without events confirms that all events up to its revision were sent.
             let bytes = response.encode_to_vec();
             for watch in self.shared.values_mut() {
-                // A client continues after the notified revision, which must not move a future start backwards.
+                // After a lost connection, a client continues after the revision of its last notification. So a watcher
+                // that starts in the future gets none, which would move its start backwards.
                 if watch.wants_progress && watch.next_revision <= revision + 1 {
                     watch.send(&response, &bytes);
                 }
@@ -357,7 +365,7 @@ impl Group {
                 }
             }
         }
-        // The counter does not include the first watcher of a group.
+        // Subtract the watchers in `shared` from the metric, which does not count the first watcher of a group.
         watches
             .counters
             .add_shared_watchers(1 - i64::try_from(self.shared.len().max(1)).unwrap_or(i64::MAX));
@@ -372,8 +380,8 @@ fn cancel_in_background(watch: ClientWatch, error: Error) {
     tokio::spawn(boxed(async move { watch.cancel(&error).await }));
 }
 
-/// Runs a separate watch for a slow watcher. The watcher returns to the group after it has received the events before
-/// the revision `from`.
+/// Runs the separate watch of a lagging watcher. The watcher returns to the group after it has received the events
+/// before the revision `from`. If the separate watch or the group fails, the watcher is canceled.
 async fn catch_up(
     watches: Arc<Watches>,
     range: WatchRange,
@@ -390,6 +398,7 @@ async fn catch_up(
     let (watch, error) = match result {
         Err(error) => (watch, error),
         Ok(()) => {
+            // `push` returns the command only if the group has ended.
             let Some(Command::Return(watch)) = commands.push(Command::Return(watch)) else {
                 return;
             };
@@ -403,7 +412,7 @@ async fn catch_up(
     drop(commands.push(Command::Leave(watch.number)));
 }
 
-/// Returns the error when the group fails.
+/// Waits until the group fails, and returns the error. Never completes if the group ends without an error.
 async fn wait_for_failure(failure: &mut watch::Receiver<Option<Error>>) -> Error {
     let error = failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
     match error {
@@ -429,7 +438,7 @@ async fn receive_until(
     while watch.next_revision < from && !watch.sender.is_closed() {
         let response = tokio::select! {
             response = separate_watch.next() => response?,
-            // Without this, `next_revision` would not advance while there are no events.
+            // A progress response advances `next_revision` while there are no events.
             () = sleep(SHARED_PROGRESS_INTERVAL.get()) => {
                 separate_watch.request_progress();
                 continue;
@@ -477,7 +486,7 @@ mod tests {
         let client = Config::in_process(move || server.open()).connect().expect("valid settings");
         let watches = Arc::new(Watches::new(client, "", Arc::default()));
         let range = WatchRange { key: "a".into(), end: Bytes::new(), prev_kv: false };
-        for (is_connected, has_space) in [(true, true), (false, true), (false, false)] {
+        for (is_connected, can_share) in [(true, true), (false, true), (false, false)] {
             let (sender, mut frames) = channel(1);
             if !is_connected {
                 frames.close();
@@ -496,7 +505,7 @@ mod tests {
                 space: None,
             };
             let mut group = Group::new(Commands::default());
-            group.keep(&watches, &range, watch, has_space);
+            group.keep(&watches, &range, watch, can_share);
             assert_eq!(group.is_empty(), !is_connected);
         }
     }

@@ -1,8 +1,8 @@
-//! Shared watches: if many clients watch the same key or range, the members have a single watch for it.
+//! Shared watches: if many clients watch the same key or range, the proxy opens a single watch for it at a member.
 //!
-//! A group (`group.rs`) owns this watch, and distributes its events. The stream of a client (`stream.rs`) joins the
-//! groups of its watches. A client that is slower than the others leaves the group, and gets a separate watch, so that
-//! it does not delay them and misses no event.
+//! A group (`group.rs`) owns this watch, and distributes its events. The stream of a client (`stream.rs`) adds each of
+//! the client's watches to the group for its range. A client that reads too slowly gets a separate watch at a member
+//! until it has caught up, so that it misses no event and does not delay the other clients.
 
 mod client_watch;
 mod commands;

@@ -1,4 +1,5 @@
-//! The watches at the members that clients share.
+//! [`Watches`]: the groups of clients that share a watch at a member (`group.rs`), and the requests of these groups to
+//! the members.
 
 use super::super::counters::Counters;
 use super::commands::Commands;
@@ -11,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct WatchRange {
     pub(super) key: Bytes,
+    /// `range_end` of the request; empty for a single key.
     pub(super) end: Bytes,
     pub(super) prev_kv: bool,
 }
@@ -19,7 +21,9 @@ pub(super) struct WatchRange {
 #[derive(Debug)]
 pub(in super::super) struct Watches {
     pub(super) client: Client,
+    /// The prefix that is added to each key (`--namespace`); empty if there is none.
     namespace: String,
+    /// The command queue of each running group.
     groups: Mutex<HashMap<WatchRange, Commands>>,
     pub(super) counters: Arc<Counters>,
 }
@@ -56,8 +60,8 @@ impl Watches {
         }
     }
 
-    /// Returns the latest revision. It reads the first key of the range, which every client may read that may watch the
-    /// range.
+    /// Returns the latest revision of the cluster, from the header of a linearizable read. The read is for the first
+    /// key of the range, because a user who may watch the range may also read this key.
     pub(super) async fn latest_revision(&self, range: &WatchRange) -> Result<i64> {
         let key = [self.namespace.as_bytes(), &range.key].concat();
         let found = self.client.get(key).count_only().await?;

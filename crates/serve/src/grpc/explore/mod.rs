@@ -1,8 +1,9 @@
-//! The service Explore: lists, searches and histories of keys, and undo. The crate `mvcc` finds the keys in its index.
+//! Explore, a gRPC service that only Quorate has: it lists and searches keys, returns their history, and undoes
+//! changes. The crate `mvcc` finds the keys in its index.
 //!
-//! All reads run on threads for blocking work, after waiting for a turn: a permit of the semaphore that limits
-//! concurrent large reads, so that they do not delay small calls. Each read is limited to a page, for which memory is
-//! reserved first.
+//! All reads run on threads for blocking work. Each read first waits for a *turn*: a permit of the semaphore that
+//! limits concurrent large reads, so that they do not delay small calls. Each read is limited to a page, for which
+//! memory is reserved first.
 
 mod history;
 mod list;
@@ -26,15 +27,15 @@ use server::Identity;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Bytes of a page of a list or search. With long names, a page is shorter than its client has requested, so that
-    /// no response is large.
+    /// Maximum bytes of a page of a list or search, so that no response is large. If the keys are long, a page
+    /// therefore has fewer entries than the client has requested.
     const KEYS_PAGE_BYTES: u64 = 256 << 10, least 1;
 }
 
-/// The entries of a page, if the client does not limit them.
+/// Maximum number of entries of a page, if the client sets no limit.
 const KEYS_PAGE_ENTRIES: usize = 1000;
 
-/// A user who reads keys.
+/// The identified caller of one call, with the resources that its reads need.
 struct Reader {
     resources: Resources,
     connection: Arc<Connection>,
@@ -45,8 +46,9 @@ struct Reader {
 struct ReadResult<T> {
     view: View,
     result: T,
-    /// The size of the result.
+    /// The size of the result in bytes.
     bytes: u64,
+    /// The memory that is reserved for the result; `None` for a small page, which needs no reservation.
     share: Option<MemoryShare>,
 }
 
@@ -62,7 +64,8 @@ impl Reader {
         Ok(Self { resources, connection, identity })
     }
 
-    /// Returns the keys that the user may read. Rejects users who may read no key with this prefix.
+    /// Returns all keys that the user may read, also those outside of `prefix`. Fails with `PermissionDenied` if the
+    /// user may read no key with this prefix.
     fn readable_ranges(&self, prefix: &[u8]) -> Result<KeyRanges, Status> {
         let auth = self.resources.server.auth();
         let ranges = match auth.readable_ranges(self.identity.info())? {
@@ -75,8 +78,8 @@ impl Reader {
         }
     }
 
-    /// Reads a page of at most `page_bytes` bytes, or a single larger entry. `read` receives the maximum size, and returns
-    /// the result with its size.
+    /// Reads a page of at most `page_bytes` bytes, or a single larger entry. `read` receives the maximum size in bytes,
+    /// and returns the result with its size. Fails if users or roles have changed since the caller was identified.
     async fn page<T: Send + 'static>(
         &self,
         page_bytes: u64,
@@ -97,12 +100,13 @@ impl Reader {
                 self.resources.server.check_auth_unchanged(&self.identity)?;
                 return Ok(ReadResult { view, result, bytes, share });
             }
-            // The page has a single entry. It is read again after its memory was reserved.
+            // The page is a single entry that exceeds the reservation. Reserve its full size, and read it again.
             bytes_max = bytes;
         }
     }
 
-    /// Counts a read (`count.rs`) of `keys` keys with this prefix. `bytes` is the size of its result.
+    /// Adds a read of `keys` keys with this prefix to the usage statistics (`count.rs`). `bytes` is the size of its
+    /// result.
     fn count(&self, prefix: &[u8], keys: u64, bytes: u64) {
         let sender = sender(&self.connection, &self.identity);
         self.resources.usage.read(sender, usage::prefix::of_key(prefix), keys, bytes);
@@ -124,7 +128,7 @@ impl Reader {
     }
 }
 
-/// Converts the limit of a request.
+/// Returns the maximum number of entries for the `limit` of a request: `default` if the limit is 0 or negative.
 fn entries_max(limit: i64, default: usize) -> usize {
     match usize::try_from(limit) {
         Ok(0) | Err(_) => default,

@@ -1,4 +1,5 @@
-//! The requests of a member without data to the other initial members, and the decision that follows from the replies.
+//! One round of `--initial-cluster-state auto`: a member without data requests the state of the other initial members
+//! (those in `--initial-cluster`). The replies decide whether it joins a cluster, creates one, or waits.
 
 use super::admission::{self, Refusal};
 use super::search::{KnownCluster, Search};
@@ -9,8 +10,8 @@ use peer::{GetError, PeerUrl};
 use std::time::Duration;
 
 limits::limit! {
-    /// Time that a member without data waits for the reply of each other initial member, before it sends requests to
-    /// all of them again.
+    /// Time limit for each request of a member without data to another initial member. A URL that does not reply in
+    /// time is tried again in the next round.
     pub(super) const AUTO_JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(500);
 }
 
@@ -20,10 +21,12 @@ const ID_BYTES_MAX: usize = 64;
 /// The state of another initial member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// The member has no data. Contains the id of the cluster that it would create, if its flags list it.
+    /// The member has no data. Contains the id of the cluster that the member would create, or `None` if its
+    /// `--initial-cluster` does not list the member itself.
     Empty(Option<u64>),
+    /// The member runs, and belongs to this cluster.
     Cluster(KnownCluster),
-    /// There is no reply, for this reason.
+    /// No URL of the member has replied. Contains the errors.
     None(String),
 }
 
@@ -43,7 +46,8 @@ impl Obstacle {
 }
 
 impl Search<'_> {
-    /// Sends a request to each other initial member. Returns `None` if this member can create the cluster.
+    /// Runs one round: requests the state of each other initial member, and requests admission if a cluster exists.
+    /// Returns the joined cluster, or `None` if this member must start as a member of a new cluster, from its flags.
     pub(super) async fn run(&self) -> Result<Option<JoinedCluster>, Obstacle> {
         let others = self.config.initial_cluster.urls.iter().filter(|(name, urls)| {
             // Names from DNS can differ from those that the members have, so also compare the URLs.
@@ -67,7 +71,8 @@ impl Search<'_> {
         let never_started = self.never_started(&replies);
         match admission::request(self, &clusters, never_started).await {
             Ok(joined) => Ok(Some(joined)),
-            // The first members of a new cluster elect a leader only after this one has started.
+            // The other members have just created the cluster, and may need this member's vote to elect their first
+            // leader. So this member starts as an initial member too.
             Err(Refusal::NoLeader) if never_started => Ok(None),
             Err(Refusal::NoLeader) => Err(Obstacle::NoLeader { cluster: first.id }),
             Err(Refusal::Other(details)) => {
@@ -77,7 +82,7 @@ impl Search<'_> {
         }
     }
 
-    /// Returns the reply of a member, from the first of its URLs that has one.
+    /// Tries the URLs of a member in order, and returns the first reply.
     async fn request_state(&self, urls: &[String]) -> Reply {
         let mut failures = Vec::new();
         for url in urls {
@@ -97,7 +102,7 @@ impl Search<'_> {
                 let id = std::str::from_utf8(&reply.body).ok().and_then(member::parse_id);
                 Ok(Reply::Empty(id))
             }
-            // A member that runs does not have this path.
+            // Only a member without data serves this path, so 404 means that the member runs in a cluster.
             Err(GetError::Status(404)) => {
                 let (id, members) = request_members(self.dialer, url, timeout).await?;
                 let version = request_version(self.dialer, url, timeout).await;
@@ -136,8 +141,9 @@ impl Search<'_> {
         )))
     }
 
-    /// Returns true if this member is an initial member that has never started: all other initial members have replied,
-    /// and none of them knows that it was active.
+    /// Returns true if this member is an initial member that has never started. For that, each other initial member
+    /// must have replied that it would create the same cluster, or that it is in that cluster, with the initial number
+    /// of members and no sign that this member has run before.
     fn never_started(&self, replies: &[(&str, Reply)]) -> bool {
         let Some(new_cluster_id) = self.new_cluster_id else { return false };
         replies.iter().all(|(_, reply)| match reply {

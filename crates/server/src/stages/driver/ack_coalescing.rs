@@ -1,4 +1,4 @@
-//! Coalescing of acknowledgements without new information.
+//! Delays a follower's acknowledgements (`MsgAppResp`) that contain no new information.
 //!
 //! A leader announces a new commit index with an empty append. The follower's acknowledgement of this append repeats
 //! the index that it has already acknowledged. Such repeated acknowledgements are half of all messages from followers,
@@ -12,9 +12,10 @@ use raftpb::{Message, MessageType};
 /// The last acknowledgements that this member has sent as a follower.
 #[derive(Debug, Default)]
 pub(super) struct AckCoalescing {
-    /// Leader, term and index of the last acknowledgement.
+    /// Leader, term and index of the last acknowledgement that was sent at once.
     last_ack: Option<(u64, u64, u64)>,
-    /// The index with which this member acknowledges the last append, if this append only had a new commit index.
+    /// If the last received append had no entries and only raised the commit index: the index that its acknowledgement
+    /// will contain. Only an acknowledgement of this index may be delayed.
     expected: Option<u64>,
     /// The acknowledgement that waits for the next tick.
     delayed: Option<Message>,
@@ -29,7 +30,7 @@ impl AckCoalescing {
         }
     }
 
-    /// Returns the message if it must be sent now. Otherwise, it is kept until the next tick.
+    /// Returns an outgoing message if it must be sent now. A repeated acknowledgement is kept for `flush` instead.
     pub(super) fn filter(&mut self, message: Message) -> Option<Message> {
         if message.r#type() != MessageType::MsgAppResp || message.reject() {
             return Some(message);
@@ -43,7 +44,7 @@ impl AckCoalescing {
         Some(message)
     }
 
-    /// Returns the acknowledgement that was kept, unless a newer one has been sent.
+    /// Returns the delayed acknowledgement, unless a newer one has been sent. The driver calls this at each tick.
     pub(super) fn flush(&mut self) -> Option<Message> {
         self.delayed.take()
     }
