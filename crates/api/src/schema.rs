@@ -1,11 +1,11 @@
-//! Tables that describe the messages and methods, with the names that etcd uses. The crate `transcode` converts
-//! messages to JSON and text and back with them. `cargo xtask codegen` generates the tables from the `.proto` files,
-//! sorted by name.
+//! Tables that describe the protobuf messages and gRPC methods, with the names that etcd uses. The crate `transcode`
+//! uses the tables to convert messages to and from JSON, and to text. `cargo xtask codegen` generates the tables from
+//! the `.proto` files, sorted by name.
 
 /// A message type.
 #[derive(Debug)]
 pub struct Message {
-    /// The package and the name.
+    /// The package and the name, as in `etcdserverpb.RangeRequest`.
     pub name: &'static str,
     /// The fields, in the order of the `.proto` file.
     pub fields: &'static [Field],
@@ -94,7 +94,7 @@ pub use tables::{MESSAGES, METHODS};
 mod tests {
     use super::{MESSAGES, METHODS, Message, Method};
 
-    /// The search requires sorted tables.
+    /// `by_name` uses a binary search, so this test fails if the generated tables are not sorted by name.
     #[test]
     fn all_messages_and_methods_are_found_by_their_names() {
         for message in MESSAGES {

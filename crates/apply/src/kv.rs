@@ -1,4 +1,7 @@
 //! Puts, deletions and ranges within a transaction of the store.
+//!
+//! The parameter `operations` counts the operations for etcd's metrics. `has_waiting_client` is true if a client of
+//! this member waits for the response.
 
 use crate::convert::{decode_record, range_query, range_response};
 use crate::op::Operations;
@@ -74,8 +77,10 @@ pub(crate) fn put(
     let needs_previous = request.ignore_value || request.ignore_lease || returns_previous;
     let previous_kv = if needs_previous { previous(txn, request)? } else { None };
     let (mut value, mut lease) = (&request.value, request.lease);
-    // Compat: `previous_kv` is `None` if an earlier operation of the same transaction has deleted the key after the
-    // check. etcd's members stop in this case, so proposers reject such transactions.
+    // Compat: even with `ignore_value` or `ignore_lease`, `previous_kv` is `None` if an earlier operation of the same
+    // transaction has deleted the key since `check_put`. This code then uses the value and lease of the request. etcd's
+    // members panic in this case, so Quorate rejects such a transaction before proposing it (`written_keys.rs` in the
+    // crate `serve`).
     if let Some(previous_kv) = &previous_kv {
         value = if request.ignore_value { &previous_kv.value } else { value };
         lease = if request.ignore_lease { previous_kv.lease } else { lease };
@@ -106,6 +111,6 @@ pub(crate) fn delete_range(
         prev_kvs = previous.records.into_iter().map(decode_record).collect();
     }
     let deleted = txn.delete_range(&request.key, &request.range_end);
-    // The revision of a transaction increases only after its first change.
+    // `txn.revision()` is the new revision only if the transaction has changed a key, here or in an earlier operation.
     Ok(DeleteRangeResponse { header: header(txn.revision()), deleted, prev_kvs })
 }

@@ -47,10 +47,12 @@ impl StateMachine {
         Ok(LeaseRevokeResponse { header: header(self.mvcc.revision()) })
     }
 
+    /// Records the remaining time of leases, so that a new leader does not give them their full time again.
     pub(crate) fn lease_checkpoint(&mut self, request: &LeaseCheckpointRequest) {
-        // Compat: members store checkpoints since version 3.6 of the cluster. The removal of a checkpoint (a remaining
-        // time of 0) is always stored: it restores the record of the grant, which is also the record of members that
-        // store no checkpoints.
+        // Compat: a checkpoint always takes effect in memory, but as in etcd, it is written to the store only from
+        // cluster version 3.6 on. A remaining time of 0 removes the checkpoint, and is always written. This cannot make
+        // the members' stores differ: the written record equals the one from the grant, which is what a member that
+        // stores no checkpoints has.
         let stores_checkpoints = self.cluster.version().is_none_or(|version| version >= V3_6);
         let persist = self.settings.persist_checkpoints && stores_checkpoints;
         for checkpoint in &request.checkpoints {
@@ -64,7 +66,7 @@ impl StateMachine {
 
 fn client_error(error: lease::Error) -> Error {
     match error {
-        // `Corrupt` only occurs while the leases are loaded.
+        // `Corrupt` cannot occur here: only loading the leases from the store returns it.
         lease::Error::NotFound | lease::Error::Corrupt { .. } => Error::LeaseNotFound,
         lease::Error::Exists => Error::LeaseExist,
         lease::Error::TtlTooLarge => Error::LeaseTtlTooLarge,

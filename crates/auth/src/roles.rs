@@ -1,4 +1,4 @@
-//! Applies requests about roles.
+//! Applies requests about roles. Each successful change increases the auth revision.
 
 use crate::names::{check_applied_name_length, name_to_bytes};
 use crate::store::{AuthStore, ROOT};
@@ -17,7 +17,7 @@ impl AuthStore {
     /// Adds a role without permissions.
     ///
     /// # Errors
-    /// `RoleEmpty`, `RequestTooLarge` for a name that the store cannot contain, `RoleAlreadyExist`.
+    /// `RoleEmpty` for an empty name, `RequestTooLarge` for a name that is too long for the store, `RoleAlreadyExist`.
     pub fn role_add(
         &mut self,
         store: &mut Store,
@@ -66,7 +66,7 @@ impl AuthStore {
     /// Adds a permission to a role, or changes its type if the role already has a permission for the same range.
     ///
     /// # Errors
-    /// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty range, `RoleNotFound`.
+    /// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty key or an empty range, `RoleNotFound`.
     pub fn role_grant_permission(
         &mut self,
         store: &mut Store,
@@ -74,8 +74,9 @@ impl AuthStore {
     ) -> Result<(), Error> {
         let new = check_permission(request)?;
         let mut role = self.role(&request.name).ok_or(Error::RoleNotFound)?.clone();
-        // Compat: etcd only compares the first of several permissions that start at the same key,
-        // so it can add a duplicate. The order of permissions with equal keys is that of Go's sort.
+        // Compat: if several permissions start at the same key, etcd compares the new one only with the first of them,
+        // so it can add a duplicate. This code does the same. It also uses Go's sort algorithm, so that permissions
+        // with equal keys have the same order as in etcd.
         let list = &mut role.key_permission;
         let position = list.partition_point(|existing| existing.key < new.key);
         match list.get_mut(position) {
@@ -83,7 +84,8 @@ impl AuthStore {
                 existing.perm_type = new.perm_type;
             }
             _ => {
-                // The copies do not keep the log entry, or the data of a connection that contains it, in memory.
+                // Copy the keys. They are slices of a log entry or of a connection's receive buffer, and a clone would
+                // keep that whole buffer in memory as long as the role has the permission.
                 let [key, range_end] =
                     [&new.key, &new.range_end].map(|key| Bytes::copy_from_slice(key));
                 list.push(Permission { perm_type: new.perm_type, key, range_end });
@@ -118,7 +120,8 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Returns the permissions of a role.
+    /// Returns the permissions of a role. For the role root, returns read and write access to all keys, regardless of
+    /// its stored permissions.
     ///
     /// # Errors
     /// `RoleNotFound`.
@@ -143,13 +146,14 @@ impl AuthStore {
 /// Returns the permission that a request grants.
 ///
 /// # Errors
-/// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty range.
+/// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty key or an empty range.
 pub fn check_permission(request: &AuthRoleGrantPermissionRequest) -> Result<&Permission, Error> {
     let permission = request.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
     if is_valid_range(permission) { Ok(permission) } else { Err(Error::InvalidAuthMgmt) }
 }
 
-/// Returns true if a permission is for a single key, or for a range that is not empty.
+/// Returns true if a permission has a key, and selects at least that key. An empty `range_end` selects only the key,
+/// and `\0` also selects all later keys.
 fn is_valid_range(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end.as_ref() == [0] || key < range_end)

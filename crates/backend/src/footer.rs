@@ -1,11 +1,14 @@
-//! The footer of a sealed segment, with the data that the index of `mvcc` needs about each revision, sorted by the
-//! user's key. So a start need not read the records.
+//! The footer of a segment (a file of the store). A segment is *sealed* with a footer when no more frames (commits)
+//! will be written to it. The footer has one entry for each revision in the segment, with the data that the index of
+//! `mvcc` needs. So a starting member can build that index without reading the records.
 //!
 //! ```text
 //! frames | "QFTR" | count u32 | entries len u64 | index u64 | term u64 | revision bytes u64
 //!        | last main u64 | last sub u64 | entries crc u32 | head crc u32
 //!        | entries ... | frames end u64 | head crc u32 | "QEND"
 //! ```
+//! The fields from `QFTR` to the first `head crc` are the *head*, and the three fields after the entries are the *end*.
+//!
 //! An entry consists of these fields. All numbers are varints.
 //! - the number of bytes that its key shares with the key of the previous entry, the number of the remaining bytes, and
 //!   the remaining bytes
@@ -17,6 +20,8 @@
 //!
 //! Entries are sorted by key and revision, so that [`crate::Restored`] merges the footers of all segments without
 //! sorting.
+//!
+//! A parameter `segment` is the number of the first segment in a file: after a rewrite, a file can contain several.
 
 use crate::frame::{FOOTER_MAGIC, RaftPosition, u32_at, u64_at, usize_of};
 use crate::kv::{KeyValue, push_varint, varint};
@@ -57,10 +62,11 @@ const WITH_LEASE: u8 = 2;
 /// A decoded and checked footer.
 #[derive(Debug)]
 pub(crate) struct Footer {
+    /// The raft index and term that the last frame records.
     pub position: RaftPosition,
-    /// End of the frames, which is also the start of the footer.
+    /// File offset of the end of the frames, which is also the start of the footer.
     pub frames_end: u64,
-    /// Size of all records of revisions.
+    /// Total size in bytes of the file's records that contain a revision.
     pub revision_bytes: u64,
     /// The highest revision, or zero if there is none.
     pub last_revision: Revision,
@@ -111,8 +117,9 @@ impl Footer {
         }))
     }
 
-    /// Checks whether a damaged footer starts at `frames_end`. Returns true if its start or its end confirms this. The
-    /// frames before it are then complete.
+    /// Returns true if a footer that [`Footer::read`] has rejected starts at `frames_end` in a file of `len` bytes:
+    /// either the head there has a valid CRC, or the end of the footer contains this offset. The caller then knows that
+    /// only the footer is damaged, and that no frame is missing.
     ///
     /// # Errors
     /// Disk errors.
@@ -131,8 +138,7 @@ impl Footer {
         Ok(by_head || by_end)
     }
 
-    /// Returns a cursor over the entries. `segment` is the first segment of the file, which all their locations
-    /// contain.
+    /// Returns a cursor over the entries. The entries store no segment number, so all their locations get `segment`.
     pub(crate) fn cursor(self, segment: u32) -> Cursor {
         Cursor::new(segment, self.entries)
     }
@@ -161,7 +167,8 @@ impl Footer {
     }
 }
 
-/// Returns the CRC of a head up to the position of the CRC itself.
+/// Returns the CRC of the fields of a head that precede the CRC itself. It also covers `segment` and `frames_end`, so a
+/// head is valid only in its own file, and at its own offset.
 fn head_crc(segment: u32, frames_end: u64, head: &[u8]) -> u32 {
     let crc = crc32c::crc32c_append(segment, &head[..HEAD_CRC]);
     crc32c::crc32c_append(crc, &frames_end.to_le_bytes())
@@ -169,8 +176,8 @@ fn head_crc(segment: u32, frames_end: u64, head: &[u8]) -> u32 {
 
 /// Collects the entries of a segment in the order of its records, and sorts them once.
 ///
-/// `bytes` contains for each entry: a byte with the size of the encoded fields, the fields, and the key. They are
-/// adjacent because the entries are accessed in random order after sorting, and each access then loads less memory.
+/// `bytes` contains for each entry: a byte with the size of the encoded fields, the fields, and the key. The fields and
+/// the key are adjacent to reduce cache misses, because the entries are accessed in random order after sorting.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FooterBuilder {
     bytes: Vec<u8>,
@@ -192,7 +199,7 @@ impl FooterBuilder {
     /// Adds the record of a revision. Records must be added in the order of their revisions.
     ///
     /// # Errors
-    /// Describes the invalid part.
+    /// A description of the problem, if the record is not a valid revision, or the entries exceed 4 GiB.
     pub(crate) fn push(
         &mut self,
         location: Location,
@@ -238,8 +245,9 @@ impl FooterBuilder {
 
     /// Sorts the entries by key and revision, and encodes them.
     fn entries(&self) -> Entries {
-        // The first eight bytes after the common prefix decide most comparisons. The entries of a
-        // key are sorted by their start, which is the order of their revisions.
+        // Sort by the first eight bytes after the common prefix, as a number, which decides most comparisons. Then sort
+        // each run with equal numbers by the whole key. Entries with the same key are sorted by `start`, which is the
+        // order of their revisions.
         let prefix = |item: &Item| {
             let rest = &self.key(*item)[self.prefix_len..];
             let mut prefix = [0; 8];
@@ -260,8 +268,8 @@ impl FooterBuilder {
         let mut bytes = Vec::with_capacity(self.bytes.len() + 2 * order.len());
         let mut previous_key: &[u8] = &[];
         for group in order.chunks(GROUP) {
-            // The sorted entries are in random order in memory. Accessing all of a group first lets
-            // the processor load them in parallel.
+            // Prefetch: the sorted entries are scattered in memory. Reading two bytes of each entry of a group first
+            // lets the processor overlap the cache misses. `black_box` prevents the removal of these reads.
             let touch = |sum, (_, item): &(u64, Item)| {
                 let (start, key_len) = (item.start as usize, item.key_len as usize);
                 sum ^ self.bytes[start] ^ self.bytes[start + key_len]
@@ -348,6 +356,7 @@ pub(crate) struct Cursor {
     segment: u32,
     /// Offset of the next entry in the encoded entries.
     at: usize,
+    /// Number of entries that were not read yet.
     remaining: u32,
     /// The fields of the current entry. They are invalid before the first call of [`Cursor::advance`].
     pub key: Vec<u8>,
@@ -442,7 +451,8 @@ mod tests {
             let mut cursor = Cursor::new(1, Entries { bytes: bytes.to_vec(), count: 1 });
             cursor.advance(Path::new("/segment")).map(|_| cursor.key)
         };
-        // The key `a` at revision 3/0 with age 1, version 1, offset 40 and size 50.
+        // 0 shared and 1 remaining byte of the key `a`, revision 3/0, no flags, created 1 revision earlier, version 1,
+        // offset 40 and size 50.
         let entry = [0, 1, b'a', 3, 0, 0, 1, 1, 40, 50];
         assert_eq!(advance(&entry).unwrap(), b"a");
         let (mut without_previous_key, mut with_long_key) = (entry, entry);

@@ -1,5 +1,5 @@
-//! Requests and renews the token that authenticates requests. The [`Caller`](crate::call::Caller) adds it to their
-//! headers.
+//! Requests and renews the token that authenticates requests. The [`Caller`](crate::call::Caller) adds the token to
+//! the headers of each request.
 
 use crate::method::Method;
 use crate::transport::{Connection, decode, encode};
@@ -12,14 +12,15 @@ use tokio::sync::Mutex;
 
 const AUTHENTICATE: Method = Method::repeatable("/etcdserverpb.Auth/Authenticate");
 
-/// The token that was sent with a request.
+/// The token that was sent with a request; `None` if the request had no token.
 pub(crate) type SentToken = Option<Arc<HeaderValue>>;
 
 /// The credentials of a user, and the current token.
 pub(crate) struct Login {
+    /// `None` if the client is anonymous, or was configured with a fixed token.
     credentials: Option<AuthenticateRequest>,
     token: RwLock<Token>,
-    /// Held during a login, so that concurrent callers use its token.
+    /// Held during a login, so that concurrent callers wait for its token instead of logging in too.
     login_lock: Mutex<()>,
 }
 
@@ -119,7 +120,8 @@ impl Login {
         self.credentials.is_none() && matches!(self.current(), Token::None)
     }
 
-    /// Discards a rejected token, unless it was replaced already.
+    /// Discards the token that a rejected request has sent, so that the next request logs in again. Has no effect if
+    /// another login has replaced that token already. Call it only if [`Self::can_renew`] is true.
     pub(crate) fn discard(&self, sent: &SentToken) {
         let mut token = self.token.write().unwrap_or_else(PoisonError::into_inner);
         let is_current = match (&*token, sent) {
@@ -133,7 +135,7 @@ impl Login {
         }
     }
 
-    /// Discards the current token.
+    /// Discards the current token, whichever it is. Call it only if [`Self::can_renew`] is true.
     pub(crate) fn discard_current(&self) {
         self.set(Token::Missing);
     }

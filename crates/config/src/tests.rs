@@ -1,11 +1,13 @@
-//! The effect of each flag of etcd 3.4 to 3.7, including those that distributions set.
+//! Tests of the effect of each flag of etcd 3.4 to 3.7, including the old flags that Kubernetes distributions set.
+//!
+//! Each flag must be in exactly one of the four lists below. A *note* is a line that the member logs about a setting.
 
 use super::*;
 use kind::Kind;
 use old_flags::{OLD_FLAGS, Successor};
 use table::Effect;
 
-/// The setting is applied.
+/// Flags that take effect.
 const APPLIED: &str = "\
     name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
     initial-election-tick-advance listen-peer-urls listen-client-urls listen-client-http-urls \
@@ -34,18 +36,18 @@ const APPLIED: &str = "\
     discovery-cacert discovery-user discovery-password bcrypt-cost auth-token auth-token-ttl auth-recheck-watches \
     listen-console-urls console-hosts console-allow-without-auth version";
 
-/// The setting has no effect, and the log contains the reason.
+/// Flags that are accepted, but have no effect. A note reports the reason.
 const IGNORED: &str = "\
     backend-bbolt-freelist-type \
     downgrade-check-time \
     debug discovery-proxy enable-v2 experimental-enable-v2v3 log-package-levels next-cluster-version-compatible proxy-dial-timeout \
     proxy-failure-wait proxy-read-timeout proxy-refresh-interval proxy-write-timeout";
 
-/// The setting is rejected, as its feature was removed.
+/// Flags of removed features. Any value other than the default is rejected.
 const REJECTED: &str = "\
     discovery proxy";
 
-/// The flag is read as its successor, which the log names.
+/// Old flags that are read as the flag or feature gate that replaces them. A note names the replacement.
 const RENAMED: &str = "\
     experimental-backend-bbolt-freelist-type experimental-bootstrap-defrag-threshold-megabytes \
     experimental-compact-hash-check-enabled experimental-compact-hash-check-time \
@@ -68,6 +70,7 @@ fn names(list: &str) -> Vec<&str> {
     names
 }
 
+/// Parses a command line that starts a member, without environment variables.
 fn run(args: &[&str]) -> Result<RawSettings, FlagError> {
     let none: [(&str, &str); 0] = [];
     match parse(args.iter().copied(), none)? {
@@ -118,10 +121,11 @@ fn settings_without_effect_are_logged() {
         assert_eq!(notes[0].message, "setting has no effect");
         assert_eq!(notes[0].setting, format!("--{name}"));
     }
+    // These values were defaults in earlier versions of etcd. They are accepted, each with a note.
     let earlier = ["--discovery-fallback=proxy", "--logger=capnslog", "--v2-deprecation=not-yet"];
     let notes = run(&earlier).expect("they were defaults").notes().to_vec();
     assert!(notes.iter().map(|note| &*note.setting).eq(earlier), "{notes:?}");
-    // A value that equals the actual behaviour needs no note.
+    // An ignored flag needs no note if its value describes what the server does anyway: it always checks every 5 s.
     assert_eq!(run(&["--downgrade-check-time=5s"]).expect("the flags are accepted").notes(), []);
     let gates = "--feature-gates=StopGRPCServiceOnDefrag=true,FastLeaseKeepAlive=false";
     let gates = run(&[gates]).expect("the flags are accepted");
@@ -165,6 +169,7 @@ fn flags_of_earlier_versions_are_read_as_their_successors() {
     assert!(raw.is_on(Flag::MemoryMlock));
     let gates = check(&raw).expect("it works").gates;
     assert!(gates.is_on("InitialCorruptCheck") && !gates.is_on("CompactHashCheck"));
+    // One note for each `--experimental-` flag.
     assert_eq!(raw.notes().len(), 5);
     assert_eq!(raw.notes()[0].reason, "use --feature-gates=CompactHashCheck=true");
     let wrong = run(&["--experimental-watch-progress-notify-interval=5"]).expect_err("no unit");

@@ -1,4 +1,7 @@
 //! Generates the help pages from the table of commands.
+//!
+//! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
+//! root (`path[0]`) to the command that the page describes. The flags of the root are the global flags.
 
 use crate::command::{Command, accepted_flags, title};
 use crate::flag::{Flag, Kind};
@@ -31,11 +34,12 @@ pub(crate) fn page(program: &str, path: &[&'static Command]) -> String {
         page.push_str("\nAll commands accept these flags:\n");
         flags(&mut page, &path[0].flags.iter().collect::<Vec<_>>());
     }
-    // The examples of `completion` contain this placeholder.
+    // The examples of `completion` contain the placeholder `PROGRAM`.
     page.replace("PROGRAM", program)
 }
 
-/// Returns the usage of a command: its synopsis, the commands below it, and its flags.
+/// Returns the usage of a command: its synopsis, its subcommands, and its flags other than the global ones. For the
+/// root, the subcommands are grouped by topic.
 pub(crate) fn usage(program: &str, path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let synopsis = match (command.is_runnable(), command.synopsis) {
@@ -79,7 +83,7 @@ fn list(page: &mut String, commands: impl Iterator<Item = &'static Command>) {
     }
 }
 
-/// Writes one line for each flag, with its default.
+/// Writes one line for each flag. The line includes the default, unless that is empty, 0 or false.
 fn flags(page: &mut String, flags: &[&Flag]) {
     let named = |flag: &Flag| {
         let short = flag.short.map_or("    ".to_owned(), |letter| format!("-{letter}, "));
@@ -119,7 +123,7 @@ mod tests {
     use super::*;
     use crate::table::{GLOBAL, ROOT};
 
-    /// Returns every command with its groups.
+    /// Returns the path of every command and group, including the root.
     fn all() -> Vec<Vec<&'static Command>> {
         let mut all = vec![vec![&ROOT]];
         let mut at = 0;

@@ -1,6 +1,9 @@
 //! Parses the words of a command line into a command, its flags and its arguments. `Program::run` in `lib.rs` calls
 //! [`parse`]. The rules are those of etcdctl: flags can be anywhere, an unambiguous prefix is enough to name a command,
-//! and error messages equal those of Go.
+//! and error messages equal etcdctl's.
+//!
+//! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
+//! root to a subcommand, such as the root, `lease` and `grant`. A *switch* is a boolean flag.
 //!
 //! Source: `github.com/spf13/cobra` and `github.com/spf13/pflag`, as etcdctl uses them.
 
@@ -16,16 +19,16 @@ pub(crate) enum Parsed {
     Run(ParsedCommand),
     /// The help page of a command, requested with `--help` or by naming a group.
     Help(Vec<&'static Command>),
-    /// An error: the command does not exist.
+    /// The command does not exist. Contains the error message.
     UnknownCommand(String),
-    /// An error in the flags or arguments of a command.
+    /// The flags or arguments are invalid. Contains the path of the command, and the error message.
     InvalidArguments(Vec<&'static Command>, String),
 }
 
 /// The start of the error for an unknown flag. The name of the flag follows.
 const UNKNOWN_FLAG: &str = "unknown flag: --";
 
-/// The name of the flag `--help`. Every command accepts it, although it is not in the table.
+/// The name of the flag `--help`. Every command accepts it, although no command lists it among its flags.
 pub(crate) const HELP: &str = "help";
 
 /// Parses a command line, without the program's name.
@@ -103,9 +106,10 @@ fn first_positional(path: &[&'static Command], words: &[Word]) -> Option<usize> 
     None
 }
 
-/// Returns true if the word after a flag is the flag's value.
+/// Returns true if the flag in `word` takes the next word as its value.
 ///
-/// Compat: a flag that is not known at this level counts as one with a value. In `--prefix get a`, `get` is skipped.
+/// Compat: as in cobra, a flag that the last command of `path` does not accept is assumed to take a value. In
+/// `--prefix get a`, the root does not know `--prefix`, so `get` counts as its value and not as the command.
 fn has_separate_value(path: &[&'static Command], word: &[u8]) -> bool {
     let is_switch = |flag: Option<&'static Flag>| flag.is_some_and(|f| f.kind == Kind::Switch);
     match word {
@@ -123,7 +127,8 @@ fn short_flag(path: &[&'static Command], letter: char) -> Option<&'static Flag> 
     accepted_flags(path).find(|flag| flag.short == Some(letter))
 }
 
-/// Returns the commands of a group. Under the name of etcd's program, these are only the commands that etcd has.
+/// Returns the commands of a group. If the program runs as `etcdctl` or another program of etcd, omits the commands
+/// that only Quorate has.
 pub(crate) fn subcommands<'a>(
     program: &'a str,
     group: &'a Command,
@@ -135,8 +140,7 @@ pub(crate) fn subcommands<'a>(
         .filter(move |command| !command.is_only_in_quorate || !program.starts_with("etcd"))
 }
 
-/// Returns the command with this name. Without one, returns the command whose name starts with `name`, if it is the
-/// only one.
+/// Returns the subcommand with exactly this name, or else the only subcommand whose name starts with `name`.
 fn find_subcommand(program: &str, group: &Command, name: &str) -> Option<&'static Command> {
     let exact = subcommands(program, group).find(|command| command.name == name);
     let mut begin = subcommands(program, group).filter(|command| command.name.starts_with(name));
@@ -151,8 +155,8 @@ fn unknown_command(program: &str, path: &[&'static Command], word: &[u8]) -> Str
     format!("unknown command {word} for {title}{similar}")
 }
 
-/// Returns the error for a word that [`mistyped_flag`] has recognized as a flag. `what` describes the position of the
-/// word. The word itself is left out, as it can contain a secret value.
+/// Returns the error for a word that [`mistyped_flag`] has recognized as a flag with typographic dashes or spaces.
+/// `what` describes the position of the word. The word itself is left out, as it can contain a secret value.
 fn mistyped_flag_error(flag: &str, what: &str) -> String {
     format!(
         "{what} looks like the flag {flag}, but its dashes or spaces were probably copied from a web page: \
@@ -160,7 +164,7 @@ fn mistyped_flag_error(flag: &str, what: &str) -> String {
     )
 }
 
-/// Suggests commands with a similar name.
+/// Returns the text that suggests commands with a name similar to `typed`, or an empty string if there are none.
 fn suggestions(program: &str, group: &Command, typed: &str) -> String {
     let typed = typed.to_lowercase();
     let is_similar =
@@ -170,7 +174,7 @@ fn suggestions(program: &str, group: &Command, typed: &str) -> String {
     if similar.is_empty() { similar } else { format!("\n\nDid you mean this?\n{similar}") }
 }
 
-/// Returns the flag of the command whose name is most similar to an unknown one.
+/// Returns the name of the accepted flag that is most similar to the unknown flag `typed`, if any is similar enough.
 fn similar_flag(path: &[&'static Command], typed: &str) -> Option<&'static str> {
     let typed = typed.to_lowercase().replace('_', "-");
     let similar = accepted_flags(path).filter_map(|flag| {
@@ -247,7 +251,7 @@ fn invalid_value(name: &str, short: Option<char>, value: &str, why: &str) -> Str
     format!("invalid argument {} for \"{short}--{name}\" flag: {why}", go::quote(value))
 }
 
-/// Returns true if the command or one below it has this flag.
+/// Returns true if the command, or a subcommand at any depth, has a flag with this long or one-letter name.
 fn has_flag(command: &Command, name: &str) -> bool {
     let matches =
         |flag: &Flag| flag.name == name || flag.short.is_some_and(|short| name.chars().eq([short]));
@@ -261,8 +265,8 @@ impl ParsedCommand {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let synopsis = self.path.last().map_or("", |command| command.synopsis);
         let kinds = synopsis.split(' ').map(|kind| kind.trim_matches(['<', '>', '[', ']']));
-        // From the first `value`, `proposal` or `command` in the synopsis on, arguments are free
-        // text.
+        // Only arguments that name something, such as a key, are checked for unusual characters. Free text may contain
+        // any character. It starts at the first `value`, `proposal`, `command` or `--` in the synopsis.
         let names = kinds.take_while(|kind| !["value", "proposal", "command", "--"].contains(kind));
         let args = self.args.iter().take(names.count()).enumerate();
         let args = args.map(|(at, word)| (format!("argument {}", at + 1), &word[..]));
@@ -281,8 +285,9 @@ impl ParsedCommand {
         let command = self.path.last()?;
         let takes_range = command.synopsis.contains("range_end");
         let is_flag = |name: &str| {
-            // Long dashes come after all ASCII characters. As `range_end`, such a word would select
-            // all later keys, even if no flag has this name.
+            // A word that starts with a typographic dash sorts after all ASCII keys. If it became `range_end`, the
+            // range would include all later ASCII keys. So a command that takes a range rejects every such word whose
+            // name starts with a letter, even if no flag has this name.
             let is_word = name.starts_with(|first: char| first.is_ascii_alphabetic());
             (takes_range && is_word) || has_flag(self.path[0], name)
         };
@@ -322,6 +327,8 @@ impl ParsedCommand {
         let mut wants_help = false;
         let mut rest = letters;
         while let Some(letter) = rest.chars().next() {
+            // As in pflag, `-w=json`, `-wjson` and `-w json` are equal. A switch takes a value only after `=`: other
+            // letters after a switch are further flags.
             let (all, after) = (rest, &rest[letter.len_utf8()..]);
             let quoted = || format!("{} in -{all}", go::quote_char(letter));
             let value = after.strip_prefix('=').filter(|value| !value.is_empty());

@@ -1,5 +1,5 @@
-//! The stable log in memory, for applications that write their durable log to a write-ahead log and read that only at
-//! startup, as members do.
+//! A copy in memory of the stable (durable) part of the raft log. It is for applications that, like Quorate's members,
+//! store entries in a write-ahead log which they read only at startup.
 //!
 //! Invariant: the entries are contiguous, and the first one follows `compacted_index`.
 
@@ -31,8 +31,8 @@ impl MemoryStorage {
         self.hard_state = hard_state;
     }
 
-    /// Sets the initial configuration, for an application whose state is newer than the snapshot. Configuration changes
-    /// that it has already applied must not be applied again.
+    /// Sets the initial configuration, in place of the snapshot's. This is for an application whose state is newer than
+    /// the snapshot: it must not apply the configuration changes again that its state already includes.
     pub fn set_conf_state(&mut self, conf_state: ConfState) {
         self.snapshot.metadata.get_or_insert_default().conf_state = Some(conf_state);
     }
@@ -41,7 +41,7 @@ impl MemoryStorage {
     /// and all later ones are replaced.
     ///
     /// # Panics
-    /// If the entries would leave a gap, because raft never requests that.
+    /// If the entries would leave a gap in the log. Raft never requests such an append.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first().map(Entry::index) else { return };
         let skip = self.first().saturating_sub(first);
@@ -100,7 +100,7 @@ impl MemoryStorage {
         Ok(self.snapshot.clone())
     }
 
-    /// Removes all entries up to `index`. The caller must make sure that they are applied.
+    /// Removes all entries up to and including `index`. The caller must make sure that they are applied.
     ///
     /// # Errors
     /// [`StorageError::Compacted`] if they are already removed.
@@ -117,8 +117,9 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Returns the lowest index up to which the log can be compacted so that the remaining entries, up to `last`, take
-    /// at most `bytes` of memory.
+    /// Returns the lowest index up to which the log must be compacted so that the remaining entries take at most
+    /// `bytes` of memory. Entries after the index `last` do not count. If all entries fit, returns the index of the
+    /// last compacted entry.
     pub fn compact_index_for_bytes(&self, last: u64, bytes: u64) -> u64 {
         let end = self.position(last.max(self.compacted_index) + 1).min(self.entries.len());
         let mut left = bytes;
@@ -137,7 +138,8 @@ impl MemoryStorage {
         self.compact_index_for_bytes(last, bytes)
     }
 
-    /// Returns the memory, in bytes, of the stored entries after index `after`, up to `last`.
+    /// Returns the memory, in bytes, of the entries with an index in `after + 1..=last`. Indexes that are not in the
+    /// log count as 0 bytes.
     pub fn entries_bytes(&self, after: u64, last: u64) -> u64 {
         let from = self.position(after.max(self.compacted_index) + 1).min(self.entries.len());
         let to = self.position(last.max(self.compacted_index) + 1).min(self.entries.len());
@@ -207,6 +209,7 @@ impl Storage for MemoryStorage {
 mod tests {
     use super::*;
 
+    /// Returns entries without data, one for each pair of index and term.
     fn entries(ids: &[(u64, u64)]) -> Vec<Entry> {
         let entry =
             |&(index, term)| Entry { index: Some(index), term: Some(term), ..Entry::default() };
@@ -216,6 +219,7 @@ mod tests {
     #[test]
     fn large_entries_are_found_from_the_end() {
         let mut storage = storage((4, 1), &[(5, 1), (6, 1), (7, 2), (8, 2)]);
+        // Entry 7 takes `one + 1000` bytes, and each other entry takes `one`.
         storage.entries[2].data = Some(vec![0; 1000].into());
         let one = size_of::<Entry>() as u64;
         let within = |last, bytes| storage.compact_index_for_bytes(last, bytes);
@@ -231,6 +235,7 @@ mod tests {
         assert_eq!(storage.newest_within(7, 2 * size_of::<Entry>() as u64), 5);
     }
 
+    /// Returns a log. The pairs are index and term: of the last compacted entry, and of each remaining entry.
     fn storage(compacted: (u64, u64), ids: &[(u64, u64)]) -> MemoryStorage {
         MemoryStorage {
             compacted_index: compacted.0,
@@ -260,6 +265,7 @@ mod tests {
     #[test]
     fn entries_are_limited_by_size_but_never_to_none() {
         let storage = storage((3, 3), &[(4, 4), (5, 5), (6, 6)]);
+        // Each entry has 4 encoded bytes.
         let count = |size_max| storage.entries(4, 7, size_max).expect("in the log").len();
         assert_eq!([count(0), count(4), count(8), count(11), count(12)], [1, 1, 2, 2, 3]);
         assert!(matches!(storage.entries(3, 4, 0), Err(StorageError::Compacted)));

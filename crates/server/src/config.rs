@@ -1,4 +1,5 @@
-//! The configuration of a member. `crates/config` creates it from flags, variables and the configuration file.
+//! The configuration of a member. `crates/config` creates it from flags, environment variables and the
+//! configuration file.
 
 use crate::{AuthToken, AutoCompaction};
 use member::InitialCluster;
@@ -20,10 +21,11 @@ pub struct Config {
     pub initial_cluster: InitialCluster,
     /// Distinguishes clusters that have the same URLs.
     pub initial_cluster_token: String,
-    /// Whether the member creates a new cluster, and does not join one. Has no effect if it already has a log.
+    /// True to create a new cluster, false to join an existing one. Has no effect if the member already has a log.
     pub new_cluster: bool,
-    /// Whether a member that may create a cluster first asks the other initial members whether the cluster exists. If
-    /// it does, the member adds itself and joins. Has no effect without `new_cluster`.
+    /// Whether a member with `new_cluster` first asks the other initial members whether the cluster exists
+    /// (`--initial-cluster-state=auto`). If the cluster exists, the member adds itself and joins. After its removal
+    /// from the cluster, such a member also renames the directories with its data when it stops.
     pub auto_join: bool,
     /// Whether the member continues without the other members of its cluster, and without the entries that only they
     /// have. For a cluster that has lost its quorum permanently.
@@ -45,7 +47,7 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// Ticks in an election timeout.
     pub election_ticks: u32,
-    /// Whether the member starts its first election earlier, once it is connected to other members.
+    /// Whether the member shortens its first election timeout, once it is connected to other members.
     pub initial_election_tick_advance: bool,
     /// Whether the member starts an election only after a pre-vote, which shows that it could win.
     pub pre_vote: bool,
@@ -53,9 +55,9 @@ pub struct Config {
     pub snapshot_count: u64,
     /// Number of entries before a snapshot that are kept for slow followers.
     pub snapshot_catch_up_entries: u64,
-    /// Number of snapshot files to keep.
+    /// Number of snapshot files to keep; `usize::MAX` keeps all.
     pub max_snapshots: usize,
-    /// Number of log files to keep.
+    /// Number of log files to keep; `usize::MAX` keeps all. Files that the log still needs are always kept.
     pub max_wals: usize,
     /// Maximum size of the store in bytes; `None` for no limit.
     pub quota_bytes: Option<u64>,
@@ -91,8 +93,8 @@ pub struct Config {
     pub store_sync_period: Duration,
     /// Number of unsynced records at which the store's files are synced before `store_sync_period` has passed.
     pub store_sync_records: u64,
-    /// Number of bytes that a defragmentation must free so that etcd runs it at the start; `None` for never. Quorate
-    /// only logs that it skips the defragmentation, because its store reclaims space continuously.
+    /// etcd defragments at startup if that frees at least this number of bytes; `None` for never. Quorate only logs
+    /// that it skips the defragmentation, because its store reclaims space continuously.
     pub defragment_at_start: Option<u64>,
     /// Whether the remaining time of long leases is recorded in the log from time to time. Without it, a new leader
     /// gives them their full time again.
@@ -106,7 +108,7 @@ pub struct Config {
     pub bcrypt_cost: u32,
     /// The kind of token that a login returns.
     pub auth_token: AuthToken,
-    /// Time after which a simple token expires if it is not used.
+    /// Time after which a simple token (`AuthToken::Simple`, as opposed to a JWT) expires if it is not used.
     pub auth_token_ttl: Duration,
     /// Time between progress notifications for the watchers that requested them.
     pub watch_progress_interval: Duration,
@@ -118,8 +120,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the timeout of a request inside the member: 5 s for queues, processor and disk, and two election
-    /// timeouts.
+    /// Returns the timeout of a request inside the member: 5 s for queues, processor and disk, plus two election
+    /// timeouts for a possible change of the leader.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout()

@@ -25,8 +25,11 @@ pub struct Server {
     /// The runtime of the transport.
     pub(crate) peer_runtime: Handle,
     pub(crate) watches: Watches,
+    /// The queue of lease renewals that this member forwards to the leader.
     pub(crate) renewals: Arc<Renewals>,
+    /// `None` once [`Server::stop`] has taken the value, and in handles from [`Server::clone_for_task`].
     pub(crate) running: Arc<Mutex<Option<Running>>>,
+    /// The error that has stopped the member; `None` while there is none.
     pub(crate) failure: watch::Receiver<Option<Arc<Fatal>>>,
 }
 
@@ -34,7 +37,7 @@ pub struct Server {
 pub(crate) struct Running {
     pub threads: Vec<JoinHandle<()>>,
     pub tasks: JoinSet<()>,
-    /// Dropping this sender stops the driver, and then the stages that it feeds.
+    /// Dropping this sender stops the driver, which runs raft, and then the stages that get their work from the driver.
     pub stop: oneshot::Sender<()>,
     /// Dropping this sender stops the thread that runs the transport's tasks. [`Transport::stop`] stops only the tasks.
     pub stop_raft_thread: oneshot::Sender<()>,
@@ -49,8 +52,8 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    /// Returns a handle for a background task. It does not own the threads and tasks of the member, because the task
-    /// would then own itself.
+    /// Returns a handle for a background task. The handle does not share `running`: that field owns the task, so the
+    /// task and its handle would form a reference cycle.
     pub(crate) fn clone_for_task(&self) -> Server {
         Server { running: Arc::default(), ..self.clone() }
     }
@@ -82,7 +85,7 @@ impl Server {
     }
 
     /// Stops the member: transfers the leadership to another member, rejects new requests, and writes all applied
-    /// entries to the store. Further calls have no effect.
+    /// entries to the store. Further calls have no effect, and do not wait until the first call has finished.
     pub async fn stop(&self) {
         self.stop_boxed().await;
     }
@@ -110,6 +113,8 @@ impl Server {
                     tracing::error!("a thread of the member panicked");
                 }
             }
+            // `leaving` is true if the member was removed from the cluster. Its data is then renamed, so that the next
+            // start finds no data, and can join as a new member.
             if shared.config.auto_join && *shared.leaving.borrow() {
                 removed_data::set_aside(&*shared.dirs.fs, &shared.config);
             }

@@ -1,4 +1,4 @@
-//! Converts JSON to encoded messages.
+//! Converts JSON to encoded protobuf messages.
 //!
 //! Source: `google.golang.org/protobuf/encoding/protojson`, with the options of etcd's gateway:
 //! unknown fields are ignored, and errors contain the position.
@@ -25,7 +25,8 @@ pub fn from_json(message: &'static Message, text: &[u8]) -> Result<(Vec<u8>, usi
     Ok((out, end))
 }
 
-/// Reads JSON whose syntax was checked by [`value_end`]. So commas and colons are only skipped.
+/// Reads JSON whose syntax was checked by [`value_end`]. So the reader skips commas and colons without checking them,
+/// and relies on every string, object and array being closed.
 struct Reader<'a> {
     text: &'a [u8],
     position: usize,
@@ -45,7 +46,7 @@ impl Token<'_> {
 }
 
 impl<'a> Reader<'a> {
-    /// Skips white space and commas, and returns the next byte; 0 at the end.
+    /// Skips white space and commas, and returns the next byte without consuming it; 0 at the end of the text.
     fn peek(&mut self) -> u8 {
         while self.text.get(self.position).is_some_and(|byte| is_space(*byte) || *byte == b',') {
             self.position += 1;
@@ -115,11 +116,13 @@ impl<'a> Reader<'a> {
         Err(format!("proto: syntax error {position}: unexpected token {}", token.text()))
     }
 
+    /// Returns the content of a string token, without its quotes and with its escapes decoded.
     fn string(&self, token: Token<'_>) -> Result<Vec<u8>, String> {
         unquote(token.raw).map_err(|error| {
             let why = match error {
                 StringError::Utf8 => "invalid UTF-8".to_owned(),
-                // Compat: Go reports the next six bytes, even if the string ends before them.
+                // Compat: after an unpaired UTF-16 surrogate, Go reports the next six bytes (the length of a `\uXXXX`
+                // escape), even if the string ends before them.
                 StringError::Surrogate { end } => {
                     match self.text[token.position + end..].get(..6) {
                         Some(next) => format!("invalid escape code {}", go::quote(next)),
@@ -131,6 +134,8 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Converts a JSON object, and appends its encoded fields to `out`. `depth` is the number of levels of nested
+    /// messages that are still allowed, including this message.
     fn read_message(
         &mut self,
         message: &'static Message,
@@ -200,8 +205,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Converts a value, and appends it to `out` with the tag of its field. A zero is encoded, too,
-    /// because it can be the value of a oneof.
+    /// Converts a value, and appends it to `out` with the tag of its field. Protobuf encoders usually omit a zero, but
+    /// this function does not: in a oneof, a field with the value zero differs from an absent field.
     fn read_value(
         &mut self,
         field: &'static Field,
@@ -407,7 +412,8 @@ mod tests {
         }
     }
 
-    /// The errors are those of Go's `protojson`.
+    /// The errors are those of Go's `protojson`: they quote the six bytes after the unpaired surrogate (`next`), or
+    /// report EOF if the text has fewer.
     #[test]
     fn a_half_of_a_surrogate_pair_is_an_error() {
         for (key, next) in [
@@ -496,8 +502,8 @@ mod tests {
             let json = format!("{{\"error\":{invalid}}}");
             assert!(from_json(message, json.as_bytes()).is_err(), "{json}");
         }
-        // Wrong encodings of the field `error`, which must have eight bytes: a varint, and a text of
-        // three bytes.
+        // The field `error` (number 5) must be encoded as eight bytes. These are wrong encodings: a varint (wire type
+        // 0), and three bytes with a length (wire type 2).
         for bytes in [&[5 << 3, 1][..], &[5 << 3 | 2, 3, 1, 1, 1]] {
             assert_eq!(to_json(message, bytes, &mut Vec::new()), Err(Malformed));
         }

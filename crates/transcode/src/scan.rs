@@ -12,7 +12,8 @@ pub enum SyntaxError {
     /// The text ends within a value.
     #[error("unexpected EOF")]
     UnexpectedEnd,
-    /// An invalid character. Compat: each byte is shown as a character.
+    /// An invalid byte, and Go's description of its context, such as "after object key". Compat: as in Go, the message
+    /// shows the byte as the character with that code, even if the byte is part of a UTF-8 sequence.
     #[error("invalid character {} {}", go::quote_char(char::from(*.0)), .1)]
     InvalidCharacter(u8, String),
     /// Too many nested objects and arrays.
@@ -32,7 +33,8 @@ struct Scanner<'a> {
     position: usize,
 }
 
-/// Returns the position after the value at the start of `text`, which may follow white space.
+/// Returns the position after the first JSON value in `text`. White space may precede the value. The text after the
+/// value is not checked.
 ///
 /// # Errors
 /// Returns a [`SyntaxError`] if there is no valid value.
@@ -42,7 +44,7 @@ pub fn value_end(text: &[u8]) -> Result<usize, SyntaxError> {
     if scanner.position == text.len() {
         return Err(SyntaxError::Empty);
     }
-    // The open objects (true) and arrays (false).
+    // The stack of unclosed objects (true) and arrays (false), with the innermost one last.
     let mut open: Vec<bool> = Vec::new();
     loop {
         // A value starts here.
@@ -68,7 +70,8 @@ pub fn value_end(text: &[u8]) -> Result<usize, SyntaxError> {
         } else {
             scanner.skip_scalar()?;
         }
-        // The value can end its object or array, which can end the enclosing one, and so on.
+        // After a complete value, close objects and arrays until a comma announces another value. The scan is finished
+        // when none remains open.
         while !expects_value {
             let Some(is_object) = open.last() else { return Ok(scanner.position) };
             scanner.skip_space();
@@ -89,6 +92,7 @@ pub fn value_end(text: &[u8]) -> Result<usize, SyntaxError> {
             }
         }
         scanner.skip_space();
+        // In an object, a key and a colon precede the next value.
         if open.last() == Some(&true) {
             if scanner.peek()? != b'"' {
                 return scanner.invalid_character("looking for beginning of object key string");

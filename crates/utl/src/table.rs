@@ -1,10 +1,14 @@
-//! The table of all commands and flags.
+//! The table of all commands and flags of `quorateutl`, the equivalent of `etcdutl`.
+//!
+//! The arguments of `Command::leaf` are the function to run, the name, the synopsis of the arguments, and the summary
+//! for the help page. Those of `Flag::new` are the name, the kind, the default and the help text.
 
 use crate::{defrag, dump_db, dump_logs, hashkv, migrate, restore, status, verify};
 use api::version::{API_VERSION, QUORATE_VERSION, VERSION};
 use ctl::table::COMPLETION;
 use ctl::{Call, Command, Exit, Flag, Kind};
 
+/// The flags that all commands accept.
 const GLOBAL: &[Flag] = &[
     Flag::new(
         "timeout",
@@ -29,7 +33,7 @@ pub(crate) static ROOT: Command = {
             &DEFRAG,
             &SNAPSHOT,
             &HASHKV,
-            &VERSION_OF,
+            &VERSION_COMMAND,
             &COMPLETION,
             &MIGRATE,
             &VERIFY,
@@ -193,7 +197,7 @@ static DUMP_LOGS: Command = Command::leaf(
 ])
 .only_in_quorate();
 
-static VERSION_OF: Command =
+static VERSION_COMMAND: Command =
     Command::leaf(version, "version", "", "Prints the version of this program");
 
 fn version(call: &mut Call) -> Result<(), Exit> {

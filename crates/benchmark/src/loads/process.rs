@@ -1,4 +1,5 @@
-//! `restart`: the time from a server's start to its first response. `idle`: the resource usage of an idle server.
+//! Two benchmarks that measure the server's process, and send no load. `restart` measures the time from a server's
+//! start to its first response. `idle` measures the resource usage of an idle server.
 
 use crate::args::{Common, Idle, Restart};
 use crate::engine::Outcome;
@@ -22,6 +23,8 @@ pub(crate) fn run_restart(common: &Common, flags: &Restart) -> Result<()> {
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let started_at = Instant::now();
     let mut server = KillOnDrop(command.spawn().with_context(|| format!("starting {program}"))?);
+    // `filled` is the number of keys that an earlier `put --sequential-keys` has written. The request reads the last of
+    // them, or `--key` if the number is 0.
     let key = match flags.filled {
         0 => flags.key.clone().into(),
         filled => key("", FILLED_KEY_BYTES, filled - 1),
@@ -44,6 +47,7 @@ pub(crate) fn run_restart(common: &Common, flags: &Restart) -> Result<()> {
     let seconds = responded_at.duration_since(started_at).as_secs_f64();
     let mut meter = Meter::new(&[server.0.id()])?;
     let reading = meter.read()?;
+    // The whole start counts as one operation.
     let cost = meter.cost(Meter::at_server_start(started_at), reading, 1)?;
     println!("First response:\t{:.1} ms after the start", seconds * 1e3);
     crate::bench::print_cost(&cost);
@@ -70,7 +74,7 @@ pub(crate) fn run_idle(common: &Common, _: &Idle) -> Result<()> {
     write_json(common, &figures)
 }
 
-/// The default key size of `put`.
+/// The size in bytes of the keys that `--filled` refers to, which is the default key size of `put`.
 const FILLED_KEY_BYTES: usize = 8;
 
 /// The pause between two attempts to reach the server.
@@ -89,15 +93,16 @@ impl Drop for KillOnDrop {
 /// Connects to the server and sends the request. Returns the number of keys in the response, or `None` after an error.
 fn first_response(common: &Common, request: &[u8], deadline: Instant) -> Option<u64> {
     let left = deadline.saturating_duration_since(Instant::now());
+    // Open one connection, which has the index 0.
     let mut pool = Pool::connect(&common.endpoints, 1, left).ok()?;
     let response = pool.call_until(deadline, 0, Method::Range, request).ok()?;
     Some(crate::scan::number(&response, COUNT).unsigned_abs())
 }
 
-/// A field number of RangeResponse.
+/// The protobuf field number of `count` in `RangeResponse`.
 const COUNT: u64 = 4;
 
-/// Sleeps for a time.
+/// Blocks the thread for `time`. Uses `poll`, because the project's `clippy.toml` disallows `std::thread::sleep`.
 fn sleep(time: Duration) -> Result<()> {
     let until = Instant::now() + time;
     loop {
@@ -116,7 +121,7 @@ fn sleep(time: Duration) -> Result<()> {
     }
 }
 
-/// Writes the JSON output, if the flag for it is set.
+/// Writes the results to the file that `--json` names, if that flag is set.
 fn write_json(common: &Common, figures: &serde_json::Value) -> Result<()> {
     let Some(path) = &common.json else { return Ok(()) };
     let text = serde_json::to_string_pretty(figures)?;
@@ -138,7 +143,7 @@ mod tests {
         let endpoint = format!("--endpoints={}", listener.local_addr().unwrap());
         let server = std::thread::spawn(move || {
             let (mut socket, _) = listener.accept().unwrap();
-            // Empty settings complete the connection. The request gets no response.
+            // An empty HTTP/2 SETTINGS frame completes the handshake. The request gets no response.
             socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
             std::io::copy(&mut socket, &mut std::io::sink()).ok();
         });

@@ -3,8 +3,9 @@
 //!
 //! All state is in the store, so a client that crashes loses its position when its lease expires.
 //!
-//! Invariant: a client that stops waiting deletes its key before the function returns. A future that waits must
-//! therefore run to its end instead of being dropped; the argument `canceled` ends the wait.
+//! Invariant: if a wait is canceled, the lock or election function that called `wait` deletes the client's key before
+//! it returns. That function's future must therefore run to completion instead of being dropped. To cancel the wait,
+//! complete the future in the argument `canceled`.
 
 use super::{Error, Events, Result, Store};
 use api::Code;
@@ -27,7 +28,7 @@ pub enum CancelReason {
     DeadlineExceeded,
 }
 
-/// An entry of a queue, which exists as long as its key.
+/// The position of a client in a queue. The entry exists as long as its key does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueEntry {
     /// The key, attached to the lease.
@@ -51,7 +52,8 @@ pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     [name, b"0"].concat().into()
 }
 
-/// Returns the key of a lease with a prefix. Compat: a negative id is formatted as in Go.
+/// Returns the key of a queue entry: the prefix, followed by the lease id in hexadecimal. Compat: as in Go, a negative
+/// id has a minus sign, and is not written in two's complement.
 #[must_use]
 pub fn entry_key(prefix: &[u8], lease: i64) -> Bytes {
     let mut id = String::from(if lease < 0 { "-" } else { "" });
@@ -69,7 +71,8 @@ pub(super) struct EnterResult {
     pub(super) is_first: bool,
 }
 
-/// Creates the key of a lease in a queue, or returns the existing one.
+/// Adds an entry for `lease` to the queue, with `value` as the value of its key. If the lease already has an entry,
+/// returns that entry, and does not change its value.
 pub(super) async fn enter<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -98,8 +101,8 @@ pub(super) async fn enter<S: Store>(
     Ok(EnterResult { entry, header: response.header, existing_value, is_first })
 }
 
-/// Waits until the key of `entry` is the oldest one of its queue. Watches only the youngest of the older keys, so that
-/// the deletion of a key wakes a single client.
+/// Waits until the queue has no key that is older than `entry`. Does not check that the key of `entry` itself still
+/// exists. Watches only the youngest of the older keys, so that the deletion of a key wakes a single client.
 pub(super) async fn wait<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -114,8 +117,8 @@ pub(super) async fn wait<S: Store>(
             biased;
             result = deletion => match result {
                 // The event of the deletion may have been compacted, so read the queue again.
-                // Compat: only clients do this. The lock and election services of a server get
-                // another error for a compaction, and return it to their callers.
+                // Compat: this retry happens only in a client. When the lock and election services of a server run this
+                // code, their `Store` reports a compaction as a different error, which they return to their callers.
                 Err(Error::Store(crate::Error::Compacted(_))) => {}
                 result => result?,
             },
@@ -135,14 +138,14 @@ async fn wait_for_deletion<S: Store>(store: &S, key: Bytes, revision: i64) -> Re
     Err(Error::LostWatch)
 }
 
-/// Deletes the key of an entry if the key was not created again. If the entry did not exist, `succeeded` in the
-/// response is false.
+/// Deletes the key of an entry. If the key no longer exists, or was deleted and created again, changes nothing, and
+/// `succeeded` in the response is false.
 pub(super) async fn leave<S: Store>(store: &S, entry: &QueueEntry) -> Result<TxnResponse> {
     let delete = DeleteRangeRequest { key: entry.key.clone(), ..DeleteRangeRequest::default() };
     Ok(store.txn(if_exists(entry, Request::RequestDeleteRange(delete))).await?)
 }
 
-/// Returns a transaction that executes a request if the key of an entry still exists.
+/// Returns a transaction that executes a request if the key of an entry still exists with the same create revision.
 pub(super) fn if_exists(entry: &QueueEntry, request: Request) -> TxnRequest {
     TxnRequest {
         compare: vec![created_at(entry.key.clone(), entry.revision)],
@@ -197,7 +200,8 @@ pub(super) fn range_result(response: &TxnResponse, index: usize) -> crate::Resul
     Ok(&range.kvs)
 }
 
-/// The error for a response that does not match its request. It is a fault of the store, so the client must not panic.
+/// Returns the error for a response that does not match its request. The cause is a faulty server and not a bug in the
+/// client, so this is an error instead of a panic.
 pub(super) fn unexpected_response() -> crate::Error {
     let message = "the store's response does not match the request".to_owned();
     crate::Error::InvalidResponse { code: Code::Internal, message }

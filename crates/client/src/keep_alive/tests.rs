@@ -1,4 +1,7 @@
 //! Tests of when leases are renewed, and when they count as lost.
+//!
+//! The client renews a lease after a third of its time to live. `times` returns when the fake server received each
+//! renewal, in milliseconds since a given start.
 
 use super::*;
 use crate::call::RETRY_JITTER_PERCENT;
@@ -8,6 +11,7 @@ use fake_server::{FakeServer, Outcome};
 use testkit::Rng;
 use tokio::time::timeout;
 
+/// Creates a lease with a time to live of `ttl` seconds, and returns its id.
 async fn grant(client: &Client, ttl: i64) -> i64 {
     client.grant(ttl).await.expect("the server responds").id
 }
@@ -28,7 +32,7 @@ async fn a_lease_is_renewed_until_the_last_handle_is_dropped() {
     drop(second);
     sleep(millis(10_000)).await;
     assert_eq!(times(&server, "LeaseKeepAlive", start), [0, 1000, 2000]);
-    // The lease still exists in this server, and another handle renews it at once.
+    // The fake server does not expire leases by itself, so the lease still exists. A new handle renews it at once.
     let start = Instant::now();
     let third = client.keep_alive(lease);
     sleep(millis(1)).await;
@@ -36,7 +40,8 @@ async fn a_lease_is_renewed_until_the_last_handle_is_dropped() {
     assert_eq!(times(&server, "LeaseKeepAlive", start).last(), Some(&0));
 }
 
-/// The time counts from the request, because the member may have received it long before the client has the response.
+/// The time to live counts from the sending of the last confirmed renewal, because the member may have renewed the
+/// lease long before its response arrives. So the short lease is lost after 3000 ms, and not after 3500 ms.
 #[tokio::test(start_paused = true)]
 async fn a_lease_without_responses_is_lost_after_its_time_to_live() {
     let server = FakeServer::default();
@@ -59,7 +64,8 @@ async fn a_lease_without_responses_is_lost_after_its_time_to_live() {
     long.renewed().await.expect("the client connects again");
 }
 
-/// A proxy can lose its member without closing the client's connection.
+/// A stream can stay open and never respond, for example if it leads to a proxy that has lost its member. The client
+/// waits for half of `FIRST_RENEWAL_TIMEOUT`, and then opens another stream.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_renewal_is_repeated_on_another_stream() {
     let _limit = FIRST_RENEWAL_TIMEOUT.set(millis(4000));
@@ -77,7 +83,8 @@ async fn an_unanswered_renewal_is_repeated_on_another_stream() {
 async fn unanswered_renewals_are_repeated_until_the_lease_is_lost() {
     let _limits = (FIRST_RENEWAL_TIMEOUT.set(millis(2000)), RENEWAL_INTERVAL_MIN.set(millis(300)));
     let server = FakeServer::default();
-    // The client that renews the lease has not requested it, so it does not know the time to live.
+    // Another client creates the lease. The renewing client does not know the time to live, so the lease counts as lost
+    // after `FIRST_RENEWAL_TIMEOUT`.
     let lease = grant(&connect(&server), 60).await;
     for _ in 0..10 {
         server.set_next_outcome("LeaseKeepAlive", Outcome::Ignore);
@@ -85,7 +92,7 @@ async fn unanswered_renewals_are_repeated_until_the_lease_is_lost() {
     let start = Instant::now();
     connect(&server).keep_alive(lease).lost().await;
     assert_eq!(start.elapsed(), millis(2000));
-    // Each pause is half of the remaining time, but not less than the shortest interval.
+    // Each pause is half of the remaining time, but at least `RENEWAL_INTERVAL_MIN`.
     assert_eq!(times(&server, "LeaseKeepAlive", start), [0, 1000, 1500, 1800]);
 }
 
@@ -126,7 +133,8 @@ async fn only_errors_that_concern_all_leases_end_all_of_them() {
     again.renewed().await.expect("the lease exists");
 }
 
-/// Two clients could otherwise believe that they own the same lock.
+/// Under random failures, `is_alive` must be false whenever the server may have expired the lease, and must then stay
+/// false. Two clients could otherwise believe that they own the same lock.
 #[tokio::test(start_paused = true)]
 async fn a_lease_counts_as_alive_only_if_its_server_has_received_a_renewal_in_time() {
     let mut lost = 0;
@@ -158,17 +166,20 @@ async fn a_lease_counts_as_alive_only_if_its_server_has_received_a_renewal_in_ti
         }
         lost += u32::from(is_lost);
     }
+    // The seeds must cover both outcomes.
     assert!((1..30).contains(&lost), "{lost} of 30 leases are lost");
 }
 
-/// The members can need some time to elect a leader, which must renew a lease.
+/// The first response can take long, because only a leader renews leases, and an election may be running. The client
+/// waits for the whole time to live if it knows when the lease expires, and otherwise for `FIRST_RENEWAL_TIMEOUT`.
 #[tokio::test(start_paused = true)]
 async fn a_lease_without_a_first_response_lasts_for_its_time_to_live() {
     let server = FakeServer::default();
     let (client, other) = (connect(&server), connect(&server));
     let long = grant(&client, 60).await;
     let unknown = grant(&other, 60).await;
-    // This lease can be much younger than the call, so its expiry is unknown too.
+    // This grant takes half of the time to live. The client cannot know when the server created the lease during that
+    // time, so it treats the expiry as unknown, like that of the other client's lease.
     server.set_next_outcome("LeaseGrant", Outcome::Delay(millis(1500)));
     let late = grant(&client, 3).await;
     let short = grant(&client, 2).await;
@@ -189,7 +200,9 @@ async fn a_lease_without_a_first_response_lasts_for_its_time_to_live() {
     assert_eq!(long.renewed().await.expect("the lease exists"), 60);
 }
 
-/// Only the server knows whether the lease has been renewed since its grant.
+/// The client remembers when a lease expires after its grant. It must not rely on that time after its own
+/// `keep_alive_once` (`own`), or once the time has passed, because another client may have renewed the lease
+/// (`shared`).
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_was_renewed_otherwise_does_not_end_with_its_first_time_to_live() {
     let server = FakeServer::default();
@@ -223,7 +236,8 @@ async fn a_late_response_counts_although_the_renewal_was_repeated() {
     for _ in 0..5 {
         sleep(millis(500)).await;
         server.disconnect();
-        // The client repeats the renewal after 1.3 seconds, and the lease is lost after 2.5 seconds.
+        // The client repeats the renewal on a second stream about 1.3 seconds after the disconnection. The lease would
+        // be lost after 2.5 seconds, before that stream responds, so the response on the first stream must count.
         for _ in 0..2 {
             lease.renewed().await.expect("the first response arrives in time");
         }
@@ -238,10 +252,11 @@ async fn renewals_continue_after_responses_that_end_or_cannot_be_read() {
     let response = LeaseKeepAliveResponse { id, ttl: 3, ..LeaseKeepAliveResponse::default() };
     let response = prost::Message::encode_to_vec(&response);
     let start = Instant::now();
+    // Three streams end early: without a response, after an undecodable one, and after a duplicate one.
     for messages in [vec![], vec![vec![0xff]], vec![response.clone(), response]] {
         server.set_next_outcome("LeaseKeepAlive", Outcome::Respond(messages));
     }
-    // A learner can become a voter.
+    // The fourth stream reaches a learner. The client must retry, because a learner can become a voter.
     let learner = Outcome::Fail(EtcdError::NotSupportedForLearner);
     server.set_next_outcome("LeaseKeepAlive", learner);
     let mut lease = client.keep_alive(id);
@@ -251,7 +266,7 @@ async fn renewals_continue_after_responses_that_end_or_cannot_be_read() {
     // The third stream has two responses to one renewal, of which the second one does not count.
     let renewals = server.times("LeaseKeepAlive").len();
     assert!(renewals >= 6 && start.elapsed() > millis(1000), "{renewals}: {:?}", start.elapsed());
-    // A single renewal is also repeated, unless the lease or the permission is missing.
+    // `keep_alive_once` also retries if its stream ends without a response, but not after `PermissionDenied`.
     server.set_next_outcome("LeaseKeepAlive", Outcome::Respond(Vec::new()));
     assert_eq!(client.keep_alive_once(id).await.expect("the lease exists").ttl, 3);
     server.set_next_outcome("LeaseKeepAlive", Outcome::Fail(EtcdError::PermissionDenied));

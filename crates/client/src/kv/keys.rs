@@ -1,11 +1,12 @@
-//! Key ranges in etcd's form: the first key, and the first key after the range.
+//! Key ranges in etcd's form: an inclusive start (`key`), and an exclusive end (`range_end`).
 
 use bytes::Bytes;
 
 /// The end of a range that includes all further keys.
 const NO_END: &[u8] = &[0];
 
-/// Returns the first key after all keys with a prefix, which is the end of their range.
+/// Returns the first key after all keys with a prefix, which is the end of their range. If the prefix is empty or
+/// consists of `0xff` bytes, there is no such key, and the result is `\0`, which means a range without an end.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
@@ -43,21 +44,21 @@ pub(crate) fn is_within(key: &[u8], (first, end): &(Bytes, Bytes)) -> bool {
 /// Defines the range options of a request with the fields `key` and `range_end`.
 macro_rules! range_options {
     () => {
-        /// Selects all keys with this prefix. An empty prefix selects all keys.
+        /// Selects all keys that start with the request's key. An empty prefix selects all keys.
         pub fn prefix(mut self) -> Self {
             let key = std::mem::take(&mut self.request.key);
             (self.request.key, self.request.range_end) = $crate::kv::with_prefix(key);
             self
         }
 
-        /// Selects this key and all keys after it.
+        /// Selects the request's key and all keys after it.
         pub fn from_key(mut self) -> Self {
             let key = std::mem::take(&mut self.request.key);
             (self.request.key, self.request.range_end) = $crate::kv::from_key(key);
             self
         }
 
-        /// Selects the keys from this one up to `end`, exclusive.
+        /// Selects the keys from the request's key up to `end`, exclusive.
         pub fn until(mut self, end: impl Into<Vec<u8>>) -> Self {
             self.request.range_end = end.into().into();
             self

@@ -4,7 +4,8 @@ use super::{create, revision_of, wait_for_event};
 use crate::pb::event::EventType;
 use crate::{Kv, Result};
 
-/// A barrier. Clients wait for it until it is released.
+/// A barrier, which is closed while its key exists. The key has no lease, so the barrier stays closed until a client
+/// releases it, even if the client that closed it crashes.
 #[derive(Debug, Clone)]
 pub struct Barrier<K> {
     store: K,
@@ -12,7 +13,7 @@ pub struct Barrier<K> {
 }
 
 impl<K: Kv> Barrier<K> {
-    /// Returns the barrier with this name.
+    /// Returns a handle of the barrier whose key is `name`. Sends no request.
     pub fn new(store: K, name: impl Into<Vec<u8>>) -> Barrier<K> {
         Barrier { store, key: name.into() }
     }
@@ -44,7 +45,9 @@ impl<K: Kv> Barrier<K> {
                 return Ok(());
             }
             let next = revision_of(&found) + 1;
-            // The deletion ends the wait even if a client has closed the barrier again since then.
+            // The deletion ends the wait even if a client has closed the barrier again since then. If the events were
+            // compacted, `wait_for_event` returns false, and the loop reads the key again. The argument `false` watches
+            // only this key, and not a prefix.
             if wait_for_event(&self.store, &self.key, false, next, EventType::Delete).await? {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! `member`, `alarm`, `move-leader` and `downgrade`.
+//! The commands `member`, `alarm`, `move-leader` and `downgrade`.
 
 use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
@@ -13,7 +13,8 @@ fn member_id(word: &Word) -> Result<u64, Exit> {
     parse_uint(word, 16).map_err(bad)
 }
 
-/// Returns a sentence about a member and its cluster.
+/// Returns the output of a membership change. `what` is the text between the ids of the member and the cluster, such as
+/// "removed from".
 fn member_sentence(id: u64, what: &str, header: Option<ResponseHeader>) -> String {
     let cluster = header.unwrap_or_default().cluster_id;
     format!("Member {id:16x} {what} cluster {cluster:16x}\n")
@@ -28,7 +29,8 @@ fn peer_urls(call: &Call) -> Result<Vec<String>, Exit> {
     }
 }
 
-/// Checks a peer URL as etcd's clients do. The server's error would not contain the reason.
+/// Checks a peer URL as etcd's clients do, and returns it unchanged. The server also rejects an invalid URL, but its
+/// error does not contain the reason.
 fn peer_url(url: &str) -> Result<String, Exit> {
     let trimmed = url.trim();
     let (scheme, rest) = trimmed.split_once("://").unwrap_or(("", trimmed));
@@ -103,11 +105,11 @@ pub(crate) async fn disarm(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "alarm disarm command accepts no arguments")?;
     let client = call.connect().await?;
     // Compat: the response has no header, as it combines several responses.
-    let mut ended = AlarmResponse::default();
+    let mut disarmed = AlarmResponse::default();
     for alarm in client.alarms().await?.alarms {
-        ended.alarms.extend(client.disarm(alarm).await?.alarms);
+        disarmed.alarms.extend(client.disarm(alarm).await?.alarms);
     }
-    call.show(&ended)
+    call.show(&disarmed)
 }
 
 pub(crate) async fn move_leader(call: &mut Call) -> Result<(), Exit> {
@@ -166,6 +168,8 @@ mod tests {
         let alarms = [(16, AlarmType::Nospace), (17, AlarmType::Corrupt)];
         let alarms =
             alarms.map(|(member_id, alarm)| AlarmMember { member_id, alarm: alarm.into() });
+        // The responses to both `alarm list` commands, to the list request of `alarm disarm`, and to its two
+        // deactivations.
         for alarms in [&alarms[..], &alarms, &alarms, &alarms[..1], &alarms[1..]] {
             let response = AlarmResponse { alarms: alarms.to_vec(), ..Default::default() };
             test_server.server.set_next_outcome("Alarm", Outcome::message(&response));
@@ -197,6 +201,8 @@ mod tests {
         let endpoint = test_server.address.to_string();
         let endpoints = format!("{endpoint},{endpoint}");
         let words = ["move-leader", "13", "--endpoints", &endpoints];
+        // The leader is member 18. First, the endpoints belong to members 17 and 19, and then to members 17 and 18.
+        // The command line and the output have hexadecimal ids: 12 is member 18, and 13 is member 19.
         [17, 19].into_iter().for_each(status);
         let ended = test_server.run(&words, "");
         let error = format!("Error: no leader endpoint given at [{endpoint} {endpoint}]\n");
@@ -255,7 +261,8 @@ mod tests {
         assert_eq!(sent, [MemberUpdateRequest { id: 0xc89f_eb93_2dae_f420, peer_urls }]);
     }
 
-    /// A member has no name in the list until it starts.
+    /// A member has no name in the member list until it starts. So `member add` must fill in the name of the new
+    /// member, but not that of another member that has not started yet.
     #[test]
     fn only_the_new_member_gets_the_name_from_the_command_line() {
         let test_server = TestServer::start();

@@ -1,6 +1,6 @@
 //! `snapshot save`: saves a member's data to a file. The data is first written to a file with the suffix `.part`, which
-//! is renamed when it is complete. An image is the content of such a file: the database, followed by its hash. A failed
-//! connection or download has the exit code 5, like `Exit::interrupted`.
+//! is renamed when it is complete. The content of the file is called an image: the database, followed by its SHA-256
+//! hash. If the connection or the download fails, the exit code is 5, which is also the code of `Exit::interrupted`.
 //!
 //! `snapshot rotate` ([`rotate`]) saves to a new file in a folder, and deletes old ones.
 
@@ -29,7 +29,7 @@ pub(crate) async fn save(call: &mut Call) -> Result<(), Exit> {
     save_as(call, &file).await
 }
 
-/// Saves the data of the only endpoint to `file`.
+/// Saves the data of a member to `file`. Fails unless there is exactly one endpoint.
 async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
     let config = call.prepare_config()?;
     let endpoints = call.endpoints()?;
@@ -47,6 +47,7 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
     let locked = create(&part)?;
     let stop = Stop::new()?;
     let saving = download(&client, &locked);
+    // A download can take long, so the default of `--command-timeout` does not apply.
     let timeout = call.is_set("command-timeout").then(|| call.duration("command-timeout"));
     let saved = tokio::select! {
         saved = saving => saved,
@@ -72,6 +73,7 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
     call.io.print(format!("Snapshot saved at {name}\n{version}"))
 }
 
+/// Waits for `timeout`, or forever if it is `None`.
 async fn elapsed(timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => tokio::time::sleep(timeout).await,
@@ -80,8 +82,10 @@ async fn elapsed(timeout: Option<Duration>) {
 }
 
 /// Creates the file for an incomplete image, or empties the one that an interrupted command has left. The file is
-/// locked: if two commands wrote to it, for example because a scheduled backup takes too long, the first one to finish
-/// would report a success, and the other one would then change the saved image.
+/// locked until it is closed.
+///
+/// Two commands can run at once, for example if a scheduled backup takes too long. Without the lock, the first command
+/// to finish would report a success, and the other command would then write into the saved image.
 fn create(part: &Path) -> Result<File, Exit> {
     let name = part.display();
     let failed = |error: io::Error| {
@@ -91,14 +95,14 @@ fn create(part: &Path) -> Result<File, Exit> {
     let mut open = OpenOptions::new();
     let open = open.write(true).create(true).truncate(false).mode(0o600);
     let file = open.open(part).map_err(failed)?;
-    // Some file systems do not support locks.
-    let is_locked = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    // Errors other than `WouldBlock` are ignored, because some file systems do not support locks.
+    let is_locked_by_other = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
     let opened = file.metadata().map_err(failed)?;
-    // If another command has finished since the file was opened, the opened file is its complete image, which has been
-    // renamed.
+    // Another command may have finished between `open` and `try_lock`, and renamed the file. The opened file is then
+    // that command's complete image, and must not be emptied. So check that `part` still names the opened file.
     let is_current = std::fs::metadata(part)
         .is_ok_and(|present| (present.dev(), present.ino()) == (opened.dev(), opened.ino()));
-    if is_locked || !is_current {
+    if is_locked_by_other || !is_current {
         let why = "another command is saving a snapshot to this file";
         return Err(Exit::interrupted(format!("could not open {name} ({why})")));
     }
@@ -114,11 +118,12 @@ async fn download(client: &Client, mut file: &File) -> Result<String, Exit> {
     let mut snapshot = client.snapshot().await.map_err(|error| Exit::from(error).with_code(5))?;
     let mut version = String::new();
     let mut hash = Context::new(&SHA256);
-    // The last bytes of the image are the hash of all bytes before them, so they are kept until the end.
+    // The last `HASH_LEN` bytes of the image are the hash of all bytes before them. So `end` keeps that many of the
+    // most recent bytes, which are hashed only when more bytes follow.
     let mut end: Vec<u8> = Vec::new();
     let (mut progress, mut received) = (Progress::new(), 0_u64);
     while let Some(next) = snapshot.next().await.map_err(|error| match error {
-        // Compat: a rejected request is reported as a gRPC status.
+        // Compat: if the server rejects the request before it sends any data, etcdctl prints the gRPC status.
         Error::Refused(_) | Error::Other { .. } if received == 0 => {
             Exit::interrupted(status_text(&error))
         }

@@ -1,4 +1,8 @@
-//! Tests of the encoded bytes of both streams, and of invalid input.
+//! Tests of the two stream codecs, `message` and `msgappv2`: their exact bytes, round trips, and invalid input.
+//!
+//! In `msgappv2`, the first byte is the kind: 0 for a link heartbeat, which only keeps the connection alive, 1 for a
+//! continuation, and 2 for a full message. A continuation is an append that directly follows the previous one in the
+//! same term. It is encoded as only its entries and the commit index.
 
 use super::*;
 use proptest::prelude::*;
@@ -13,6 +17,7 @@ fn entry(term: u64, index: u64, data: &'static str) -> Entry {
     }
 }
 
+/// Returns an append from member 1 to member 2. `log_term` and `index` belong to the entry that precedes `entries`.
 fn append(term: u64, log_term: u64, index: u64, commit: u64, entries: Vec<Entry>) -> Message {
     Message {
         r#type: Some(MessageType::MsgApp.into()),
@@ -60,6 +65,8 @@ fn vectors_appends() {
     let mut out = BytesMut::new();
     // The first append cannot be a continuation.
     encoder.encode(&mut out, &append(1, 1, 4, 4, vec![entry(1, 5, "a")]));
+    // Expected: kind 2, the length of the message, its fields from type to index (`full`, 12 bytes), the tag and length
+    // of the entry (`3a09`), the entry (`one`, 9 bytes), and the commit index (`4004`).
     let full = "080310021801200128013004";
     let one = "08001001180522016 1".replace(' ', "");
     assert_eq!(hex(&out), format!("02{:016x}{full}3a09{one}4004", 12 + 2 + 9 + 2));
@@ -67,9 +74,11 @@ fn vectors_appends() {
     // The second append continues the first, and an empty one continues the second.
     encoder.encode(&mut out, &append(1, 1, 5, 5, vec![entry(1, 6, "b")]));
     encoder.encode(&mut out, &append(1, 1, 6, 6, vec![]));
+    // Expected for each: kind 1, the number of entries, each entry after its length, and the commit index. `two` is the
+    // encoded entry with index 6. `zero` pads a digit to 8 bytes.
     let two = "080010011806220162";
     let zero = "0".repeat(15);
-    let want = format!("01{zero}1{zero}9{two}{zero}5{one}", one = format_args!("01{zero}0{zero}6"));
+    let want = format!("01{zero}1{zero}9{two}{zero}5{end}", end = format_args!("01{zero}0{zero}6"));
     assert_eq!(hex(&out), want);
     out.clear();
     // An append after a gap or with a new term is not a continuation.
@@ -85,6 +94,8 @@ fn vectors_appends() {
 
 /// Returns appends as a leader sends them: most continue the previous one, some do not.
 fn appends() -> impl Strategy<Value = Vec<Message>> {
+    // For each append: its kind (0 starts a new term, 1 leaves a gap, others continue), its number of entries, and its
+    // commit index.
     let step = (0..4u8, 0..4usize, 0..5u64);
     prop::collection::vec(step, 1..20).prop_map(|steps| {
         let (mut term, mut index) = (1, 0);
@@ -154,6 +165,7 @@ fn the_length_of_streamed_messages_is_limited() {
     }
 }
 
+/// A decoder must reject an excessive length or an unknown kind as soon as it reads it, without waiting for more data.
 #[test]
 fn excessive_lengths_are_rejected_early() {
     let mut input = BytesMut::from(&u64::MAX.to_be_bytes()[..]);

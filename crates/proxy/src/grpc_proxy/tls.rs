@@ -5,6 +5,7 @@ use net::{Acceptor, PortKind, Security, TlsOptions, Version};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// Converts the value of a flag to a path. An empty value means that the flag is not set.
 fn file(text: &str) -> Option<PathBuf> {
     Some(text).filter(|text| !text.is_empty()).map(PathBuf::from)
 }
@@ -27,7 +28,8 @@ pub(super) fn uses_tls(member_options: &TlsOptions) -> bool {
     !member_options.is_empty() || trusted_ca_file.is_some() || *insecure_skip_verify
 }
 
-/// Parses the TLS flags for connections from clients.
+/// Parses the TLS flags for connections from clients. With `--auto-tls` and without `--cert-file`, uses a self-signed
+/// certificate in the data directory. Without any certificate, clients connect without TLS.
 pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
     let failed = |error: net::Error| Exit::error(error.to_string());
     let mut options = TlsOptions {
@@ -48,13 +50,14 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
         let generated = net::self_signed(&folder, &hosts, years).map_err(failed)?;
         (options.cert_file, options.key_file) = (generated.cert_file, generated.key_file);
     }
-    // Without a certificate, the proxy would accept all clients, although the user requested checks.
+    // `is_empty` means that the proxy has no certificate and key of its own. It would then serve all clients without
+    // TLS, although `--trusted-ca-file` requests that their certificates are verified.
     if options.is_empty() && options.trusted_ca_file.is_some() {
         return Err(Exit::error(
             "--trusted-ca-file needs a certificate of the proxy: add --cert-file and --key-file, or --auto-tls",
         ));
     }
-    // Compat: etcd starts with these flags, so they are not rejected.
+    // Compat: etcd's proxy starts even if `--client-crl-file` has no effect, so this is only a warning.
     if options.crl_file.is_some() && !options.requests_client_certificates() {
         tracing::warn!(
             setting = "--client-crl-file",
@@ -70,13 +73,14 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
     Ok(Security::Plain)
 }
 
+/// Parses a flag with a TLS version. Returns `None` if its value is empty.
 fn version(call: &Call, flag: &str) -> Result<Option<Version>, Exit> {
     let parsed = Version::parse(call.text(flag));
     parsed.map_err(|reason| Exit::error(format!("{flag} is invalid: {reason}")))
 }
 
-/// Rejects a certificate with a common name: members would authenticate every client of the proxy as the
-/// user with that name.
+/// Rejects the certificate that the proxy presents to members if it has a common name: members would authenticate every
+/// client of the proxy as the user with that name. `cert` is the path of the file, or empty for no certificate.
 fn check_no_common_name(cert: &str) -> Result<(), Exit> {
     if cert.is_empty() {
         return Ok(());

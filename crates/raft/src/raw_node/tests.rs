@@ -4,6 +4,8 @@ use super::*;
 use crate::MemoryStorage;
 use raftpb::{Snapshot, SnapshotMetadata};
 
+/// No peer has the id of a storage thread, and no entry could follow the index `u64::MAX`. Such messages must not
+/// change the node's state, although their term (9) is higher than the node's.
 #[test]
 fn forged_senders_and_impossible_indexes_are_rejected() {
     let config = Config { id: 1, ..Config::default() };
@@ -26,7 +28,7 @@ fn forged_senders_and_impossible_indexes_are_rejected() {
     assert!(!node.has_ready());
 }
 
-/// A follower would otherwise send it to the leader.
+/// Without this check, the follower would forward the empty proposal to the leader.
 #[test]
 fn a_follower_rejects_a_proposal_without_entries() {
     let config = Config { id: 1, ..Config::default() };
@@ -45,6 +47,7 @@ fn snapshots_with_invalid_terms_are_rejected() {
         let snapshot = Some(Snapshot { data: None, metadata: Some(metadata) });
         Message { term: Some(3), snapshot, ..local(MessageType::MsgSnap, 2) }
     };
+    // The term of a snapshot must be at least 1, and at most the term of its message (3).
     for term in [0, 4] {
         let result = node.step(snapshot(term));
         assert!(matches!(result, Err(Error::Malformed { .. })), "of {term}: {result:?}");
@@ -65,6 +68,7 @@ fn the_old_names_of_methods_still_work() {
     storage.apply_snapshot(snapshot(&[1], 1)).expect("the storage is empty");
     let config = Config { id: 1, applied: 1, ..Config::default() };
     let mut node = RawNode::new(config, storage).expect("a valid start");
+    // The new names are `is_only_member`, `is_single_voter_leader` and `has_unstable_snapshot`.
     let states = |node: &RawNode<_>| (node.is_alone(), node.decides_alone(), node.restores());
     assert_eq!(states(&node), (true, false, false));
     node.campaign().expect("it is a voter");
@@ -90,7 +94,8 @@ fn an_old_membership_change_does_not_alter_a_snapshot_that_is_being_stored() {
     let message = Message { term: Some(3), snapshot, ..local(MessageType::MsgSnap, 2) };
     node.step(message).expect("a valid snapshot");
     assert!(node.ready().snapshot.is_some());
-    // Member 3 was added and removed again before the snapshot.
+    // The application is still applying entries from before the snapshot, and reaches the addition of member 3. A later
+    // entry has removed that member again, so the voters of the snapshot must remain in effect.
     let kind = Some(ConfChangeType::ConfChangeAddNode.into());
     let changes = vec![raftpb::ConfChangeSingle { r#type: kind, node_id: Some(3) }];
     let addition = ConfChangeV2 { changes, ..ConfChangeV2::default() };

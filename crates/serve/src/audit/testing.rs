@@ -17,7 +17,7 @@ pub(crate) struct TestLog {
 }
 
 impl TestLog {
-    /// Opens a log with these rules.
+    /// Opens a log for a member with the name `m`. `rules` is a value of `--audit-log-rules`.
     pub(crate) fn open(rules: &str) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = folder.path().join("audit.log");
@@ -25,12 +25,12 @@ impl TestLog {
         Self { log, path, _folder: folder }
     }
 
-    /// Returns a client with the certificate `gateway`.
+    /// Returns a client at the address `127.0.0.1:7`, whose certificate has the common name `gateway`.
     pub(crate) fn client(&self) -> Arc<AuditedClient> {
         self.log.client(Some(([127, 0, 0, 1], 7).into()), Some("gateway"))
     }
 
-    /// Returns a caller whose requests have lines in this log.
+    /// Returns a caller whose requests are recorded in this log.
     pub(crate) fn caller(&self) -> Caller {
         let connection = Connection::default().with_audit_log(Some(self.client()));
         Caller { connection: Arc::new(connection), ..Caller::default() }
@@ -42,7 +42,8 @@ impl TestLog {
         std::fs::read_to_string(&self.path).expect("a log")
     }
 
-    /// Closes the log, and returns the lines of requests. Each starts with the name of the method.
+    /// Closes the log, and returns the lines that record requests, each without the part up to and including
+    /// `"method":`.
     pub(crate) fn lines(&self) -> Vec<String> {
         let text = self.text();
         let lines = text.lines().filter_map(|line| line.split_once("\"method\":"));

@@ -1,5 +1,7 @@
-//! Calls a method with encoded messages, and counts the call. gRPC requests over HTTP/2 (`transport.rs`) and JSON
-//! requests (`http/gateway`) share this code. Only fast calls do not use it (`fast_calls`).
+//! Calls a gRPC method with encoded messages, and records the call in the metrics ("counts" it) and in the audit log.
+//!
+//! gRPC requests over HTTP/2 (`transport.rs`) and JSON requests (`http/gateway`) share this code. The frequent calls
+//! that `fast_calls` serves in the task of their connection do not use it.
 
 use crate::budget::Budget;
 use crate::caller::Caller;
@@ -54,8 +56,8 @@ impl GrpcService {
         Self { resources, metrics }
     }
 
-    /// Calls a method, and counts the call. `headers` are those of the call, and `client` contains the connection and
-    /// its credentials.
+    /// Calls a method, and counts the call. `client` identifies the connection and has its credentials. `headers` are
+    /// those of this call.
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -68,9 +70,9 @@ impl GrpcService {
         let requests = self.count_requests(method, requests);
         match dispatch::handler(method) {
             Handler::Unary(handler) => {
-                // Compat: a call without a message is not counted.
+                // Compat: as in etcd, a unary call without a message fails before it is counted.
                 let request = single(requests, Code::Unknown, "EOF").await?;
-                // Only a learner distinguishes serializable requests.
+                // `count_call` needs `serializable` only on a learner, so other members skip the decoding.
                 let is_learner = self.resources.server().is_learner();
                 let serializable = is_learner && is_serializable(method, &request);
                 let counted_call = self.count_call(method, serializable, headers, client);
@@ -94,7 +96,8 @@ impl GrpcService {
                 };
                 count_replies(counted_call, replies.await)
             }
-            // The audit log has a line for each watcher, and none for renewals of leases.
+            // These calls have no audit line of their own: the audit log has a line for each watcher of a watch stream,
+            // and none for renewals of leases.
             Handler::BothStream(handler) => {
                 let counted_call = self.count_call(method, false, headers, client);
                 count_replies(counted_call, handler(incoming, requests).await)
@@ -102,8 +105,9 @@ impl GrpcService {
         }
     }
 
-    /// Counts the start of a call. `serializable` is true for a serializable range. Compat: returns `None` for a call
-    /// that a learner rejects, which is not counted.
+    /// Counts the start of a call. `serializable` is true for a serializable range, and matters only on a learner.
+    ///
+    /// Compat: etcd does not count the calls that a learner rejects, so this returns `None` for them.
     fn count_call(
         &self,
         method: Method,
@@ -119,7 +123,7 @@ impl GrpcService {
         })
     }
 
-    /// Counts the messages of the client. Compat: the end of a stream counts as a message.
+    /// Counts the messages of the client. Compat: as in etcd, the end of a stream counts as a message.
     fn count_requests(&self, method: Method, requests: Messages) -> Messages {
         let metrics = Arc::clone(&self.metrics);
         let with_end = requests.map(Some).chain(stream::once(ready(None)));
@@ -135,8 +139,9 @@ impl GrpcService {
     }
 }
 
-/// Calls a method, and adds its line to the audit log. Rejects a change if changes need a line and the log cannot be
-/// written. `encode` returns the encoded response, or no bytes for a stream.
+/// Calls a method, and records the call in the audit log if there is one. While that log cannot be written, a call that
+/// changes data is rejected if `--audit-log-on-error` requires this. `encode` returns the encoded response for the
+/// audit log, or no bytes for a stream.
 async fn call_with_audit<T>(
     incoming: Incoming,
     request: Bytes,
@@ -161,11 +166,11 @@ fn is_serializable(method: Method, request: &Bytes) -> bool {
         && RangeRequest::decode(request.clone()).is_ok_and(|range| range.serializable)
 }
 
-/// The error of Go's library for a call without a request, if the response is a stream.
+/// The error text of grpc-go for a server-streaming call without a request message.
 const NO_REQUEST: &str =
     "cardinality violation: received no request message from non-client-streaming RPC";
 
-/// Returns the only message of a call. `code` and `text` are the error for a call without a message.
+/// Returns the first message of a call, and reads no others. `code` and `text` are the error if there is no message.
 async fn single(mut requests: Messages, code: Code, text: &'static str) -> Result<Bytes, Status> {
     requests.next().await.unwrap_or_else(|| Err(Status::new(code, text)))
 }
@@ -217,7 +222,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::timeout;
 
-    /// Makes a call. Returns its error, which can follow some responses.
+    /// Makes a call that must fail, with one request message and a request stream that stays open. Returns the error,
+    /// and skips any responses before it.
     async fn error_of(
         member: &Member,
         method: Method,
@@ -271,7 +277,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// The clients of Kubernetes require a leader, so that they switch to another member.
+    /// With the header `hasleader`, open streams end and new calls fail once the member has no leader. The clients of
+    /// Kubernetes rely on this to switch to another member.
     #[tokio::test]
     async fn streams_that_require_a_leader_end_without_one() {
         let heartbeat_interval = Duration::from_millis(10);

@@ -1,12 +1,12 @@
-//! Converts errors of a member to statuses.
+//! Converts errors of a member to gRPC statuses.
 
 use grpc::{Code, Status};
 use server::Error;
 
-/// Compat: an error that is not an `api::Error` has the code Unknown.
+/// Converts the error of a request. Compat: as in etcd, an error that is not an `api::Error` has the code `Unknown`.
 pub(crate) fn status(error: Error) -> Status {
     match error {
-        // Compat: this text has no prefix.
+        // Compat: etcd sends the text of Go's context error here, without the usual prefix `etcdserver: `.
         Error::Api(api::Error::DeadlineExceeded) => {
             Status::new(Code::DeadlineExceeded, "context deadline exceeded")
         }
@@ -15,7 +15,8 @@ pub(crate) fn status(error: Error) -> Status {
     }
 }
 
-/// Converts an error of a read. If the data is damaged, the code is DataLoss.
+/// Converts an error of a read. Any error other than a compacted or future revision, such as damaged data or a disk
+/// error, is logged and has the code `DataLoss`.
 pub(crate) fn read_status(error: &mvcc::Error) -> Status {
     match error {
         mvcc::Error::Compacted => api::Error::Compacted.into(),

@@ -1,4 +1,5 @@
-//! The periodic comparisons of all members by the leader, as in etcd. `corruption.rs` evaluates the hashes.
+//! The periodic corruption checks, as in etcd: the leader requests hashes of the keys from all members, and raises the
+//! CORRUPT alarm if they differ. `corruption.rs` compares the hashes.
 
 use super::hash_request::request_hashes;
 use super::{CompactionHashes, find_corrupt_member};
@@ -31,9 +32,11 @@ pub(crate) async fn monitor_current_keys(server: Server, period: Duration) {
     }
 }
 
+/// Compares all members at the leader's current revision. Returns the id of the first corrupt member, if any.
 async fn check_current_keys(server: &Server) -> Result<Option<u64>, Error> {
     let before = own_hash(server, 0).await?;
     let others = request_hashes(server, before.hash_revision).await;
+    // After the linearizable read, no correct member can have reported a higher revision than that of `after`.
     server.linearizable().await?;
     let after = own_hash(server, 0).await?;
     Ok(find_corrupt_member(server.id(), before, &others, after))
@@ -56,8 +59,8 @@ pub(crate) async fn monitor_compactions(server: Server, period: Duration) {
     }
 }
 
-/// Compares the hashes of the newest compaction, and then those of older ones, until all members have reported a hash,
-/// or a hash differs.
+/// Compares the hashes of the compactions that were not checked yet, newest first. Stops at the first compaction for
+/// which all members report a hash, or for which the reported hashes differ.
 async fn check_compactions(server: &Server, hashes: &mut CompactionHashes) {
     let timeout = format_duration(server.shared.config.request_timeout());
     tracing::info!(
@@ -104,6 +107,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_keys_are_compared_again_after_an_error() {
+        // The mock responds to every request with HTTP status 404.
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_leader().await;
         // From now on, all requests fail as if the member had stopped.
@@ -135,7 +139,7 @@ mod tests {
     async fn an_older_compaction_is_compared_if_a_member_lacks_the_newest_hash() {
         let requested = Arc::<Mutex<Vec<i64>>>::default();
         let revisions = Arc::clone(&requested);
-        // The other member reports a hash only for the first compaction, and this hash differs.
+        // The other member reports a hash only for the first compaction (revision 2), and it differs from the leader's.
         let other = MockMember::start(move |path, body| {
             let revision = match path {
                 "/members/hashkv" => HashKvRequest::read(body).expect("it is valid").revision,
@@ -177,7 +181,7 @@ mod tests {
         }
         let mut hashes = CompactionHashes::default();
         check_compactions(&server, &mut hashes).await;
-        // They are compared once the cluster has another member.
+        // Both compactions stay unchecked, so that they are compared once the cluster has another member.
         let unchecked = hashes.unchecked(server.shared.views.compaction_hashes());
         assert_eq!(unchecked.iter().map(|hash| hash.hash_revision).collect::<Vec<_>>(), [3, 2]);
         server.stop().await;

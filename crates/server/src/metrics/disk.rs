@@ -1,4 +1,4 @@
-//! Measures the duration of writes and syncs, and the number of written bytes.
+//! Measures the duration of successful writes and syncs of files, and the number of written bytes.
 //!
 //! [`MeasuredFs`] forwards all calls unchanged to the machine's disk. The log, the snapshots and the store use it as
 //! their file system (`boot/dirs.rs`).
@@ -37,12 +37,14 @@ impl Disk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     Log,
-    /// Snapshots of raft, and databases that the leader has sent: the extension of a file shows its kind.
+    /// Snapshots of raft, and databases that the leader has sent. The latter end with `.snap.db`, and have separate
+    /// metrics.
     Snapshots,
     Store,
 }
 
-/// Returns the machine's disk as a file system that records metrics for one part of a member.
+/// Returns the machine's disk as a file system that records metrics for one part of a member. Tests can inject errors
+/// into this disk with fail points (`failpoint_fs.rs`).
 pub(crate) fn measured(metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
     measured_disk(failpoint_fs::disk(), metrics, part)
 }
@@ -69,8 +71,8 @@ enum Kind {
 }
 
 impl Kind {
-    /// Records the error of a change to the store's files ([`Metrics::store_error`]). Returns the result.
-    fn keep_error<T>(self, metrics: &Metrics, result: Result<T>) -> Result<T> {
+    /// Records an I/O error in [`Metrics::store_error`] if the file belongs to the store. Returns `result` unchanged.
+    fn record_error<T>(self, metrics: &Metrics, result: Result<T>) -> Result<T> {
         if let (Self::Store, Err(error)) = (self, &result) {
             metrics.set_store_error(error.clone());
         }
@@ -97,7 +99,7 @@ impl MeasuredFile {
 
     fn write(&self, bytes: usize, write: impl FnOnce() -> Result<()>) -> Result<()> {
         let began = Instant::now();
-        self.kind.keep_error(&self.metrics, write())?;
+        self.kind.record_error(&self.metrics, write())?;
         let disk = self.disk();
         disk.writes.record(began.elapsed());
         disk.written_bytes.add(bytes as u64);
@@ -106,7 +108,7 @@ impl MeasuredFile {
 
     fn sync(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let began = Instant::now();
-        self.kind.keep_error(&self.metrics, sync())?;
+        self.kind.record_error(&self.metrics, sync())?;
         self.disk().syncs.record(began.elapsed());
         Ok(())
     }
@@ -128,10 +130,10 @@ impl Fs for MeasuredFs {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>> {
         let kind = self.kind(path);
         let file = self.disk.open(path, mode);
-        // Errors of files that are opened to read are not recorded, because the file may only be missing.
+        // Errors of files that are opened to read are not recorded, because a missing file is no disk failure.
         let file = match mode {
             OpenMode::Read => file?,
-            _ => kind.keep_error(&self.metrics, file)?,
+            _ => kind.record_error(&self.metrics, file)?,
         };
         Ok(Box::new(MeasuredFile { file, metrics: Arc::clone(&self.metrics), kind }))
     }
@@ -145,7 +147,7 @@ impl Fs for MeasuredFs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.kind(to).keep_error(&self.metrics, self.disk.rename(from, to))
+        self.kind(to).record_error(&self.metrics, self.disk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> Result<()> {

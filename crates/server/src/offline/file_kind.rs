@@ -1,4 +1,5 @@
-//! Recognition of files that cannot be a database, so that the error names the cause and the remedy.
+//! Recognizes files that cannot be a database, such as a compressed backup. The error can then tell the user what the
+//! file is, and what to do.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -19,7 +20,8 @@ const PACKED: [(usize, &[u8], &str, &str); 8] = [
 /// Number of bytes to read, enough to recognise every format.
 const HEAD_BYTES: u64 = 512;
 
-/// Returns the cause and the remedy if the file cannot be a database; `None` if it can be one.
+/// Returns a message for the user, with the cause and what to do, if the file is obviously not a database. `None` does
+/// not mean that the file is valid: only its type, its length and its first bytes are checked.
 ///
 /// # Errors
 /// The error of the operating system.

@@ -13,7 +13,7 @@ impl Server {
     /// Returns the state of raft, and on the leader the progress of each member.
     ///
     /// # Errors
-    /// [`api::Error::Stopped`], `TooManyRequests`.
+    /// [`api::Error::Stopped`], or `TooManyRequests` if the queue of the driver (the stage that runs raft) is full.
     pub async fn raft_status_json(&self) -> Result<String, Error> {
         let (reply, status) = oneshot::channel();
         self.send_to_driver(Input::Status { reply })?;
@@ -22,7 +22,9 @@ impl Server {
     }
 }
 
-/// Compat: etcd's format, and its order of fields.
+/// Formats the status. `applied` is the index of the last applied entry.
+///
+/// Compat: the format and the order of the fields equal etcd's.
 fn json(status: &Status, applied: u64) -> String {
     let basic = &status.basic;
     let (hard, soft) = (&basic.hard_state, &basic.soft_state);

@@ -1,4 +1,8 @@
-//! The watch stage with its queue, and the thread that runs it.
+//! The watch thread. It passes changes of keys and commands of clients from its queue to the `Hub`, which has all watch
+//! streams and their watchers.
+//!
+//! Each stream has an outbox of limited size, from which its client receives responses. A watcher *lags* if it still
+//! needs past events, which the thread reads from the store between inputs.
 
 use super::hub::Hub;
 use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
@@ -15,10 +19,10 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::{Duration, Instant};
 
-/// Time between two attempts to send waiting responses and past events, after their clients had no space.
+/// Time until the thread tries again to send responses and past events that did not fit into a full outbox.
 const BLOCKED_RETRY: Duration = Duration::from_millis(10);
 
-/// The watch stage with its queue.
+/// The state of the watch thread: the hub, and the receiver of its queue.
 pub(crate) struct HubStage {
     pub(super) hub: Hub<Box<dyn WatchOutbox>>,
     pub(super) views: Views,
@@ -28,7 +32,8 @@ pub(crate) struct HubStage {
     pub(super) streams: OpenStreams,
 }
 
-/// Creates the stage for a store with this revision, and the senders of its queue.
+/// Creates the stage, and the senders of its queue. `revision` is the store's current revision, and `compacted` is the
+/// revision of its last compaction.
 pub(crate) fn stage(
     shared: &Arc<Shared>,
     revision: i64,
@@ -54,7 +59,8 @@ impl HubStage {
         !self.inputs.is_empty()
     }
 
-    /// Processes `first` and the available inputs. Returns false if the thread must stop.
+    /// Processes `first`, an input that the caller has already received, and then up to `WATCH_INPUTS_MAX` inputs from
+    /// the queue, without waiting. Returns false if the thread must stop.
     pub(crate) fn take(&mut self, first: Option<Input>) -> bool {
         let Self { hub, inputs, streams, views, .. } = self;
         for input in first.into_iter().chain(inputs.try_iter().take(WATCH_INPUTS_MAX.get())) {
@@ -66,7 +72,8 @@ impl HubStage {
                 Input::Replaced { revision, compacted } => hub.replaced(revision, compacted),
                 Input::Open { id, outbox } => {
                     if !hub.has_streams() && !planted::is(Bug::FirstStreamStartsInThePast) {
-                        // See `OpenStreams`.
+                        // While no stream was open, the apply stage sent no changes, so the hub must skip to the latest
+                        // state. The fence ensures that no concurrent change is missed: see `OpenStreams`.
                         fence(Ordering::SeqCst);
                         let view = views.latest();
                         hub.start_at(view.revision(), view.compact_revision());
@@ -87,7 +94,7 @@ impl HubStage {
     }
 
     /// Sends waiting responses, and events to one of the lagging watchers. Returns true if there are lagging watchers,
-    /// but none of them could receive events, because their clients have no space.
+    /// but none of them could receive events, because their outboxes are full.
     pub(crate) fn catch_up(&mut self) -> bool {
         self.hub.flush();
         let has_sent = self.hub.has_lagging() && self.hub.catch_up(&self.views.latest());
@@ -100,7 +107,8 @@ impl HubStage {
     }
 
     fn run(mut self) {
-        // The time of the next attempt to send past events. Set while no lagging watcher can receive any.
+        // The time of the next attempt to send past events. It is `Some` while the outboxes of all lagging watchers are
+        // full, so that the loop does not spin.
         let mut retry_at: Option<Instant> = None;
         loop {
             let deadline = match retry_at {
@@ -148,7 +156,7 @@ mod tests {
     /// A client that starts to read when `reads` is set.
     struct LateClient {
         reads: Arc<AtomicBool>,
-        /// The number of responses for which there was no space.
+        /// The number of calls of `try_send` that failed because the client did not read yet.
         returned: Arc<AtomicUsize>,
         responses: Sender<WatchItem>,
     }
@@ -172,7 +180,8 @@ mod tests {
     fn a_client_that_reads_late_receives_its_responses_without_another_input() {
         let mut single = SingleMember::start(crate::Config::default());
         single.put("key", "value");
-        // Without past events, only the response to the request waits.
+        // The put has revision 2. With start revision 0, only the response `Created` waits for the client. With start
+        // revision 2, one past event waits too. The thread must retry both by itself.
         for (start_revision, events) in [(0, None), (2, Some(1))] {
             let (watches, _changes, stage) = stage(single.member.shared(), 2, 0);
             let thread = spawn(stage);
@@ -212,6 +221,7 @@ mod tests {
         let stream = watches.open(Box::new(LateClient { reads, returned, responses }));
         stream.commands().create(WatchOptions { key: "key".into(), ..<_>::default() });
         assert!(stage.take(None));
+        // The counts are those of streams, watchers and lagging watchers.
         assert_eq!((stage.hub.counts(), received.len()), ([1, 1, 0], 1));
         drop(stream);
         assert!(stage.take(None));

@@ -1,4 +1,4 @@
-//! A small random number generator for crashes. The seed determines the state after a crash.
+//! A small random number generator that selects the unsynced changes that survive a simulated crash.
 
 /// SplitMix64. The same seed gives the same numbers on every machine.
 pub(super) struct Random(u64);
@@ -16,6 +16,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
+    /// Returns a number in `0..bound`. Panics if `bound` is 0.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         super::index(self.next() % bound as u64)
     }

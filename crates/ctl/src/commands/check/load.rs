@@ -1,4 +1,4 @@
-//! The load of `check`: concurrent writers, and their results.
+//! Generates the write load of `check perf` and `check datascale` with concurrent writers, and collects their results.
 
 use crate::exit::error_text;
 use crate::progress::Progress;
@@ -24,10 +24,13 @@ limits::limit! {
 #[derive(Debug, Clone)]
 pub(super) struct Load {
     pub(super) prefix: String,
+    /// The length of each key in bytes, without the prefix.
     pub(super) key_len: usize,
+    /// The length of each value in bytes.
     pub(super) value_len: usize,
-    /// The time between two puts of all writers together, or `None` for no pause.
+    /// The interval between the scheduled starts of two puts, across all writers; `None` to write as fast as possible.
     pub(super) pause: Option<Duration>,
+    /// The number of puts of all writers together.
     pub(super) count: u64,
 }
 
@@ -48,6 +51,7 @@ impl Outcome {
         count(&self.durations) / self.total.as_secs_f64()
     }
 
+    /// Returns the duration of the slowest successful put, in seconds.
     pub(super) fn slowest(&self) -> f64 {
         self.durations.iter().copied().fold(0.0, f64::max)
     }
@@ -60,7 +64,7 @@ impl Outcome {
     }
 }
 
-/// Returns the length of a list as a floating-point number. A cast could lose precision.
+/// Returns the length of a list as a floating-point number, without a lossy `as` cast.
 fn count(list: &[f64]) -> f64 {
     list.iter().map(|_| 1.0).sum()
 }
@@ -104,8 +108,8 @@ pub(super) async fn put_all(load: Load, clients: Vec<Client>, stop: &Stop) -> Ou
 /// The work of one writer: puts keys until all are written, or a signal arrives. `next` is the number of the next key,
 /// which all writers share.
 ///
-/// After a signal, this still waits for the response to its last put. Otherwise, the put could create its key after the
-/// cleanup.
+/// After a signal, the writer still waits for the response to its last put. Otherwise, that put could create its key
+/// after `check` has deleted the written keys.
 async fn write(
     load: &Load,
     client: &Client,
@@ -184,6 +188,7 @@ mod tests {
         // The timers have a precision of a millisecond.
         let tenths = times.iter().map(|time| ((*time - times[0]).as_millis() + 50) / 100);
         assert_eq!(tenths.collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
+        // The last put starts after 900 ms and takes 150 ms, so the total is 1050 ms.
         assert_eq!((outcome.durations.len(), outcome.total.as_millis() / 10), (10, 105));
     }
 
@@ -206,7 +211,8 @@ mod tests {
         server.set_next_outcome("Put", ServerOutcome::Delay(millis(230)));
         let (start, mut times) = (Instant::now(), Vec::new());
         let mut writing = pin!(write_keys(&server, 1, None));
-        // While the only writer waits, each poll is an update.
+        // While the only put waits for its response, only the timer of the progress updates wakes the future. So the
+        // times of the polls are the times of the updates.
         let writing = poll_fn(|context| {
             times.push(start.elapsed().as_millis());
             writing.as_mut().poll(context)

@@ -1,4 +1,7 @@
-//! The requests of the commands, and their output.
+//! Tests of the requests that `ls`, `search` and `undo` send, and of their output. These commands use a service that
+//! only Quorate has.
+//!
+//! The last argument of `succeed` and `run` is the standard input of the command.
 
 use super::{at_any_member, undo};
 use crate::testing::{TestServer, call};
@@ -16,6 +19,7 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
+/// Returns the entry of a folder: a prefix that `keys` keys have in common.
 fn folder(key: &'static [u8], keys: i64) -> KeyEntry {
     KeyEntry { key: key.into(), folder: true, keys, ..KeyEntry::default() }
 }
@@ -54,6 +58,7 @@ fn folders_and_keys_are_listed_in_pages() {
         deleted: true,
         ..ListRequest::default()
     };
+    // The second request continues after the first page, whose two entries count towards the limit of 9.
     let second = ListRequest { after: "/b".into(), limit: 7, ..first.clone() };
     let sent: Vec<ListRequest> = test_server.server.requests("List");
     assert_eq!(sent, [first, second]);
@@ -94,7 +99,7 @@ fn a_table_has_the_same_cells() {
     let page = ListResponse { entries: vec![key(b"a", 2, 1)], ..ListResponse::default() };
     test_server.server.set_next_outcome("List", Outcome::message(&page));
     let table = test_server.succeed(&["ls", "-w", "table"], "");
-    // Two lines and the headings are above the row.
+    // The top border, the headings and a separator are above the row.
     let row = table.lines().nth(3).expect("the table has a row");
     let cells: Vec<&str> = row.split('\u{2502}').map(str::trim).collect();
     assert_eq!(cells, ["", "", "1 B", "2", "a", ""]);
@@ -165,7 +170,7 @@ fn the_response_of_an_undo_is_printed_as_json() {
     assert_eq!(output, "{\"puts\":2}\n");
 }
 
-/// An empty prefix must not become an empty key.
+/// An empty prefix must be sent as the range from `\0` to `\0`, which selects all keys, and not as an empty key.
 #[test]
 fn an_undo_with_an_empty_prefix_concerns_all_keys() {
     let test_server = TestServer::start();
@@ -175,7 +180,8 @@ fn an_undo_with_an_empty_prefix_concerns_all_keys() {
     assert_eq!((&sent[0].key, &sent[0].range_end), (&Bytes::from("\0"), &Bytes::from("\0")));
 }
 
-/// Other commands end after five seconds. An undo would then have restored only a part of the keys.
+/// `undo` times out only if `--command-timeout` is set. With the default of five seconds, it could stop after restoring
+/// only a part of the keys.
 #[tokio::test(start_paused = true)]
 async fn an_undo_ends_early_only_with_a_time_limit() {
     for (flag, is_limited) in [("", false), (" --command-timeout 7s", true)] {
@@ -185,7 +191,7 @@ async fn an_undo_ends_early_only_with_a_time_limit() {
         let line = format!("undo / --prefix --revision 7 --endpoints {address}{flag}");
         let (mut call, _) = call(&line);
         let disconnecting = async {
-            // The clock stands still until the request has arrived.
+            // Yielding keeps the runtime busy, so tokio does not advance the paused clock before the request arrives.
             while server.requests::<UndoRequest>("Undo").is_empty() {
                 yield_now().await;
             }
@@ -211,6 +217,7 @@ fn members_without_the_service_are_skipped() {
         (&["search", "a"], "Search", "`get --prefix --keys-only` prints all keys"),
         (&["undo", "a", "--revision", "1"], "Undo", "`revert` restores a single key"),
     ] {
+        // The command tries twice: with all endpoints, and then with the single endpoint on its own.
         (0..2).for_each(|_| test_server.server.set_next_outcome(method, missing()));
         let ended = test_server.run(words, "");
         assert!(ended.code == 1 && ended.errors.contains(alternative), "{ended:?}");
@@ -224,7 +231,8 @@ async fn members_that_do_not_respond_are_skipped() {
     let addresses = [silent.local_addr().expect("an address"), server.listen().await];
     let endpoints = addresses.map(|address| address.to_string());
     let client = Config::new(endpoints.to_vec()).connect().expect("the settings are valid");
-    // The first attempt uses all endpoints, and reaches a member of etcd.
+    // The first attempt uses all endpoints, and fails as if it had reached a member that runs etcd. Later attempts use
+    // one endpoint each, and return its URL.
     let send = async |client: &Client| match &client.endpoints()[..] {
         [only] => Ok(only.to_string()),
         _ => Err(Error::Other { code: Code::Unimplemented, message: String::new() }),

@@ -1,4 +1,5 @@
-//! Tests of the exact limits of times, windows and messages.
+//! Tests that the proxy's timeouts, HTTP/2 flow-control windows and maximum message size take effect at exactly their
+//! values. Each test overrides a limit with `set`, which lasts until the returned guard is dropped.
 
 use super::failures::{call, with_namespace};
 use super::*;
@@ -27,6 +28,7 @@ async fn the_proxy_pauses_after_each_failure_to_accept_a_connection() {
     let _limit = PROXY_ACCEPT_RETRY_DELAY.set(millis(70));
     let proxy = with_namespace(&FakeServer::default(), "");
     let accepting = accept(failing_listener().await, proxy, Port::Clients);
+    // The times, in milliseconds, at which the accept loop runs during the first 230 ms.
     assert_eq!(active_times(accepting, millis(230)).await, [0, 70, 140, 210]);
 }
 
@@ -44,7 +46,7 @@ async fn pages_have_an_error_when_the_member_has_not_responded_in_time() {
     }
 }
 
-/// Returns how many bytes a client and a member may send in a call before the proxy has read any.
+/// Returns how many bytes flow control lets each side send to the proxy at the start of a call: `[client, member]`.
 async fn windows() -> [usize; 2] {
     let (sender, mut capacities) = mpsc::channel(1);
     let dial = move || {
@@ -77,6 +79,7 @@ async fn windows() -> [usize; 2] {
 async fn clients_and_members_may_send_as_much_as_the_windows_permit() {
     let _stream = PROXY_STREAM_WINDOW_BYTES.set(1000);
     assert_eq!(windows().await, [1000; 2]);
+    // The window of the connection is the limit if it is smaller than the window of the stream.
     let _stream = PROXY_STREAM_WINDOW_BYTES.set(300_000);
     let _connection = PROXY_CONNECTION_WINDOW_BYTES.set(200_000);
     assert_eq!(windows().await, [200_000; 2]);
@@ -87,7 +90,7 @@ async fn a_message_can_have_exactly_the_maximum_length() {
     let _limit = PROXY_MESSAGE_BYTES.set(100);
     let proxy = with_namespace(&FakeServer::default(), "ns/");
     for (len, code) in [(100, grpc::Code::Ok), (101, grpc::Code::ResourceExhausted)] {
-        // The key has a prefix of two bytes.
+        // In the encoded message, the tag and the length of the field `key` take two bytes.
         let message = frame(&RangeRequest { key: vec![b'a'; len - 2].into(), ..<_>::default() });
         assert_eq!(message.len(), grpc::PREFIX_LEN + len);
         let (_, status) = call(&proxy, "/etcdserverpb.KV/Range", &message).await;

@@ -1,4 +1,8 @@
-//! Metrics of the disk and of the keys.
+//! Writes the metrics of the disk and of the keys to the `/metrics` page.
+//!
+//! The names and help texts are etcd's, so they mention bbolt and its transactions. Each value is the closest
+//! equivalent in Quorate's store. An *image* is a copy of the store in the format of etcd's database, which is written
+//! for a backup or a follower.
 
 use super::{float, signed};
 use crate::metrics::text::Page;
@@ -89,6 +93,7 @@ pub(super) fn snapshots(page: &mut Page, metrics: &Metrics) {
 
 /// Writes the numbers of operations on keys.
 pub(super) fn operations(page: &mut Page, metrics: &Metrics) {
+    // `applied` counts the operations in entries of the log, and `read` those in reads, which do not enter the log.
     let both = |applied: &Counter, read: &Counter| applied.get() + read.get();
     let (applied, read) = (&metrics.applied, &metrics.read);
     let counters = [
@@ -117,6 +122,7 @@ pub(super) fn operations(page: &mut Page, metrics: &Metrics) {
 /// Writes the size of the store, in bytes, keys and revisions.
 pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
     let (view, status) = (server.view(), server.status());
+    // The gauge is -1 if there is no quota.
     let quota = server.config().quota_bytes.map_or(-1.0, float);
     let gauges = [
         (

@@ -31,7 +31,8 @@ use net::boxed;
 const SAME_DECISIONS: Version = Version { major: 3, minor: 7, patch: 0 };
 
 impl Server {
-    /// Submits a request that members of older releases may accept although this member rejects it, or the reverse.
+    /// Submits a request for which `older_members_may_differ` is true. Adds checks to a transaction, and checks the
+    /// permissions first. If the check fails, `waiter` receives the error, and the request never enters the log.
     pub(super) fn submit_with_older_members(
         &self,
         mut request: InternalRaftRequest,
@@ -41,6 +42,7 @@ impl Server {
             Some(txn) => add_checks(txn, waiter),
             None => waiter,
         };
+        // Without authentication, only the grant of a permission needs a check: its range must not be empty.
         if !self.is_auth_enabled() && request.auth_role_grant_permission.is_none() {
             self.shared.submit(request, waiter);
             return;
@@ -59,7 +61,8 @@ impl Server {
 
     /// Returns true if an older member may accept a request that this member rejects, or the reverse.
     pub(super) fn older_members_may_differ(&self, request: &InternalRaftRequest) -> bool {
-        // All releases make the same decision about a put. While an alarm is active, all of them reject it.
+        // All releases make the same decision about a put. The missing permission checks of 3.5 during an alarm do not
+        // matter here, because all releases reject puts while an alarm is active.
         let can_differ = request.put.is_none()
             && (request.txn.is_some()
                 || request.delete_range.is_some()
@@ -70,7 +73,8 @@ impl Server {
             && self.cluster().version().is_none_or(|version| version < SAME_DECISIONS)
     }
 
-    /// Checks a request as this member would when it applies it, with the present permissions.
+    /// Runs the permission checks that this member would run when applying the request, against the current users and
+    /// roles. A linearizable read first brings those up to date.
     async fn check_permissions(&self, request: &InternalRaftRequest) -> Result<(), Error> {
         self.linearizable().await?;
         let auth = self.auth();
@@ -86,6 +90,8 @@ impl Server {
             auth::check_permission(grant)?;
         }
         Permissions::for_reads(&auth, user).check(request)?;
+        // `for_reads` does not check leases. To revoke a lease or attach a key to it, the user needs write permission
+        // for all keys of the lease.
         let mut leases = Vec::new();
         if let Some(revoke) = &request.lease_revoke {
             leases.push(revoke.id);
@@ -103,9 +109,11 @@ impl Server {
     }
 }
 
-/// Adds operations to a transaction that make older members check it completely, and removes their
-/// results from the response. Members then do these checks when they apply the entry, all with the
-/// same state. A check before the proposal could become outdated.
+/// Adds operations to a transaction that make older members check its auth revision and the revisions of its ranges.
+/// Returns a waiter that removes the results of the added operations from the response, and then calls `waiter`.
+///
+/// All members do these checks when they apply the entry, and so with the same state. A check before the proposal could
+/// be outdated by then.
 fn add_checks(txn: &mut TxnRequest, waiter: Waiter) -> Waiter {
     add_auth_revision_check(txn);
     let lengths = (txn.success.len(), txn.failure.len());
@@ -122,8 +130,8 @@ fn add_checks(txn: &mut TxnRequest, waiter: Waiter) -> Waiter {
     })
 }
 
-/// Repeats the ranges of past revisions in a nested transaction. Older members remove top-level
-/// ranges, but not nested ones.
+/// Appends a nested transaction with a copy of each range that requests a specific revision. Older members remove
+/// top-level ranges, but not nested ones. So the copy makes them reject a compacted or future revision too.
 fn add_revision_checks(ops: &mut Vec<RequestOp>) {
     let ranges = ops.iter().filter_map(|op| match &op.request {
         Some(Request::RequestRange(range)) if range.revision != 0 => {
@@ -139,8 +147,9 @@ fn add_revision_checks(ops: &mut Vec<RequestOp>) {
     }
 }
 
-/// Makes older members check the auth revision of the entry. They check it for each top-level compare
-/// and write, but not for nested ones.
+/// Makes older members reject the entry if its auth revision is outdated. They check that revision for each top-level
+/// compare and write, but not for nested ones. So a transaction that has only nested writes gets a top-level deletion
+/// that is checked, but never executed.
 fn add_auth_revision_check(txn: &mut TxnRequest) {
     let is_write = |op: &RequestOp| {
         matches!(op.request, Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)))
@@ -167,7 +176,7 @@ fn first_write(txn: &TxnRequest) -> Option<DeleteRangeRequest> {
     })
 }
 
-/// Adds the leases to which puts at any depth attach their keys.
+/// Appends to `leases` the lease of each put that has one, including the puts in nested transactions.
 fn add_leases(txn: &TxnRequest, leases: &mut Vec<i64>) {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
@@ -206,7 +215,7 @@ mod tests {
         TxnRequest { success, ..TxnRequest::default() }
     }
 
-    /// Returns a waiter, and the receiver of its response.
+    /// Returns a waiter, and a channel that receives the number of responses in the transaction's result.
     fn waiter() -> (Waiter, mpsc::Receiver<usize>) {
         let (sender, receiver) = mpsc::sync_channel(1);
         let waiter = move |outcome: Outcome| match outcome.answer {
@@ -303,6 +312,8 @@ mod tests {
             InternalRaftRequest { auth_user_grant_role: Some(grant), ..new() },
             InternalRaftRequest { cluster_version_set: Some(set), ..new() },
         ];
+        // The cluster now gets version 3.6, and a user `ann` who may read and write only the key `p`. Lease 7 has the
+        // key `p`, and lease 8 has the key `other`.
         for request in requests.into_iter().chain(enable_auth()) {
             server.propose(request).await.expect("authentication is disabled");
         }
@@ -324,7 +335,7 @@ mod tests {
         let add_role =
             InternalRaftRequest { header: header(), auth_role_add: Some(add_role), ..new() };
         let before = server.status().committed;
-        // The other key of lease 8 is not permitted.
+        // `ann` may not write the key `other`, and so may not use or revoke lease 8. Only root may add roles.
         for request in [put_with("other", 0), put_with("p", 8), revoke(8), add_role] {
             let result = server.propose(request.clone()).await;
             assert_eq!(result, Err(api::Error::PermissionDenied.into()), "{request:?}");

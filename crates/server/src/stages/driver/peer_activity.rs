@@ -1,15 +1,16 @@
 //! Detection of followers that no longer respond.
 //!
 //! Raft streams entries to a follower without waiting for each acknowledgement. A connection can fail without an error,
-//! or in one direction only. The entries would then stay in memory, and arrive all at once when the follower returns.
-//! So a follower that has been silent for an election timeout counts as unreachable: it receives one append at a time
-//! until it responds, and the leadership is not transferred to it.
+//! or in one direction only. The sent entries would then stay in memory, and arrive all at once when the connection
+//! recovers. So the driver reports a follower that has been silent for an election timeout to raft as unreachable. The
+//! follower then receives one append at a time until it responds, and the leadership is not transferred to it.
 
 use rustc_hash::FxHashMap;
 
 /// The tick of the last message from each member.
 #[derive(Debug)]
 pub(super) struct PeerActivity {
+    /// The tick, by member id. Has no entry for a member that has never sent a message, or was reported as inactive.
     last_message: FxHashMap<u64, u64>,
     /// Ticks without a message after which a member counts as unreachable, at least one.
     timeout_ticks: u64,
@@ -20,7 +21,7 @@ impl PeerActivity {
         Self { last_message: FxHashMap::default(), timeout_ticks: u64::from(election_ticks.max(1)) }
     }
 
-    /// Records a message from a member.
+    /// Records a message from the member with the id `from`. `now` is the current tick.
     pub(super) fn message_received(&mut self, from: u64, now: u64) {
         self.last_message.insert(from, now);
     }
