@@ -1,8 +1,9 @@
 //! Corrects the members in imported databases of etcd 3.5 and earlier. Their members buckets can contain members that
 //! were removed long ago, or members of the cluster from which a backup was restored.
 //!
-//! Those releases use the members in the latest `.snap` file and in the log instead. Compat: so does this module, up to
-//! the index of the database. Later entries are applied normally.
+//! Those releases ignore the buckets, and take the members from the latest `.snap` file and from the log. Compat: this
+//! module does the same, with the entries up to the consistent index of the database. The member applies later entries
+//! as usual.
 //!
 //! Source: etcd 3.5 `server/etcdserver/api/membership/cluster.go: Recover`.
 
@@ -15,11 +16,15 @@ use prost::Message as _;
 use raftpb::{ConfChange, Entry, EntryType};
 use std::time::Duration;
 
-/// Key of the storage version. Databases of etcd 3.6 and later have it, and contain the correct members.
+/// Key of the storage version in the bucket `meta`. Only databases of etcd 3.6 and later have this key, and their
+/// members need no correction.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-/// Replaces the members of an imported database, and syncs the store. The members come from `dump` and from the log
-/// entries after it. `dump` is etcd's v2 store in the `.snap` file at the start of the log, if there is one.
+/// Replaces the members of an imported database, and syncs the store. Does nothing for a database of etcd 3.6 or later.
+///
+/// `dump` is etcd's v2 store in the `.snap` file at the start of the log, if there is one. It provides the initial
+/// members, and `entries`, the log after that file, change them. `max_learners` is the limit above which a change that
+/// adds a learner is rejected.
 ///
 /// # Errors
 /// [`ImageError::Members`]; the store must then be discarded.
@@ -40,6 +45,7 @@ pub fn import_members(
         apply(&mut cluster, store, entry, max_learners)?;
     }
     store.commit(index, term);
+    // The flusher writes only changes whose log entries are durable. `u64::MAX` declares all entries durable.
     into.flusher.step(Duration::ZERO, u64::MAX)?;
     Ok(into.flusher.sync()?)
 }
@@ -63,6 +69,7 @@ fn apply(
             Err(error) => Err(error),
         };
     }
+    // Older releases of etcd set attributes and the cluster version with v2 requests. Other data is ignored.
     let Ok(request) = entry::decode(&entry.data.clone().unwrap_or_default()) else {
         apply_v2_request(cluster, store, entry.data());
         return Ok(());
@@ -94,6 +101,7 @@ mod tests {
         Member { id, ..Member::new("", vec![format!("http://h:{id}")], "", None) }
     }
 
+    /// Returns the entry at `index` that removes the member with the id `remove`.
     fn change(index: u64, remove: u64) -> Entry {
         let change = ConfChange {
             r#type: Some(raftpb::ConfChangeType::ConfChangeRemoveNode.into()),
@@ -108,7 +116,8 @@ mod tests {
         }
     }
 
-    /// Returns a database with a member of another cluster, as after restoring a backup.
+    /// Returns a database with the consistent index `index`. Its only member, 99, belongs to another cluster, as after
+    /// restoring a backup.
     fn database(index: u64) -> Opened {
         let options = Options::default();
         let mut opened = backend::open(Arc::new(MemFs::new()), Path::new("/s"), options).unwrap();
@@ -141,6 +150,7 @@ mod tests {
         // There is no member 9.
         assert_eq!(import(change(10, 9)).unwrap(), [1]);
         let with_data = |data: Vec<u8>| Entry { data: Some(data.into()), ..change(10, 9) };
+        // Invalid changes: data that is not a protobuf message, and a change of the unknown type 9.
         let unknown = ConfChange { r#type: Some(9), ..ConfChange::default() };
         for data in [vec![0xff], unknown.encode_to_vec()] {
             let error = import(with_data(data)).unwrap_err();

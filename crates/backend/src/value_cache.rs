@@ -3,11 +3,12 @@
 //! The files are usually in the system's page cache. But a system call for a small record takes longer than all other
 //! work of a read.
 //!
-//! A value is cached when it is read for the second time, unless another value of the same [`Set`] was missed in
-//! between. So reading many records once does not evict frequently used values.
+//! The cache is set-associative: the location of a record selects a [`Set`], which has a few slots, called ways. A
+//! value is cached when it is read for the second time, unless another value of the same set was missed in between. So
+//! reading many records once does not evict frequently used values.
 //!
 //! A location refers to the same record as long as the store is open, so cached values are never outdated. A record
-//! that a rewrite has removed from the files stays in the cache until another one replaces it.
+//! that the rewrite of a segment has removed from the files stays in the cache until another record replaces it.
 
 use crate::Location;
 use bytes::Bytes;
@@ -15,17 +16,18 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 limits::limit! {
-    /// Bytes of the largest record whose value is cached. Copying a larger one takes longer than the system call that
-    /// reads it.
+    /// Maximum size in bytes of a record whose value is cached. For a larger record, the system call is only a small
+    /// part of the cost of a read, because copying the bytes takes longer.
     const CACHED_RECORD_BYTES_MAX: usize = 4 << 10, least 1;
-    /// Maximum size in bytes of all cached values. Files that are read often are in the memory of the system as well.
+    /// Maximum total size in bytes of the cached values. It can be small, because the system's page cache also keeps
+    /// the files that are read often.
     const CACHED_BYTES_MAX: usize = 8 << 20, least 1;
 }
 
 /// Number of groups of sets. A group is allocated when it is first used, so a member with few reads needs little
 /// memory.
 const GROUPS: usize = 16;
-/// Number of sets in a group.
+/// Number of sets in a group. One byte of a hash selects the set, so this must be 256.
 const SETS: usize = 256;
 
 /// Number of values in a set.
@@ -35,7 +37,7 @@ const WAYS: usize = 4;
 pub(crate) struct ValueCache {
     /// The sets. The location of a record determines its group and its set.
     groups: [OnceLock<Box<[Set]>>; GROUPS],
-    /// Size of all cached values.
+    /// Total size of the cached values in bytes.
     bytes: AtomicUsize,
 }
 
@@ -43,9 +45,9 @@ pub(crate) struct ValueCache {
 #[derive(Debug, Default)]
 #[repr(C, align(64))]
 struct Set {
-    /// The [`tag`] of each cached value, or 0 if there is none. Only changed while `values` is locked.
+    /// For each way, the [`tag`] of its value, or 0 if the way is empty. Only changed while `values` is locked.
     tags: [AtomicU64; WAYS],
-    /// Tag of the last value that was looked up and not found.
+    /// Tag of the most recent miss. If the next miss has the same tag, its value should be cached.
     last_miss: AtomicU64,
     values: Mutex<Values>,
 }
@@ -61,8 +63,9 @@ struct Values {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Hit(Bytes),
-    /// The value is not cached, and should be added after it was read.
+    /// The value is not cached. The caller should read it, and pass it to [`ValueCache::keep`].
     MissShouldCache,
+    /// The value is not cached, and should not be: it is too large, or this is not its second miss in a row.
     Miss,
 }
 
@@ -87,7 +90,8 @@ impl ValueCache {
         Lookup::Miss
     }
 
-    /// Adds a value, and replaces another one of its set.
+    /// Adds a value in place of the oldest value of its set. If the total size would then exceed the limit, the oldest
+    /// value is still removed, but the new one is not added.
     pub(crate) fn keep(&self, location: Location, value: &Bytes) {
         let tag = tag(location);
         let set = self.set(tag);
@@ -172,6 +176,7 @@ mod tests {
             offsets.filter(|offset| read(&value_cache, at(64 + offset * 300, 300))).count()
         };
         assert_eq!(count_misses(0..1000), 1000);
+        // Values that share a set overwrite each other's `last_miss`, so caching all of them can take several rounds.
         assert!((0..9).any(|_| count_misses(0..1000) == 0));
         // Read many more values than fit, each once.
         assert_eq!(count_misses(1000..100_000), 99_000);
@@ -218,11 +223,11 @@ mod tests {
         let keep = |way: usize| value_cache.keep(all[way], &value(all[way]));
         (0..4).for_each(keep);
         assert_eq!(cached(), [10, 20, 30, 40]);
-        // Two threads may have read it at the same time.
+        // Adding a cached value again, as two concurrent readers may do, must not evict another value.
         keep(3);
         keep(4);
         assert_eq!(cached(), [20, 30, 40, 50]);
-        // The cache has no space for this value, but the oldest one was removed for it.
+        // The value of 100 bytes exceeds the total limit and is not added, but the oldest value is still removed.
         keep(5);
         assert_eq!(cached(), [30, 40, 50]);
         keep(6);
@@ -253,7 +258,7 @@ mod tests {
     /// Returns true if the thread with this directory in `/proc` sleeps, for example because it waits for a lock.
     fn is_asleep(thread: &Path) -> bool {
         let stat = std::fs::read_to_string(thread.join("stat")).unwrap();
-        // The state follows the name, which is in brackets.
+        // The state follows the thread's name, which is in parentheses. `S` means sleeping.
         stat.rsplit(") ").next().unwrap().starts_with('S')
     }
 
@@ -272,7 +277,7 @@ mod tests {
             });
             let thread = Path::new("/proc").join(started.recv().unwrap());
             let began = Instant::now();
-            // The reader has found the tag of its value, and waits for the lock.
+            // Wait until the reader has found the tag of its value and blocks on the lock. Then replace the value.
             while !is_asleep(&thread) {
                 assert!(began.elapsed().as_secs() < 30, "it does not wait for the lock");
                 std::thread::yield_now();

@@ -6,10 +6,11 @@
 //! pass two   source -> pack -> write        meta 0, meta 1, pages 2, 3, 4 ...
 //! ```
 //! The meta pages are at the start of the file, but depend on all other pages. So the source is read and packed into
-//! pages (`tree.rs`) twice. If it does not return the same data both times, the result is [`Error::SourceChanged`].
+//! pages (`tree.rs`) twice. If the source returns different data the second time, the result is
+//! [`Error::SourceChanged`].
 //!
-//! Memory contains a few pages for each level of the tree, the largest item, and the names of the buckets. It does not
-//! grow with the number of items.
+//! The writer keeps in memory only a few pages for each level of the tree, the largest item (a key with its value), and
+//! the names of the buckets. Its memory does not grow with the number of items.
 
 use crate::meta::{Meta, PAGE_SIZES};
 use crate::page::{FIRST_ID, KEY_BYTES_MAX, VALUE_BYTES_MAX, ValueKind};
@@ -19,7 +20,7 @@ use crate::tree::{Pages, Sink, Tree};
 use crate::{Error, Result};
 use std::io::Write;
 
-/// The content of a new database. It is read twice and must not change between the two.
+/// The content of a new database. It is read twice, and must not change between the two passes.
 pub trait Source {
     /// Returns the names of the buckets in ascending order.
     ///
@@ -73,10 +74,12 @@ impl Default for PageBytes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     page_bytes: PageBytes,
+    /// The id of the root page of the list of buckets.
     root: u64,
+    /// The number of page slots in the file, including the meta pages (bbolt's high-water mark).
     mark: u64,
     items: u64,
-    /// CRC-32C of all names, keys and values.
+    /// CRC-32C of all bucket names, keys and values. It detects that the source has changed, and is not written.
     digest: u32,
 }
 
@@ -106,8 +109,8 @@ pub fn measure(source: &mut impl Source, page_bytes: PageBytes) -> Result<Layout
 /// Writes the file with this layout, as the second pass. `out` is flushed, but not synced to a disk.
 ///
 /// # Errors
-/// [`Error::SourceChanged`] if the source differs from the first pass, which can be detected as late as after the last
-/// page. [`Error::Write`], and the errors of [`measure`].
+/// [`Error::SourceChanged`] if the source differs from the first pass. This may be detected only after the last page,
+/// so the caller must discard even an output of full length. Also [`Error::Write`], and the errors of [`measure`].
 pub fn write_measured(
     source: &mut impl Source,
     layout: &Layout,
@@ -207,6 +210,8 @@ fn pack(
     Ok(Layout { page_bytes, root, mark: pages.mark(), items, digest })
 }
 
+/// Checks the length of `key`, and that it is greater than `last`, the previous key in its bucket. `bucket` is only for
+/// the error, and is empty if `key` is the name of a bucket.
 fn check_key(bucket: &[u8], key: &[u8], last: Option<&[u8]>) -> Result<()> {
     if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
         let start = key[..key.len().min(64)].to_vec();
@@ -227,8 +232,8 @@ fn digest_of(digest: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(digest, &length), bytes)
 }
 
-/// The sink of the second pass. It never writes more than the computed length, because the receiver of a snapshot has
-/// already received this length.
+/// The sink of the second pass. It never writes more bytes than the first pass computed, because that length has
+/// already been announced to the receiver of a snapshot.
 struct Stream<'a, W: Write> {
     out: &'a mut W,
     remaining_bytes: u64,

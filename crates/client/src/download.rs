@@ -12,9 +12,10 @@ pub(crate) struct Download {
     caller: Caller,
     path: &'static str,
     request: Bytes,
-    /// The call, or `None` while the request is sent again.
+    /// The open call, or `None` after an authentication error, until the request has been sent again.
     call: Option<Call>,
-    /// Whether the request can be sent again with a new token. This is possible once, before the first message.
+    /// Whether the request may be sent again after an authentication error, such as an expired token. This is allowed
+    /// only once, and only before the first message of the response.
     can_repeat: bool,
 }
 
@@ -64,7 +65,8 @@ mod tests {
     use http::{HeaderMap, HeaderValue};
     use tokio::time::timeout;
 
-    /// Otherwise, the caller would receive the first messages twice.
+    /// Before the first message, `AuthOldRevision` makes the download send its request again. After it, the error must
+    /// be returned, because the caller would otherwise receive the first messages twice.
     #[tokio::test(start_paused = true)]
     async fn a_download_does_not_start_again_after_its_first_message() {
         let (mut snapshot, mut stream, _connection) = download().await;

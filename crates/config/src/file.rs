@@ -1,12 +1,14 @@
-//! Reads a configuration file in YAML, which includes JSON. It replaces all flags and variables.
+//! Reads a configuration file in YAML, which includes JSON. With such a file, the settings from flags and environment
+//! variables are ignored.
 //!
-//! The table (`table.rs`) maps flags to keys. Unknown keys are ignored; unlike etcd, the log names them. Values are
-//! typed: a number is not accepted as a string, and a duration is a number of nanoseconds.
+//! The table of flags (`table.rs`) contains the key of each flag. Unknown keys are ignored, as in etcd, but Quorate
+//! also logs them. Each value must have the right type: a number is not accepted as a string, and a duration is a
+//! number of nanoseconds.
 //!
 //! Compat: scalars have their YAML 1.1 types (`yes` is a boolean, `017` is 15), keys are case-insensitive, and errors
 //! have the text of Go's decoder.
 //!
-//! Source: etcd `server/embed/config.go`, its YAML and JSON decoders by experiment.
+//! Source: etcd `server/embed/config.go`. The behavior of its YAML and JSON decoders was determined by experiment.
 
 use super::error::FlagError;
 use super::kind::Kind;
@@ -34,8 +36,8 @@ const MAPS: &[(&str, &str)] = &[
 /// The key with the permitted common names of client certificates. It has no flag.
 const CLIENT_CNS: &str = "client-transport-security.allowed-cn";
 
-/// A key without a flag. Compat: it has no effect, as in etcd, which only verifies the addresses in certificates of
-/// members.
+/// A key without a flag. Compat: it is accepted but has no effect, as in etcd. It would disable the check of a
+/// certificate's subject alternative names, which etcd performs only for peers, and never for clients.
 const CLIENT_SKIP_SAN: &str = "client-transport-security.skip-client-san-verification";
 
 /// The last parts of the keys with permitted names in certificates.
@@ -91,6 +93,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
         FlagError::File(format!("error converting YAML to JSON: yaml: {path}: {reason}{cause}"))
     };
     let mut loader = YamlLoader::<Yaml<'_>>::default();
+    // Keep scalars as text, so that `scalar` can assign their YAML 1.1 types.
     loader.early_parse(false);
     // Compat: the last of several equal keys takes precedence.
     loader.allow_duplicate_keys(true);
@@ -115,6 +118,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
     RawSettings::from_file(collected, file)
 }
 
+/// The start of the messages about wrong types. They mention JSON, because etcd first converts YAML to JSON.
 const DECODING: &str = "error unmarshaling JSON: while decoding JSON";
 
 /// A value with a YAML 1.1 type.
@@ -184,7 +188,8 @@ fn is_merge(key: &Yaml<'_>) -> bool {
 
 /// Adds the keys of a map, or of a list of maps, to `map`. The first map of a list takes precedence.
 ///
-/// Compat: added keys replace those that are before `<<` in the file, and those after it replace added ones.
+/// Compat: as in etcd, a merged key replaces an equal key that precedes `<<` in the file, and is replaced by an equal
+/// key that follows `<<`.
 fn merge(added: Value, map: &mut BTreeMap<String, Value>) -> Result<(), FlagError> {
     let maps = match added {
         Value::List(maps) => maps,
@@ -232,6 +237,7 @@ fn number(text: &str) -> Option<String> {
     if !plain.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit()) {
         return None;
     }
+    // With base 0, a prefix such as `0x` or `0` selects the base.
     if let Ok(number) = go::parse_int::<i64>(&plain, 0) {
         return Some(number.to_string());
     }
@@ -260,9 +266,10 @@ fn read_map(
     }
     for (key, value) in map {
         let path = format!("{prefix}{}", key.to_ascii_lowercase());
+        // True for the keys that list the permitted common names or host names of certificates.
         let has_names = ALLOWED_NAMES.iter().any(|key| path.ends_with(key));
         let value = match value {
-            // Compat: etcd 3.5.14 expects a single name, and other versions expect a list.
+            // Compat: etcd 3.5.14 expects a single name, and other versions expect a list. Both forms are accepted.
             Value::Text(name) if has_names && name.is_empty() => Value::Null,
             Value::Text(name) if has_names => Value::List(vec![Value::Text(name)]),
             value => value,
@@ -274,6 +281,7 @@ fn read_map(
                 other => return Err(type_error(&path, &other, go_type)),
             }
         } else if let Some(flag) = flag_of_key(&path) {
+            // `read_value` joins a list with commas. Keep the items as well, because an item can contain a comma.
             if let (AnyFlag::Flag(flag), Value::List(items)) = (flag, &value)
                 && flag.row().kind == Kind::List
             {
@@ -314,7 +322,8 @@ fn text_list(path: &str, items: Vec<Value>) -> Result<Vec<String>, FlagError> {
     items.into_iter().map(text).collect()
 }
 
-/// Returns the flag that a key sets.
+/// Returns the flag that a key sets, which can be a flag of an earlier etcd release that has a successor. Returns
+/// `None` for an unknown key, and for a flag that was removed without a successor.
 fn flag_of_key(path: &str) -> Option<AnyFlag> {
     let flag = FLAGS.iter().find(|flag| flag.row().key == path).copied().map(AnyFlag::Flag);
     let old = || Successor::find(path).filter(|(_, successor)| !successor.is_removed());
@@ -336,7 +345,8 @@ fn is_default(path: &str, value: &Value) -> bool {
     }
 }
 
-/// Converts a value to the format of flags. Returns `None` if the value selects the default.
+/// Converts a value to the text that the flag would have on the command line. Returns `None` if the value selects the
+/// default. `path` is the key, preceded by the keys of its outer maps. Warnings for the log are added to `notes`.
 fn read_value(
     flag: AnyFlag,
     path: &str,

@@ -12,20 +12,22 @@
 /// Lists up to this length are sorted by insertion.
 const INSERTION_MAX: usize = 12;
 
-/// From this length on, the pivot is a median of medians.
+/// From this length on, the pivot is the median of three medians of three elements each (Tukey's "ninther").
 const NINTHER_MIN: usize = 50;
 
 /// From this length on, [`Sort::partial_insertion_sort`] may move elements.
 const SHIFTING_MIN: usize = 50;
 
-/// Number of misplaced pairs that are moved before a list is considered unsorted.
+/// Maximum number of adjacent pairs in the wrong order that [`Sort::partial_insertion_sort`] corrects.
 const STEPS_MAX: usize = 5;
 
-/// Number of swaps in the choice of a pivot if all samples are in descending order.
+/// Number of swaps in [`Sort::choose_pivot`] if all nine samples are in descending order: four medians with three swaps
+/// each.
 const SWAPS_MAX: usize = 12;
 
 /// Sorts `list` in the same order as Go's `sort.Sort`.
 pub fn sort<T>(list: &mut [T], less: impl Fn(&T, &T) -> bool) {
+    // The number of bits in the length, which is about its binary logarithm.
     let bad_pivots_left = usize::BITS - list.len().leading_zeros();
     let end = list.len();
     Sort { list, less }.pdq_sort(0, end, bad_pivots_left);
@@ -136,8 +138,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sort<'_, T, F> {
         }
     }
 
-    /// Moves the elements less than the pivot before it. Returns the pivot's new position, and whether the list was
-    /// already partitioned.
+    /// Partitions `[a, b)`, so that the elements less than the pivot precede it. `pivot` is the pivot's position.
+    /// Returns its new position, and whether the range was already partitioned.
     fn partition(&mut self, a: usize, b: usize, pivot: usize) -> (usize, bool) {
         self.list.swap(a, pivot);
         let (mut i, mut j) = (a + 1, b - 1);
@@ -159,7 +161,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sort<'_, T, F> {
         }
     }
 
-    /// Moves the elements equal to the pivot to the start. Returns the position of the first greater element.
+    /// Moves the elements equal to the pivot to the start of `[a, b)`, which must contain no element less than the
+    /// pivot. Returns the position of the first greater element.
     fn partition_equal(&mut self, a: usize, b: usize, pivot: usize) -> usize {
         self.list.swap(a, pivot);
         let (mut i, mut j) = (a + 1, b - 1);
@@ -178,7 +181,7 @@ impl<T, F: Fn(&T, &T) -> bool> Sort<'_, T, F> {
         }
     }
 
-    /// Moves a few misplaced elements. Returns true if the list is sorted.
+    /// Tries to sort a nearly sorted range `[a, b)` by moving a few misplaced elements. Returns true on success.
     fn partial_insertion_sort(&mut self, a: usize, b: usize) -> bool {
         let mut at = a + 1;
         for _ in 0..STEPS_MAX {
@@ -193,7 +196,7 @@ impl<T, F: Fn(&T, &T) -> bool> Sort<'_, T, F> {
             }
             self.list.swap(at, at - 1);
             if at - a >= 2 {
-                // Go also uses 0 instead of `a` here.
+                // The lower bound is 0 and not `a`, as in Go.
                 self.insert(at - 1, 0);
             }
             let mut up = at + 1;
@@ -242,7 +245,8 @@ impl<T, F: Fn(&T, &T) -> bool> Sort<'_, T, F> {
         (pivot, hint)
     }
 
-    /// Returns the position of the median, and adds the number of swaps to `swaps`.
+    /// Returns the position of the median of three elements. Sorts only `positions`, not the list, and adds the number
+    /// of swaps that this takes to `swaps`.
     fn median(&self, mut positions: [usize; 3], swaps: &mut usize) -> usize {
         for first in [0, 1, 0] {
             if self.less(positions[first + 1], positions[first]) {
@@ -259,7 +263,7 @@ mod tests {
     use super::*;
     use std::cell::RefCell;
 
-    /// FNV-1a hash of the original positions of the elements.
+    /// Adds the original position of an element to an FNV-1a hash. The final hash identifies the permutation.
     fn add_to_hash(hash: u32, position: usize) -> u32 {
         let bytes = [position % 256, position / 256 % 256];
         bytes.iter().fold(hash, |hash, byte| {
@@ -269,6 +273,8 @@ mod tests {
 
     const HASH_START: u32 = 2_166_136_261;
 
+    /// Returns pairs of a sort key and the original position. `kind` selects one of eight patterns of keys, such as
+    /// random, ascending or descending ones, with many equal keys.
     fn list(kind: usize, len: u64) -> Vec<(u64, usize)> {
         let mut rng = testkit::Rng::new(len);
         let mut value = |position: u64| match kind {
@@ -293,8 +299,8 @@ mod tests {
 
     #[test]
     fn equal_elements_have_gos_order() {
-        // The results of `go1.26.8`, with which etcd 3.7.1 is built, for the same lists: ascending, and with
-        // `sort.Reverse`.
+        // For each kind of list, the hashes of the permutations that Go produces: in ascending order, and with
+        // `sort.Reverse`. They are from `go1.26.8`, with which etcd 3.7.1 is built.
         let expected: [[u32; 2]; 8] = [
             [0xca4c_770a, 0x0b7a_3916],
             [0x16e4_99c2, 0x6c25_6fc2],
@@ -340,7 +346,8 @@ mod tests {
     /// McIlroy's adversary (A Killer Adversary for Quicksort, 1999). It chooses the values during the comparisons, so
     /// that every pivot is bad.
     struct Adversary {
-        /// The chosen values. A value that is not chosen yet is `gas`, which is greater than all chosen ones.
+        /// The value of each element. Until it is chosen, it is `values.len()`, which is greater than all chosen
+        /// values. The paper calls such an element "gas", and the others "solid".
         values: Vec<usize>,
         /// The next value to choose.
         solid: usize,
@@ -377,6 +384,7 @@ mod tests {
         sort(&mut positions, |x, y| adversary.borrow_mut().less(*x, *y));
         let found =
             positions.iter().fold(HASH_START, |hash, position| add_to_hash(hash, *position));
+        // Sort the adversary's values again, but halved, so that there are equal elements whose order can differ.
         let values = adversary.into_inner().values;
         let mut killer: Vec<_> = values.iter().map(|value| value / 2).zip(0..).collect();
         sort(&mut killer, |a, b| a.0 < b.0);

@@ -1,10 +1,10 @@
-//! Logs the header fields of requests, to diagnose clients and proxies. When this is disabled, a
-//! request costs one comparison.
+//! Logs the header fields of requests, to diagnose clients and proxies. Unless some log target has the level trace,
+//! this module costs one comparison for each request.
 
 use crate::hpack::fields::Fields;
 use tracing::level_filters::LevelFilter;
 
-/// The target of these events. Their level is trace.
+/// The `tracing` target under which header fields are logged, at the level trace.
 pub const HEADER_FIELDS: &str = "quorate_http2::header_fields";
 
 /// Fields with credentials, whose values must not be logged.

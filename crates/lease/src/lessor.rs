@@ -1,7 +1,8 @@
 //! The replicated leases and the keys attached to them. Only the apply stage changes them.
 //!
-//! Each lease is stored as a record in the bucket `lease`. The attached keys are not part of it: at startup, they are
-//! restored from the keys themselves (etcd `server/lease/lessor.go`, `server/storage/schema/lease.go`).
+//! Each lease is stored as a record in the bucket `lease`. That record does not list the attached keys. Instead, each
+//! key is stored with the id of its lease, and the lists are rebuilt at startup (etcd `server/lease/lessor.go`,
+//! `server/storage/schema/lease.go`).
 
 use crate::term_checkpoint::TermCheckpoint;
 use api::leasepb;
@@ -25,8 +26,9 @@ pub struct Lease {
     pub id: i64,
     /// The granted time to live in seconds.
     pub ttl: i64,
-    /// Remaining seconds at the last checkpoint; 0 if there was none since the last renewal. A negative number is a
-    /// term checkpoint (`term_checkpoint.rs`), which members of etcd ignore.
+    /// The last checkpoint: the remaining time that a leader has recorded in the log, so that the next leader does not
+    /// give the lease its full time again. 0 means no checkpoint, and a positive number is in seconds. A negative
+    /// number encodes a term and milliseconds (`term_checkpoint.rs`), and is ignored by members that run etcd.
     pub remaining_ttl: i64,
 }
 
@@ -65,8 +67,9 @@ pub const MAX_TTL: i64 = 9_000_000_000;
 /// Returns the minimum time to live in seconds: one and a half election timeouts, so that a lease survives a change of
 /// leader. `tick` is the heartbeat interval.
 ///
-/// Compat: the number of ticks is rounded down, and the result is rounded up to seconds. The time to live is stored,
-/// so members with different election settings would store different leases.
+/// Compat: as in etcd, the number of ticks is rounded down, and the result is rounded up to seconds. Each member
+/// applies its own minimum to a grant, so members with different election settings can store different times for a
+/// lease.
 #[must_use]
 pub fn min_ttl(election_ticks: u32, tick: std::time::Duration) -> i64 {
     let nanos = tick.as_nanos() * u128::from(u64::from(election_ticks) * 3 / 2);
@@ -74,8 +77,11 @@ pub fn min_ttl(election_ticks: u32, tick: std::time::Duration) -> i64 {
 }
 
 impl Lessor {
-    /// Loads the leases from a store. `keys` contains all existing keys with a lease, in any order. Also returns the
-    /// keys whose lease does not exist. A store written by etcd has no such keys; they are harmless, but never expire.
+    /// Loads the leases from a store. `keys` contains all existing keys that have a lease, each with the id of that
+    /// lease, in any order.
+    ///
+    /// Also returns the keys whose lease does not exist. A store written by etcd has no such keys. They are harmless,
+    /// but never expire.
     ///
     /// A stored time to live below `min_ttl` is raised to `min_ttl`, as in a grant.
     ///
@@ -180,8 +186,8 @@ impl Lessor {
     /// Records the remaining seconds of a lease; 0 removes the checkpoint. An unknown id is ignored, because the lease
     /// could have been revoked before the checkpoint was applied.
     ///
-    /// With `persist`, the record is also stored. Compat: etcd does this from cluster version 3.6 on, or if its flag is
-    /// set.
+    /// With `persist`, the checkpoint is also written to the store; otherwise, it is only kept in memory. Compat: etcd
+    /// persists checkpoints from cluster version 3.6 on, or if its feature gate `LeaseCheckpointPersist` is enabled.
     pub fn checkpoint(&mut self, store: &mut Store, id: i64, remaining_ttl: i64, persist: bool) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
         entry.lease.remaining_ttl = remaining_ttl;
@@ -223,11 +229,13 @@ impl Lessor {
 /// Removes checkpoints that another cluster has written, from a store that was imported from a database. `term` is the
 /// term of the last entry in the database.
 ///
-/// A backup contains the checkpoints of the cluster in which it was made. Clients may have renewed their leases in that
-/// cluster since then. A cluster that is restored from a backup starts with term 1, in which there is no leader. So all
-/// checkpoints are foreign if `term` is at most 1; otherwise, only those of later terms are. Without this removal, the
-/// leaders of the restored cluster would sooner or later reach the term of a checkpoint, and their successor would
-/// shorten the lease.
+/// A backup contains the checkpoints of the cluster in which it was made. They are outdated if clients have renewed
+/// their leases in that cluster since then. A new leader uses a term checkpoint if the previous leader's term equals
+/// the term in the checkpoint. The restored cluster counts its terms from 1 again, and so would sooner or later reach
+/// that term. Without this removal, its next leader would then shorten the lease.
+///
+/// A restored cluster has no leader in term 1, and only leaders write checkpoints. So if `term` is at most 1, all
+/// checkpoints are foreign. Otherwise, only term checkpoints of terms after `term` are.
 pub fn remove_foreign_checkpoints(store: &mut Store, term: u64) {
     let leases = store.buckets().bucket(Bucket::Lease).values();
     // Invalid entries are reported when the leases are loaded.

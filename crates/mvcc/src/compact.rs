@@ -2,12 +2,12 @@
 //!
 //! The first steps compute the hash of the compact revision from a pinned store: a view whose records stay readable.
 //! The following steps visit all keys, remove unused revisions from the index, and count their records as unused, so
-//! that the compactor of `backend` finds the segments to rewrite. Readers are not affected, because they use older
-//! roots of the index.
+//! that the compactor of `backend` finds the segments to rewrite. Running reads are not affected, because the index is
+//! copy-on-write and they keep an older version of it.
 //!
 //! The bucket `meta` records when a compaction is requested and when it is finished. If a crash interrupts it, the next
-//! start leaves all its unused revisions out of the index. The only remaining step is then to record that it is
-//! finished.
+//! start builds the index without the revisions that the compaction would remove. The only remaining step is then to
+//! record that the compaction is finished.
 
 use crate::Result;
 use crate::hash::{HashJob, KeyHash, Parameters};
@@ -25,14 +25,16 @@ pub struct Budget {
 }
 
 limits::limit! {
-    /// Revisions that one step of a compaction reads. With more, writes wait for longer than a millisecond.
+    /// Number of revisions that one step of a compaction visits. Writes wait during a step, and a higher limit would
+    /// delay them for more than a millisecond.
     const COMPACTION_STEP_REVISIONS: usize = 1000, least 1;
-    /// Bytes of records that one step of a compaction hashes. With more, writes wait for longer than a millisecond.
+    /// Bytes of records that one step of a compaction hashes. A higher limit would delay writes for more than a
+    /// millisecond.
     const COMPACTION_STEP_BYTES: u64 = 256 << 10, least 1;
 }
 
 impl Default for Budget {
-    /// A step takes some tenths of a millisecond.
+    /// Returns a budget with which a step takes a few tenths of a millisecond.
     fn default() -> Self {
         Self { revisions: COMPACTION_STEP_REVISIONS.get(), bytes: COMPACTION_STEP_BYTES.get() }
     }
@@ -45,8 +47,8 @@ pub enum Progress {
     Idle,
     /// The compaction continues in the next step, or starts after the next [`crate::Mvcc::publish`].
     Working,
-    /// The compaction to `revision` is finished. Only the uncommitted writes of the store contain this fact, so the
-    /// caller must commit and publish.
+    /// The compaction to `revision` is finished. The step has recorded this in the store, but has not committed it. So
+    /// the caller must commit the store, and then call [`crate::Mvcc::publish`].
     Finished {
         /// The compact revision.
         revision: i64,
@@ -75,7 +77,8 @@ pub(crate) struct Compaction {
 pub(crate) struct Target {
     /// The compact revision.
     pub revision: i64,
-    /// The raft index from which on the store contains the request.
+    /// Once the store is synced up to this raft index, the request survives a crash. It is 0 for a request that was
+    /// already in the store at startup.
     pub raft_index: u64,
 }
 
@@ -87,6 +90,7 @@ enum Hashing {
 }
 
 impl Compaction {
+    /// Creates a compaction that computes a hash first. `compact_revision` is the revision of the previous compaction.
     pub(crate) fn new(compact_revision: i64, target: Target) -> Self {
         let revision = target.revision;
         let parameters = Parameters { compact_revision, revision, by_compaction: true };
@@ -99,8 +103,8 @@ impl Compaction {
         Self { target, hash: None, hashing: None, from: Vec::new(), next: None }
     }
 
-    /// Sets the next compaction. It replaces an earlier request, because a compaction to a later revision includes all
-    /// earlier ones.
+    /// Sets the compaction that runs after this one. `target` replaces a request that is already waiting, because a
+    /// compaction to a later revision includes all earlier ones.
     pub(crate) fn follow_with(&mut self, target: Target) {
         self.next = Some(target);
     }
@@ -114,12 +118,13 @@ impl Compaction {
         }
     }
 
-    /// Returns true until the hash is finished. No revision is removed before.
+    /// Returns true until the hash is finished. No revision may be removed until then.
     pub(crate) fn is_hashing(&self) -> bool {
         self.hashing.is_some()
     }
 
-    /// Reads about `bytes` of records for the hash. Returns the hash at the end.
+    /// Runs one step of the hash, which reads some keys of the index or about `bytes` of records. Returns the hash
+    /// after the last step, and `None` before it. Does nothing until [`Compaction::pin`] was called.
     ///
     /// # Errors
     /// Errors of the store.
@@ -133,7 +138,7 @@ impl Compaction {
     }
 
     /// Visits at most `revisions` revisions of the index, and removes the unused ones. Returns the locations of their
-    /// records, and true at the end of the index.
+    /// records, and whether the step has reached the end of the index.
     pub(crate) fn prune_step(
         &mut self,
         index: &mut Index,
@@ -150,16 +155,18 @@ impl Compaction {
     }
 }
 
-/// A key with unused revisions. This step compacts it to the revision `to`, which is lower than the target if the key
-/// has a long history.
+/// A key with unused revisions. The current step compacts the key to the revision `to`. That is the target of the
+/// compaction, or a lower revision if the key has more revisions than the step may still visit.
 struct UnusedRevisions {
     key: Vec<u8>,
     to: i64,
 }
 
-/// Visits at most `revisions` revisions, starting with the key `from`. Returns the keys with unused revisions, and the
-/// key at which to continue. If a key has more revisions than the step may visit, only its oldest ones are compacted,
-/// and the next step continues with the same key.
+/// Finds the keys from which a compaction to `revision` removes revisions. Starts with the key `from`, and visits at
+/// most `revisions` revisions. Also returns the key at which to continue, or `None` at the end of the index.
+///
+/// If a key has more revisions than the step may visit, only its oldest ones are compacted, and the next step continues
+/// with the same key.
 fn find_dead(
     index: &Index,
     from: &[u8],
@@ -173,6 +180,7 @@ fn find_dead(
             next = Some(key.to_vec());
             return ControlFlow::Break(());
         }
+        // The first revision of this key that exceeds the budget. If it is below the target, compact only up to it.
         let first_excess =
             if history.len() > remaining { history.iter().nth(remaining) } else { None };
         let partial_to = first_excess.map(Item::main).filter(|main| *main < revision);
@@ -223,7 +231,8 @@ mod tests {
             let _limit = COMPACTION_STEP_REVISIONS.set(revisions);
             assert_eq!(steps(), expected, "{revisions} revisions in a step");
         }
-        // There are one frame of 44 bytes, seven of 89, and one of 92.
+        // A step hashes whole frames (the data of one commit) until its budget is used up. The store has one frame of
+        // 44 bytes, seven of 89, and one of 92.
         for (bytes, expected) in [(1 << 10, 3), (134, 6), (133, 7), (1, 11)] {
             let _limit = COMPACTION_STEP_BYTES.set(bytes);
             assert_eq!(steps(), expected, "{bytes} bytes in a step");

@@ -1,5 +1,5 @@
-//! Serial numbers of revoked certificates, from a file of CRLs in PEM or DER. The file is read again for
-//! every connection.
+//! Serial numbers of revoked certificates, from a file of certificate revocation lists (CRLs) in PEM or DER. The file
+//! is read again for every connection, but only parsed again if it has changed.
 //!
 //! Compat: as in etcd, only the serial numbers are compared. The issuer, the signature and the expiry date of the list
 //! are ignored.
@@ -26,7 +26,7 @@ impl Revoked {
         Revoked { path, last: Mutex::default() }
     }
 
-    /// Returns the reason if a certificate is revoked, or if the file cannot be read.
+    /// Returns an error text if one of the certificates is revoked, or if the file cannot be read or parsed.
     pub(crate) fn check(&self, certificates: &[Certificate]) -> Result<(), String> {
         self.read().map_err(|error| error.to_string())?;
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -42,6 +42,7 @@ impl Revoked {
     fn read(&self) -> Result<(), Error> {
         let file = std::fs::read(&self.path).map_err(Error::of_file(&self.path))?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        // `last` starts with empty content, so an empty file would look unchanged. It must be parsed, and is rejected.
         if last.0 != file || file.is_empty() {
             let content = |reason| Error::Content { path: self.path.clone(), reason };
             let serials = serials(&file).map_err(content)?;
@@ -51,8 +52,9 @@ impl Revoked {
     }
 }
 
-/// Checks a file before the first connection. A missing file is only logged, because it may be
-/// downloaded later. Compat: until then, all clients with certificates are rejected.
+/// Checks the file at startup, and returns an error if its content is invalid. A file that cannot be read is only
+/// logged, because it may be downloaded later. Compat: until then, all clients with certificates are rejected, as in
+/// etcd.
 pub(crate) fn check_file(path: &Path) -> Result<(), Error> {
     match Revoked::new(path.to_owned()).read() {
         Err(error @ Error::File { .. }) => {
@@ -68,10 +70,12 @@ pub(crate) fn check_file(path: &Path) -> Result<(), Error> {
 fn serials(file: &[u8]) -> Result<BTreeSet<Vec<u8>>, String> {
     let blocks = pem_blocks(file)?;
     let malformed = || format!("x509: malformed crl ({})", pem::content(file, &blocks));
+    // A file in DER results in one block with an empty label.
     let is_list = |block: &&PemBlock| matches!(&*block.label, "X509 CRL" | "");
     let mut lists: Vec<&[u8]> = blocks.iter().filter(is_list).map(|block| &*block.der).collect();
     if blocks.is_empty() {
-        // Compat: Go ignores bytes after a list in DER.
+        // `pem_blocks` does not recognize DER that is followed by further bytes. Compat: Go ignores such bytes, so try
+        // to parse the start of the file as a list.
         lists.push(file);
     }
     if lists.is_empty() {

@@ -1,6 +1,7 @@
 //! Responds to the requests of the peer protocol, which `serve.rs` receives. Source: etcd rafthttp/http.go.
 //!
-//! The order of the checks, all status codes and all texts are etcd's, because its members evaluate them.
+//! The order of the checks, all status codes and all error texts are those of etcd, because members that run etcd act
+//! on them.
 
 use crate::local::{PEER_URLS, RAFT_TO, SERVER_FROM};
 use crate::raft::Traffic;
@@ -52,7 +53,8 @@ impl Transport {
         Ok(response)
     }
 
-    /// Responds to a peer that opens a stream. The response body contains messages until the connection is closed.
+    /// Responds to a peer that opens a stream. The response body carries this member's messages to that peer until the
+    /// connection is closed. `path` is the part after `/raft/stream/`: `<kind of stream>/<id of the peer>`.
     async fn stream(
         &self,
         path: &str,
@@ -96,7 +98,7 @@ impl Transport {
         Response::new(BodyExt::boxed(StreamBody::new(frames)))
     }
 
-    /// Receives one message.
+    /// Receives one raft message, which is the body of a POST request. etcd calls this transport the pipeline.
     async fn pipeline(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         if let Some(rejection) = self.reject_post(&request) {
             return rejection;
@@ -146,6 +148,7 @@ impl Transport {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index());
         info!(from = format_id(message.from()), index, "receiving database snapshot");
         let (from, raft) = (message.from(), self.shared.raft.clone());
+        // Only transfers from peers are reported for the metrics. The sender can also be an unknown member.
         let is_peer = self.shared.is_peer(from);
         let transfer = is_peer.then(|| Transfer::receiving(&raft, from));
         let body = snapshot_body(rest, body, idle_timeout).inspect_ok(move |part| {
@@ -201,12 +204,14 @@ impl Transport {
         Some(http_error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message"))
     }
 
+    /// Checks a received message, and passes it to raft.
     async fn process(&self, message: Message) -> Response<ResponseBody> {
-        // For an unknown type, the accessor would return the default, which is a local type.
+        // A local type is one that a node only sends to itself. `message.r#type()` is not used here, because for an
+        // unknown type it returns the default, `MsgHup`, which is local.
         let kind = message.r#type.and_then(|kind| MessageType::try_from(kind).ok());
         let is_local = kind.is_some_and(MessageType::is_local);
         if message.to() == self.shared.local.id && is_local {
-            // Compat: such messages are ignored, with a successful response.
+            // Compat: as in etcd, a message of a local type is ignored, and the response reports success.
             let from = format_id(message.from());
             warn!(from, "ignored a message of a type that is not for the network");
             return no_content();
@@ -223,8 +228,8 @@ impl Transport {
         }
     }
 
-    /// Adds the sender of a request as a remote (a member that is not a peer, but can receive responses), with the URLs
-    /// in the headers.
+    /// Adds the sender of a request as a remote, with the peer URLs in the request's headers. A remote is a member that
+    /// is not yet known to be in the cluster, but to which raft's responses can be sent. Does nothing for a peer.
     fn learn_remote(&self, id: u64, headers: &HeaderMap) {
         let urls = headers.get(PEER_URLS).and_then(|urls| urls.to_str().ok()).unwrap_or_default();
         let urls: Result<Vec<_>, _> = urls.split(',').map(PeerUrl::parse).collect();
@@ -234,6 +239,7 @@ impl Transport {
     }
 }
 
+/// Returns the response to a health probe. etcd uses `Now` to measure the difference between the two clocks.
 fn probe_response() -> Response<ResponseBody> {
     let now = DateTime::<Utc>::from(SystemTime::now());
     let now = now.to_rfc3339_opts(SecondsFormat::Nanos, true);

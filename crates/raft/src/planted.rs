@@ -1,5 +1,8 @@
-//! Planted bugs, which the simulator (`tests/sim`) must find. Each of them is a mistake that a project has made, or
-//! almost made. In ordinary builds, `is` always returns false.
+//! Deliberate bugs that can be switched on, to check that the simulator (`tests/sim`) finds them. Each is a mistake
+//! that some raft implementation has made, or almost made.
+//!
+//! The macro below defines `is(bug)`, which returns true if that bug is switched on. Without the feature
+//! `planted-bugs`, it always returns false.
 
 use crate::tracker::ProgressTracker;
 
@@ -45,7 +48,8 @@ failpoint::planted_bugs! {
     }
 }
 
-/// Same as [`ProgressTracker::committed`], but with [`Bug::LearnerCounted`].
+/// The faulty variant of [`ProgressTracker::committed`] for [`Bug::LearnerCounted`]. It requires as many
+/// acknowledgements as a majority of the voters, but counts those of learners too.
 pub(crate) fn committed_with_learners(tracker: &ProgressTracker) -> u64 {
     let quorum = tracker.config.voters.incoming.len() / 2;
     let mut matched: Vec<u64> = tracker.progress.values().map(|member| member.matched).collect();

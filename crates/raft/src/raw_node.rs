@@ -6,8 +6,9 @@
 //! ```
 //!
 //! The storage threads belong to the application: one writes the log, and one applies committed entries. Each must
-//! process its messages in order, and `ready` can be called before they finish. Such a message contains responses to
-//! this node or to other nodes. The application delivers them after the entries are durable or applied.
+//! process its messages in order, and `ready` can be called before they finish. A message to a storage thread carries
+//! prepared responses, addressed to this node or to other nodes. The application must deliver these responses only
+//! after the entries of the message are durable, or applied.
 
 use crate::confchange::ChangeError;
 use crate::config::{Config, ConfigError};
@@ -105,7 +106,7 @@ impl<S: Storage> RawNode<S> {
     /// Proposes an entry with this data.
     ///
     /// # Errors
-    /// [`Error::ProposalDropped`] if it cannot be accepted now.
+    /// [`Error::ProposalDropped`] if the node cannot accept proposals now, for example because it knows no leader.
     pub fn propose(&mut self, data: Bytes) -> Result<(), Error> {
         self.propose_entries(vec![Entry { data: Some(data), ..Entry::default() }])
     }
@@ -119,11 +120,11 @@ impl<S: Storage> RawNode<S> {
         self.propose_entries(data.into_iter().map(entry).collect())
     }
 
-    /// Proposes a membership change. The leader replaces it with an empty entry if another change is in progress or it
-    /// cannot be applied.
+    /// Proposes a membership change. The leader replaces the change with an empty entry if another change is in
+    /// progress, or if the change cannot be applied.
     ///
     /// # Errors
-    /// [`Error::ProposalDropped`] if it cannot be accepted now.
+    /// Same as [`Self::propose`].
     pub fn propose_conf_change(&mut self, change: &impl MembershipChange) -> Result<(), Error> {
         let (kind, data) = change.to_entry();
         let (r#type, data) = (Some(kind.into()), Some(data));
@@ -138,8 +139,9 @@ impl<S: Storage> RawNode<S> {
 
     /// Applies a committed membership change, and returns the new configuration.
     ///
-    /// The application must call this for each such entry when it applies the entry, in order. To reject a change, it
-    /// sets the node ids in `change` to 0. Entries that are covered by a stored snapshot must not be applied.
+    /// The application must call this for each entry with a membership change, in order, when it applies the entry. To
+    /// reject a change, the application sets the node ids in `change` to 0. Entries that are covered by a stored
+    /// snapshot must not be applied.
     ///
     /// # Errors
     /// If the current configuration does not allow the change. The configuration is then unchanged; if other nodes have
@@ -151,9 +153,9 @@ impl<S: Storage> RawNode<S> {
     /// Processes a message from another node, or a response from a storage thread.
     ///
     /// # Errors
-    /// [`Error::StepLocalMsg`], [`Error::StepPeerNotFound`] or [`Error::Malformed`] for a message that a correct peer
-    /// does not send; [`Error::ProposalDropped`] for a proposal that cannot be accepted now. The node's state is
-    /// unchanged in all cases.
+    /// [`Error::StepLocalMsg`] or [`Error::Malformed`] for a message that a correct peer does not send;
+    /// [`Error::StepPeerNotFound`] for a response from a node that is not in the configuration;
+    /// [`Error::ProposalDropped`] for a proposal that cannot be accepted now. No error changes the node's state.
     pub fn step(&mut self, message: Message) -> Result<(), Error> {
         let kind = check_message(&message)?;
         let from_thread = is_local_target(message.from());
@@ -219,6 +221,8 @@ impl<S: Storage> RawNode<S> {
         ready
     }
 
+    /// Adds the messages for the two storage threads to `ready.messages`. `after_append` contains the messages that may
+    /// be sent only once the current state is durable, such as votes and acknowledgements of appends.
     fn add_storage_messages(&self, ready: &mut Ready, after_append: Vec<Message>) {
         let hard_state = ready.hard_state.filter(|state| !state.is_empty());
         let append_needed = !ready.entries.is_empty()
@@ -247,8 +251,9 @@ impl<S: Storage> RawNode<S> {
         }
     }
 
-    /// Adds the messages that need durable state to `ready.messages`, because the application stores the state before
-    /// it sends any message. Messages to this node itself wait for `advance`.
+    /// Distributes `after_append` without storage threads. Its messages to other nodes go into `ready.messages`. This
+    /// is safe, because the application then stores the state before it sends any message. Messages to this node itself
+    /// wait for `advance`.
     fn queue_for_advance(&mut self, ready: &mut Ready, after_append: Vec<Message>) {
         assert!(self.steps_on_advance.is_empty(), "`advance` was not called for the last `Ready`");
         let id = self.raft.id;
@@ -259,12 +264,13 @@ impl<S: Storage> RawNode<S> {
         self.steps_on_advance.extend(responses.into_iter().flatten());
     }
 
-    /// Returns the response to process once all entries that are unstable now are durable.
+    /// Returns the response that this node must process once all entries that are now unstable (not yet durable) are
+    /// durable. Returns `None` if there are no such entries and `ready` has no snapshot.
     ///
     /// A change of leader can replace entries, and a later one can restore them. The response to their first write must
     /// not be mistaken for the response to their second write (an ABA problem). So a response contains the current
-    /// term, and is ignored after the term has changed. The next response also acknowledges the write whose response
-    /// was ignored: it contains the *last* unstable entry.
+    /// term, and is ignored after the term has changed. No acknowledgement is lost in this way: each response names the
+    /// *last* unstable entry, even if an earlier `Ready` contained it, and so also covers all earlier writes.
     fn append_response(&self, ready: &Ready) -> Option<Message> {
         let raft = &self.raft;
         let unstable = raft.log.unstable.len() > 0;
@@ -283,14 +289,15 @@ impl<S: Storage> RawNode<S> {
         Some(response)
     }
 
-    /// Returns the response to process once the committed entries are applied.
+    /// Returns the response that this node must process once the committed entries in `ready` are applied, or `None` if
+    /// there are none.
     fn apply_response(&self, ready: &Ready) -> Option<Message> {
         if ready.committed_entries.is_empty() {
             return None;
         }
         let mut response = local(MessageType::MsgStorageApplyResp, LOCAL_APPLY_THREAD);
         response.to = Some(self.raft.id);
-        // Without a term, the response is valid in every term: committed entries stay committed.
+        // With term 0, the response is valid in every term. This is safe, because committed entries stay committed.
         response.term = Some(0);
         response.entries = ready.committed_entries.clone();
         Some(response)
@@ -314,7 +321,8 @@ impl<S: Storage> RawNode<S> {
         self.steps_on_advance = steps;
     }
 
-    /// Returns the node's state, including its members.
+    /// Returns the node's state, including the configuration. The progress of the members is empty unless this node is
+    /// the leader.
     pub fn status(&self) -> Status {
         let leads = self.raft.state == StateType::Leader;
         let tracker = &self.raft.tracker;
@@ -325,7 +333,7 @@ impl<S: Storage> RawNode<S> {
         }
     }
 
-    /// Returns the node's state without its members. Does not allocate.
+    /// Returns the node's state without the configuration and the progress of the members. Does not allocate.
     pub fn basic_status(&self) -> BasicStatus {
         BasicStatus {
             id: self.raft.id,
@@ -347,7 +355,7 @@ impl<S: Storage> RawNode<S> {
         self.raft.log.unstable.snapshot.is_some()
     }
 
-    /// Returns true if there are no other members, including learners.
+    /// Returns true if this node is a member, and there is no other voter or learner.
     pub fn is_only_member(&self) -> bool {
         let mut members = self.raft.tracker.progress.keys();
         members.next() == Some(&self.raft.id) && members.next().is_none()
@@ -429,7 +437,7 @@ impl<S: Storage> RawNode<S> {
         &mut self.raft.log.storage
     }
 
-    /// Sets the randomized election timeout, until the next one is drawn. For scripted tests.
+    /// Overrides the randomized election timeout, until the node next chooses a random one. For scripted tests.
     #[doc(hidden)]
     pub fn set_randomized_election_timeout(&mut self, ticks: u32) {
         self.raft.set_randomized_election_timeout(ticks);
@@ -445,14 +453,14 @@ impl<S: Storage> RawNode<S> {
         self.raft.config.election_tick
     }
 
-    /// Returns the index up to which the storage contains this node's log. It decreases when a leader replaces entries,
-    /// until the new ones are stored.
+    /// Returns the index up to which the storage matches this node's log. The index decreases when a leader replaces
+    /// stored entries, and increases again when the new entries are stored.
     pub fn stable_index(&self) -> u64 {
         self.raft.log.stable_index()
     }
 
-    /// Returns the term of the entry at `index`, stable or not, or of the last compacted entry. `None` if the term is
-    /// unknown.
+    /// Returns the term of the entry at `index`, stable or not. `index` can also be that of the last compacted entry.
+    /// Returns `None` if the term is unknown.
     pub fn term(&self, index: u64) -> Option<u64> {
         self.raft.log.term(index)
     }
@@ -474,12 +482,14 @@ fn check_message(message: &Message) -> Result<MessageType, Error> {
     let Ok(kind) = MessageType::try_from(message.r#type.unwrap_or_default()) else {
         return malformed("a message of an unknown type");
     };
-    // No node has a storage thread's id, so other messages from it are forged or misrouted.
+    // The storage threads send only these two types, and no node has the id of a storage thread. So any other message
+    // with such a sender is forged or misrouted.
     let thread_response =
         matches!(kind, MessageType::MsgStorageAppendResp | MessageType::MsgStorageApplyResp);
     if is_local_target(message.from()) && !thread_response {
         return malformed("a message from a storage thread that is not a response");
     }
+    // The index of the following entry would overflow.
     if message.index() == u64::MAX
         || message.snapshot.as_ref().is_some_and(|s| s.index() == u64::MAX)
     {
@@ -538,8 +548,8 @@ fn check_message(message: &Message) -> Result<MessageType, Error> {
     }
 }
 
-/// Returns true if the entries are contiguous after the preceding entry, and their terms neither decrease nor exceed
-/// the leader's term.
+/// Returns true if the entries of `append` have consecutive indexes that start after `append.index`, and their terms
+/// neither decrease nor exceed the leader's term.
 fn has_contiguous_entries(append: &Message) -> bool {
     let mut prev = EntryId { term: append.log_term(), index: append.index() };
     for entry in &append.entries {

@@ -22,10 +22,11 @@ impl std::fmt::Display for ConfStateMismatch {
 impl std::error::Error for ConfStateMismatch {}
 
 impl ConfState {
-    /// Checks that both describe the same configuration.
+    /// Checks that `self` and `other` describe the same configuration. The order of the ids is ignored, and an unset
+    /// `auto_leave` equals `false`.
     ///
     /// # Errors
-    /// Contains the first field that differs.
+    /// If the configurations differ. The error names the first field that differs.
     pub fn equivalent(&self, other: &ConfState) -> Result<(), Box<ConfStateMismatch>> {
         let (left, right) = (self.sorted(), other.sorted());
         let fields = [

@@ -15,6 +15,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     let path = path(&call.args[0]);
     check_exists(&path)?;
     let (mut damaged, advice) = (Vec::new(), remedy(&path));
+    // Prints the result for one part, the database or the log. After damage, the check continues with the next part.
     let mut report = |call: &mut Call, what: &str, found: Result<String, FileError>| {
         let line = match found {
             Ok(found) => format!("{what}: intact: {found}\n"),
@@ -27,6 +28,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
         };
         call.io.print(line)
     };
+    // The consistent index of the database, if the database can be read.
     let mut index = None;
     let status = Database::open_plain(call, &path).and_then(|mut database| {
         check_hash(&path)?;
@@ -59,7 +61,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     }
 }
 
-/// Compares a snapshot with the hash at its end, if there is one.
+/// Checks a snapshot file against the SHA-256 hash at its end. A data directory, or a file without a hash, passes.
 fn check_hash(path: &Path) -> Result<(), FileError> {
     if !path.is_file() || !has_hash(path).map_err(|error| read_error(&error))? {
         return Ok(());
@@ -68,8 +70,10 @@ fn check_hash(path: &Path) -> Result<(), FileError> {
     mismatch.map_or(Ok(()), |text| Err(damage(&text)))
 }
 
-/// Checks the whole log, and reads the entries that the next start of the member reads. `index` is the last entry that
-/// the database has applied, or `None` if the database cannot be read.
+/// Checks the whole log in `dir`, and reads the entries that the next start of the member reads. Returns a summary.
+///
+/// `index` is the index of the last entry that the database includes. It is `None` if the database cannot be read; the
+/// index of the newest snapshot is then used instead.
 fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
     let snapshots =
         wal::valid_snapshot_entries(&OsFs, dir).map_err(|error| log_read_error(&error))?;
@@ -77,10 +81,11 @@ fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
     let newest = snapshots.last().cloned().unwrap_or_default();
     let received = dir.with_file_name("snap").join(format!("{:016x}.snap.db", newest.index()));
     let start = if received.exists() {
-        // A leader has sent this database. The next start imports it, and reads the log from the
-        // newest snapshot on.
+        // A leader has sent the database in the file `received`. The next start imports that file, and reads the log
+        // from the newest snapshot on.
         newest
     } else {
+        // The next start reads the log from the newest snapshot that is not ahead of the database.
         let before = snapshots.into_iter().rfind(|snapshot| snapshot.index() <= index);
         before.unwrap_or_default()
     };

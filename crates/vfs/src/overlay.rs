@@ -1,10 +1,10 @@
 //! [`OverlayFs`], a view of another file system that keeps all changes in memory.
 //!
-//! Offline commands, such as an export or a dump of the log, open a member's files with it. They run the same code as
-//! the member, including repairs, but do not change the files. Locks are acquired on the real files, so a running
-//! member is detected. The view needs as much memory as the pages that were written.
+//! Offline commands, such as an export or a dump of the log, open a member's files through this view. They run the same
+//! code as the member, including repairs, but do not change the files. Locking a file that is open for writing locks
+//! the real file, so a running member is detected. The view needs as much memory as the pages that were written.
 //!
-//! It cannot rename directories, and does not support files that other processes change at the same time.
+//! The view cannot rename directories, and does not support files that other processes change at the same time.
 
 use crate::{Error, File, Fs, OpenMode, Operation, Result};
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A view of another file system that keeps all changes in memory.
 #[derive(Clone, Debug)]
 pub struct OverlayFs {
+    /// The underlying file system, which is never changed.
     base: Arc<dyn Fs>,
     /// Files and directories that were changed or opened through the view. All others are those of `base`.
     nodes: Arc<Mutex<BTreeMap<PathBuf, Node>>>,
@@ -30,7 +31,7 @@ enum Node {
     File(Arc<Content>),
 }
 
-/// Size of a page in bytes.
+/// Size of a page in bytes. The first write to a page copies the whole page from the base into memory.
 const PAGE_BYTES: u64 = 4096;
 
 impl OverlayFs {
@@ -76,7 +77,8 @@ impl OverlayFs {
         }
     }
 
-    /// Returns the file at `path`. Its content is read from the base until it is written.
+    /// Returns the content of the file at `path`, or `None` if there is no such file. A file of the base is added to
+    /// `nodes` on first use, so that all its handles share the written pages.
     fn content(
         &self,
         nodes: &mut BTreeMap<PathBuf, Node>,
@@ -223,15 +225,17 @@ fn is_read_only(error: &Error) -> bool {
 /// The content of a file, shared by all its handles.
 #[derive(Debug, Default)]
 struct Content {
+    /// The file in the base, open for reading, or `None` if the file was created in the view.
     base: Option<Box<dyn File>>,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    /// Length of the file in the view, in bytes.
     len: u64,
-    /// Length of the part of the base's file that is still visible. The bytes after it are zeros, unless they are in
-    /// `pages`.
+    /// Length of the part of the base's file that has not been truncated in the view. The bytes after this part are
+    /// zeros, unless they are in `pages`.
     base_len: u64,
     /// The content of the pages that were written, by their number.
     pages: BTreeMap<u64, Vec<u8>>,
@@ -242,7 +246,7 @@ impl Content {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads from the base at `offset`, and ignores the written pages.
+    /// Fills `buffer` from the base at `offset`, and with zeros from `base_len` on. Ignores the written pages.
     fn read_base(&self, base_len: u64, buffer: &mut [u8], offset: u64) -> Result<()> {
         buffer.fill(0);
         let count = clamp(base_len.saturating_sub(offset), buffer.len());
@@ -261,6 +265,7 @@ impl Content {
         for (number, page) in state.pages.range(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)) {
             let at = number * PAGE_BYTES;
             let (from, to) = (offset.max(at), end.min(at + PAGE_BYTES));
+            // Converts the file offsets `from..to` to indexes in a slice that starts at the file offset `begin`.
             let range_after =
                 |begin: u64| clamp(from - begin, usize::MAX)..clamp(to - begin, usize::MAX);
             buffer[range_after(offset)].copy_from_slice(&page[range_after(at)]);
@@ -312,7 +317,8 @@ fn clamp(count: u64, max: usize) -> usize {
 #[derive(Debug)]
 struct Handle {
     content: Arc<Content>,
-    /// The file in the base, open for writing so that it can be locked. It is never written.
+    /// The file in the base, open for writing so that it can be locked. It is never written. `None` if the handle is
+    /// read-only, or if the base has no such file or is read-only; `try_lock` then always succeeds.
     lock: Option<Box<dyn File>>,
 }
 
@@ -456,7 +462,7 @@ mod tests {
 
     #[test]
     fn a_view_works_on_a_base_that_cannot_be_written() {
-        /// A file system on which no file can be opened for writing, with the kind of the error.
+        /// A file system on which opening a file for writing fails with the error kind in the second field.
         #[derive(Debug)]
         struct ReadOnly(Arc<MemFs>, io::ErrorKind);
         impl Fs for ReadOnly {
@@ -490,7 +496,7 @@ mod tests {
         }
         let (base, _) = base();
         let path = Path::new("/d/f");
-        // Without permission to lock the file, a running member would not be detected.
+        // Missing write permission must be an error: the file cannot be locked, so a running member would go unnoticed.
         let denied = ReadOnly(Arc::clone(&base), io::ErrorKind::PermissionDenied);
         let error = OverlayFs::new(Arc::new(denied)).open(path, OpenMode::Write).unwrap_err();
         assert_eq!(error.source.kind(), io::ErrorKind::PermissionDenied);

@@ -6,24 +6,27 @@ use std::fmt::Write as _;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Table {
+    /// The origin of the results: the endpoints that were measured, or the path of the file that was read.
     pub name: String,
-    /// The parameters of the measurement.
+    /// The parameters of the measurement, as free text. The CSV file has them in its line of the type `PARAM`.
     pub comment: String,
     pub cells: Vec<Cell>,
 }
 
+/// The results for one combination of parameters. The CSV file has them in a line of the type `DATA`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Cell {
     /// Reads per write.
     pub ratio: f64,
     pub connections: u64,
+    /// The size of a value in bytes.
     pub value_size: u64,
-    /// Reads and writes per second, for each repetition.
+    /// `[reads, writes]` per second, for each repetition.
     pub rates: Vec<[f64; 2]>,
 }
 
 impl Cell {
-    /// Returns the mean of the reads (0) or writes (1) per second.
+    /// Returns the mean rate of all repetitions: of the reads if `operation` is 0, and of the writes if it is 1.
     pub(super) fn mean(&self, operation: usize) -> f64 {
         self.rates.iter().map(|rates| rates[operation]).sum::<f64>()
             / self.rates.len().max(1) as f64
@@ -57,6 +60,7 @@ impl Table {
         text
     }
 
+    /// Parses the output of [`Table::to_csv`] or of etcd's script, even after a spreadsheet has saved it again.
     pub(super) fn from_csv(name: &str, text: &str) -> Result<Table> {
         // Spreadsheets can add lines above the column names.
         let names_columns = |line: &str| {
@@ -113,7 +117,7 @@ struct Columns {
     ratio: usize,
     connections: usize,
     value_size: usize,
-    /// Each column has the results of one repetition.
+    /// The columns `iter1`, `iter2` and so on. Each has the results of one repetition, as `reads:writes`.
     repetitions: Vec<usize>,
     comment: Option<usize>,
     has_decimal_commas: bool,
@@ -143,7 +147,8 @@ impl Columns {
         let field = |column: usize| record.get(column).unwrap_or_default();
         let count = |column: usize, name: &str| -> Result<u64> {
             let number = self.number(field(column)).with_context(|| name.to_owned())?;
-            // Spreadsheets can change 256 to 256.0.
+            // Spreadsheets can change 256 to 256.0, so the text was parsed as a float. A whole float is formatted
+            // without a fraction, and can then be parsed as an integer.
             number
                 .to_string()
                 .parse()

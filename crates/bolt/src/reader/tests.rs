@@ -1,4 +1,11 @@
-//! Tests of damage that the checksums of the meta pages do not cover.
+//! Tests of the reader, mostly with damaged pages. Only the meta pages have checksums, so the reader must detect all
+//! other damage from the structure.
+//!
+//! The tests change bytes at these offsets (`page.rs` describes the format):
+//! - Page header, 16 bytes: the number of elements at 10, the overflow at 12.
+//! - Element of a branch, 16 bytes: the id of the child page at 8.
+//! - Element of a leaf, 16 bytes: the flags at 0 (0 for an item, 1 for a bucket), the size of the value at 12.
+//! - Value of a bucket, 16 bytes: the id of its root page at 0 (0 for an inline bucket), its counter at 8.
 
 use super::*;
 use crate::page::{self, element_at, write_at};
@@ -26,7 +33,7 @@ fn file() -> Vec<u8> {
     file
 }
 
-/// Returns the pages with these flags. The file must have no overflow pages.
+/// Returns the ids of the pages with these flags; `0x01` selects branches. The file must have no overflow pages.
 fn pages(file: &[u8], flags: u16) -> Vec<usize> {
     let header = |page: &usize| Header::decode(file[page * PAGE..].first_chunk().unwrap());
     (2..file.len() / PAGE).filter(|page| header(page).flags == flags).collect()
@@ -56,12 +63,12 @@ fn a_valid_file_is_read_completely() {
     assert!(cursor.next_item().unwrap().is_none());
 }
 
-/// Other programs than etcd can use the counter of a bucket.
+/// Each bucket has a counter, which bbolt calls its sequence. It is always 0 in etcd's files, but others can use it.
 #[test]
 fn the_counter_of_a_bucket_is_read() {
     let mut file = file();
     let root = file.len() / PAGE - 1;
-    // The value of the bucket `b` is the id of its root page, and then the counter.
+    // The counter follows the element (16 bytes), the name `b` (1 byte), and the id of the root page (8 bytes).
     write_at(&mut file, root * PAGE + element_at(0) + 16 + 1 + 8, &7_u64.to_le_bytes());
     let reader = Reader::open(file).unwrap();
     assert_eq!(reader.bucket(b"b").unwrap().unwrap().sequence(), 7);
@@ -169,7 +176,8 @@ fn keys_outside_their_branch_are_reported() {
         },
         "expected keys below",
     );
-    // The last key of the branch is higher than the first key of its child.
+    // Make the last key of the branch higher than the first key of its child. The keys have 4 bytes each, and follow
+    // the elements.
     check(
         &|file, inner| {
             let count = usize::from(file[inner * PAGE + 10]);
@@ -192,6 +200,8 @@ fn an_overflow_beyond_the_file_or_the_limit_is_reported() {
     assert!(matches!(error, Error::PageTooLarge { page: 2, bytes: 2048, limit: 1024 }), "{error}");
 }
 
+/// The list of buckets must contain only valid buckets, and a bucket only items. The cases are an item in that list, a
+/// bucket with a truncated value, an inline bucket without its page, and a nested bucket.
 #[test]
 fn buckets_are_buckets_and_items_are_not() {
     let intact = file();
@@ -243,8 +253,8 @@ fn a_page_may_be_as_large_as_the_limit() {
     }
 }
 
-/// Returns a file in which the list of buckets is a chain of branches with one child each, and a leaf below them. The
-/// leaf contains a bucket with the inline page `inline`.
+/// Returns a file in which the list of buckets is a chain of `branches` branch pages with one child each, and a leaf
+/// below them. The leaf contains one inline bucket, whose page `inline` is stored inside the bucket's value.
 fn chain(branches: u64, inline: &[u8]) -> Vec<u8> {
     let leaf = 2 + branches;
     let meta = |txid| Meta { page_bytes: 1024, root: 2, mark: leaf + 1, txid }.encode(txid);
@@ -334,7 +344,7 @@ fn disk_errors_are_not_reported_as_damage() {
     assert!(error.ends_with(": bad sector"), "{error}");
 }
 
-/// Returns a file with the buckets `a` and `b`. The only item of each is in a page of its own: 2 for `a`, and 3 for `b`.
+/// Returns a file with the buckets `a` and `b`. The only item of each has its own page: 2 for `a`, and 3 for `b`.
 fn two_buckets() -> Vec<u8> {
     struct Buckets;
     impl Source for Buckets {
@@ -355,11 +365,12 @@ fn two_buckets() -> Vec<u8> {
 #[test]
 fn two_buckets_with_the_same_page_are_reported() {
     let mut file = two_buckets();
-    // The root page of `b` is after two elements, the bucket `a`, and the name `b`.
+    // Page 4 is the list of buckets. The id of the root page of `b` follows the two elements, the name and the value of
+    // `a`, and the name `b`.
     let root = 4 * PAGE + element_at(2) + 1 + BUCKET_BYTES + 1;
     write_at(&mut file, root, &2_u64.to_le_bytes());
     assert!(error_of(file.clone()).contains("a page not met before, found page 2"));
-    // Each of the two is valid on its own.
+    // A cursor does not detect the shared page: each bucket is valid on its own, and contains the item of `a`.
     let reader = Reader::open(file).unwrap();
     for bucket in reader.buckets().unwrap() {
         let mut cursor = bucket.unwrap().cursor().unwrap();
@@ -374,7 +385,7 @@ fn free_pages_are_not_read() {
     file.resize(9 * PAGE + 100, 0xff);
     let reader = Reader::open(&file).unwrap();
     assert_eq!((reader.used_bytes(), reader.check().unwrap().pages), (5 * 1024, 3));
-    // Without `b`, its page is free.
+    // Reduce the list of buckets to one element. This removes `b`, so its page is free and may contain garbage.
     write_at(&mut file, 4 * PAGE + 10, &1_u16.to_le_bytes());
     file[3 * PAGE..4 * PAGE].fill(0xff);
     let checked = Reader::open(file).unwrap().check().unwrap();

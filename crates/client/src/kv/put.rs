@@ -11,6 +11,7 @@ use std::pin::Pin;
 #[derive(Debug, Clone)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Put<K = ()> {
+    /// The client that sends the request, or `()` for a put that is part of a transaction.
     store: K,
     request: PutRequest,
 }
@@ -34,19 +35,19 @@ impl<K> Put<K> {
         self
     }
 
-    /// Includes the previous key and value in the response.
+    /// Requests that the response include the key's previous value and metadata, if the key existed.
     pub fn prev_kv(mut self) -> Self {
         self.request.prev_kv = true;
         self
     }
 
-    /// Keeps the present value of the key. The value of this request must be empty.
+    /// Keeps the current value of the key. The key must exist, and the value of this request must be empty.
     pub fn ignore_value(mut self) -> Self {
         self.request.ignore_value = true;
         self
     }
 
-    /// Keeps the present lease of the key. This request must not have one.
+    /// Keeps the current lease of the key. The key must exist, and this request must not specify a lease.
     pub fn ignore_lease(mut self) -> Self {
         self.request.ignore_lease = true;
         self

@@ -1,6 +1,6 @@
 //! `import`: sets keys from JSON, as `export` and `etcdctl -w json` write it.
 //!
-//! It parses one object at a time, so a file can be larger than the memory.
+//! The command parses one top-level JSON value at a time, so a file with many values can be larger than the memory.
 
 use super::no_arguments;
 use super::put_batch::{KEYS_MAX, PutBatch};
@@ -30,7 +30,8 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     loop {
         let next = match values.try_recv() {
             Ok(next) => Some(next),
-            // The program that writes the input can be slow, so the keys are set before its next line arrives.
+            // No further value is parsed yet, or the input has ended. Set the collected keys before waiting, because
+            // the program that writes the input can be slow.
             Err(_) => {
                 import.send().await?;
                 values.recv().await
@@ -53,7 +54,7 @@ pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
 struct Import {
     client: Client,
     batch: PutBatch,
-    /// The line of each key in the batch.
+    /// The line number in the input of each key in the batch, for error messages.
     batch_lines: Vec<usize>,
     /// The number of keys that were set.
     count: u64,
@@ -79,6 +80,7 @@ impl Import {
         let (count, result) = self.batch.send(&self.client).await;
         self.count += count as u64;
         self.progress.show(|| format!("{} keys set", self.count));
+        // The first `count` keys were set, so the error belongs to the next key.
         result.map_err(|error| {
             Exit::from(error).map_text(|reason| self.located(lines[count], reason))
         })
@@ -98,7 +100,8 @@ impl Import {
 /// A key and its value, or the reason why they cannot be read.
 type Pair = Result<(Vec<u8>, Vec<u8>), String>;
 
-/// Parses the input on a separate thread. Returns the last line of each JSON value, and the keys in it.
+/// Parses the input on a separate thread. For each top-level JSON value, the returned channel receives the number of
+/// the line on which the value ends, and its keys with their values.
 fn parse(input: Box<dyn BufRead + Send>) -> mpsc::Receiver<(usize, Vec<Pair>)> {
     // The capacity is one batch, so that the thread can parse the next batch while a transaction is applied.
     let (sender, receiver) = mpsc::channel(KEYS_MAX);
@@ -134,6 +137,8 @@ fn pairs(value: Value) -> Vec<Pair> {
     }
 }
 
+/// Returns the key and the value of an object. Objects of etcdctl have the field `mod_revision`, and those of `export`
+/// do not.
 fn pair(object: &Map<String, Value>) -> Pair {
     if !object.contains_key("mod_revision") {
         return Ok((bytes(object, "key")?, bytes(object, "value")?));
@@ -141,12 +146,14 @@ fn pair(object: &Map<String, Value>) -> Pair {
     // etcdctl encodes all bytes in base64, and omits an empty value.
     let decoded = |name: &str| match object.get(name) {
         None => Ok(Vec::new()),
+        // `?` is not valid base64, so a field that is not a string results in an error.
         Some(text) => decode(name, text.as_str().unwrap_or("?")),
     };
     Ok((decoded("key")?, decoded("value")?))
 }
 
-/// Returns the bytes of a field: text, or base64 under the name with the suffix `64`.
+/// Returns the bytes of a field in the format of `export`: either text in the field `name`, such as `key`, or base64 in
+/// the field with the suffix `64`, such as `key64`.
 fn bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
     let coded_name = format!("{name}64");
     let (text, coded) = (object.get(name), object.get(&coded_name));
@@ -161,6 +168,7 @@ fn decode(name: &str, text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|why| format!("the field {name} is not valid base64: {why}"))
 }
 
+/// Returns the message for a syntax error without its line and column, because the caller adds the line.
 fn without_position(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let text = text.rsplit_once(" at line ").map_or(&*text, |(text, _)| text);
@@ -229,7 +237,8 @@ mod tests {
         format!("{{\"key\":\"{key}\",\"value\":\"{value}\"}}\n")
     }
 
-    /// Returns a list with the objects in these lines. Its keys are always parsed together.
+    /// Returns a JSON list with the objects in these lines. A list is parsed as one value, so the sizes of the batches
+    /// do not depend on the timing of the parser's thread.
     fn list(lines: &str) -> String {
         format!("[{}]", lines.trim_end().replace('\n', ","))
     }
@@ -245,11 +254,13 @@ mod tests {
         assert_eq!(test_server.succeed(&["import"], &list(&many)), "250 keys set\n");
         assert_eq!(sizes(), [100, 100, 50]);
 
+        // Only two values of 200 KiB fit into the 512 KiB of a batch.
         let large = "x".repeat(200 << 10);
         let large: String = ["a", "b", "c", "d"].map(|key| line(key, &large)).concat();
         assert_eq!(test_server.succeed(&["import"], &list(&large)), "4 keys set\n");
         assert_eq!(sizes()[3..], [2, 2]);
 
+        // A transaction must not set a key twice, so the second `a` starts a new batch.
         let repeated = line("a", "1") + &line("b", "1") + &line("a", "2") + &line("c", "1");
         assert_eq!(test_server.succeed(&["import"], &list(&repeated)), "4 keys set\n");
         assert_eq!(sizes()[5..], [2, 2]);
@@ -277,7 +288,8 @@ mod tests {
         assert_eq!(result.output, "2 keys set\n", "{result:?}");
     }
 
-    /// Otherwise, the program that writes the input would wait forever.
+    /// When the receiver is dropped, the parser must close the input, or the program that writes it would wait forever.
+    /// The loop in this test ends only when the pipe is closed.
     #[tokio::test]
     async fn the_input_is_closed_after_an_error() {
         let (reader, mut writer) = std::io::pipe().expect("a pipe");

@@ -17,13 +17,14 @@ use std::io::Write as _;
 #[derive(Debug)]
 pub struct Json {
     text: Vec<u8>,
-    /// Whether the ids of members and the cluster are hexadecimal text.
+    /// Whether the ids in a `ResponseHeader` object and in a `Member` are hexadecimal strings, not numbers.
     hex: bool,
 }
 
 /// A value that can be written as JSON.
 pub trait Value {
-    /// Returns true if an object omits the field for this value.
+    /// Returns true if this is a zero value in Go's sense, such as 0, `false` or an empty string or list.
+    /// `Object::omit_empty` omits such values.
     fn is_zero(&self) -> bool {
         false
     }
@@ -37,6 +38,7 @@ impl Json {
         Json { text: Vec::new(), hex }
     }
 
+    /// Returns the written text, followed by a newline.
     pub(super) fn line(mut self) -> Vec<u8> {
         self.text.push(b'\n');
         self.text
@@ -100,7 +102,8 @@ impl Object<'_> {
         write(self.json);
     }
 
-    /// Writes the fields of a header as fields of this object.
+    /// Writes the fields of a header directly into this object, as Go does for an embedded struct. The ids are always
+    /// numbers here.
     pub fn header(&mut self, header: Option<&pb::ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.omit_empty("cluster_id", &header.cluster_id);
@@ -161,7 +164,7 @@ impl<T: Value> Value for Vec<T> {
         self.is_empty()
     }
 
-    /// Compat: an empty list is null, unless it is omitted.
+    /// Compat: an empty list is written as `null`, as Go writes a nil slice.
     fn write(&self, json: &mut Json) {
         if self.is_empty() {
             json.text.extend(b"null");
@@ -217,7 +220,8 @@ impl Value for pb::Member {
     }
 }
 
-/// Implements `Value` for messages. The fields are in the order of their numbers, with their names in Go.
+/// Implements `Value` for messages. Each field is listed with its Rust name, followed by the name in Go's JSON. The
+/// fields must be in the order of their protobuf numbers, which is the order of Go's output.
 macro_rules! messages {
     ($($type:ty { $($field:ident $name:literal)* })*) => { $(
         impl Value for $type {
@@ -298,7 +302,7 @@ impl Value for pb::ResponseOp {
                     Some(Response::ResponseDeleteRange(deleted)) => {
                         object.omit_empty("response_delete_range", deleted);
                     }
-                    // `txn` sends no nested transactions.
+                    // The command `txn` sends no nested transactions, so it receives no such response.
                     Some(Response::ResponseTxn(_)) | None => {}
                 });
             });

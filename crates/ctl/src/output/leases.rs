@@ -8,6 +8,7 @@ use api::etcdserverpb as pb;
 use go::quote;
 use prost::Message as _;
 
+/// Returns the output for the format `protobuf`, which is the encoded header.
 fn encoded(header: Option<pb::ResponseHeader>) -> Option<Vec<u8>> {
     Some(header.unwrap_or_default().encode_to_vec())
 }
@@ -72,13 +73,14 @@ impl Printable for RenewedLease {
 /// The remaining time of a lease.
 pub(crate) struct TimeToLive {
     pub(crate) response: pb::LeaseTimeToLiveResponse,
-    /// Whether the keys were requested.
+    /// Whether the user has requested the keys that are attached to the lease.
     pub(crate) keys: bool,
 }
 
 impl Printable for TimeToLive {
     fn simple(&self, out: &mut TextOutput) {
         let pb::LeaseTimeToLiveResponse { id, ttl, granted_ttl, keys, .. } = &self.response;
+        // The server returns these values for a lease that does not exist.
         if (*granted_ttl, *ttl) == (0, -1) {
             return out.line(format_args!("lease {id:016x} already expired"));
         }

@@ -9,9 +9,9 @@ use super::{Undecodable, huffman, integer};
 #[derive(Debug)]
 pub(crate) struct Decoder {
     table: Table,
-    /// The names in [`crate::Options::names`].
+    /// The additional header names that the application reads ([`crate::Options::names`]). Each has its own [`Name`].
     listed: &'static [&'static str],
-    /// The name and the value of the current literal.
+    /// Buffer for the literal field that is being decoded: its name, followed by its value. Empty between fields.
     literal: Vec<u8>,
 }
 
@@ -32,11 +32,12 @@ impl Decoder {
             block = rest;
             // The first bits determine the representation of a field (sections 6.1 to 6.3).
             match first {
-                // An index of a table.
+                // An index into the static or the dynamic table, in a prefix of 7 bits.
                 0x80.. => {
                     let index = integer::decode(first, 7, &mut block)?;
                     let row = self.table.get(index)?;
-                    // The static table is constant, so it has `Name::OTHER` even for a name in `listed`.
+                    // The static table is constant, so it has `Name::OTHER` even for a name in `listed`. Names in the
+                    // dynamic table were resolved when they were inserted.
                     let is_static = index <= STATIC_LEN;
                     let name = if is_static {
                         self.resolve_listed(row.name, row.name_text)
@@ -53,6 +54,7 @@ impl Decoder {
                     self.table.resize(integer::decode(first, 5, &mut block)?)?;
                     continue;
                 }
+                // A literal that is not added to the dynamic table.
                 _ => self.literal(first, 4, &mut block, fields)?,
             }
             has_field = true;
@@ -60,8 +62,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Decodes a literal field. `bits` is the length of the prefix with the name's index: 6 if the
-    /// field must be added to the dynamic table, or else 4.
+    /// Decodes a literal field. `first` is its first byte, whose lowest `bits` bits start the table index of the name.
+    /// `bits` is 6 if the field must be added to the dynamic table, and 4 otherwise.
     fn literal(
         &mut self,
         first: u8,
@@ -70,6 +72,7 @@ impl Decoder {
         fields: &mut Fields,
     ) -> Result<(), Undecodable> {
         let index = integer::decode(first, bits, block)?;
+        // The index 0 means that the name follows as a string.
         let name = if index == 0 {
             decode_string(block, &mut self.literal)?;
             Name::of(&self.literal, self.listed)
@@ -91,7 +94,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Returns the identifier of a name that [`crate::Options::names`] contains; `name` for others.
+    /// If `name` is [`Name::OTHER`] and `self.listed` contains `text`, returns the identifier of that listed name.
+    /// Otherwise, returns `name` unchanged.
     fn resolve_listed(&self, name: Name, text: &[u8]) -> Name {
         let listed = if name == Name::OTHER { self.listed } else { &[] };
         let position = listed.iter().position(|listed| listed.as_bytes() == text);
@@ -111,6 +115,7 @@ fn decode_string(block: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Undecodable
     let len = integer::decode(first, 7, block)?;
     let (encoded, rest) = block.split_at_checked(len).ok_or(Undecodable)?;
     *block = rest;
+    // The highest bit is set if the string is Huffman-coded.
     if first & 0x80 == 0 {
         out.extend_from_slice(encoded);
         return Ok(());
@@ -119,8 +124,8 @@ fn decode_string(block: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Undecodable
 }
 
 limits::limit! {
-    /// Maximum capacity in bytes for the text of one header field that an idle connection keeps. Usual fields are
-    /// shorter.
+    /// Maximum capacity in bytes that the decoder's buffer keeps after a literal field. Usual fields are shorter, so
+    /// they need no new allocation.
     const IDLE_LITERAL_BYTES_MAX: usize = 4 << 10, least 1;
 }
 
@@ -134,6 +139,7 @@ mod tests {
         let (mut decoder, mut fields) = (Decoder::new(&[]), Fields::new(1 << 16));
         for len in [19, 100] {
             let value = vec![b'v'; len];
+            // A literal field with a name as a string (0), the name `a` of 1 byte, and the length of the value.
             let head = [0, 1, b'a', u8::try_from(len).expect("a short value")];
             decoder.decode(&[&head[..], &value].concat(), &mut fields).expect("a valid block");
             assert_eq!(decoder.literal.capacity(), 20, "after {len} bytes");

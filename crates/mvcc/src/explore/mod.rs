@@ -35,7 +35,8 @@ pub struct KeyEntry {
     pub mod_revision: i64,
     /// Number of times that the key was put since its creation, or 0 for a deletion.
     pub version: i64,
-    /// Size of the value in bytes. With a lease, it is up to 12 bytes too high. 0 for a deletion.
+    /// Size of the value in bytes, or 0 for a deletion. It is derived from the length of the record, which includes the
+    /// lease id. So for a key with a lease, it is up to 12 bytes too high.
     pub value_bytes: u64,
     /// True for a deletion.
     pub is_deleted: bool,
@@ -44,15 +45,15 @@ pub struct KeyEntry {
 /// A part of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// The entries. At least one, unless there are none.
+    /// The entries of this page. The size limit never makes a page empty ([`PageLimits`]).
     pub entries: Vec<T>,
-    /// True if there are more entries.
+    /// True if further entries did not fit into this page.
     pub more: bool,
     /// Approximate memory that the entries need, in bytes.
     pub bytes: u64,
 }
 
-/// The limits of a page. A page has at least one entry, even if it exceeds `bytes`.
+/// The limits of a page. The first entry is included even if it exceeds `bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimits {
     /// Maximum number of entries.
@@ -61,7 +62,7 @@ pub struct PageLimits {
     pub bytes: u64,
 }
 
-/// Memory of an entry in addition to its key and its value.
+/// Estimated memory of an entry in bytes, in addition to its key and its value.
 const ENTRY_BYTES: u64 = 128;
 
 impl<T> Page<T> {
@@ -69,8 +70,8 @@ impl<T> Page<T> {
         Self { entries: Vec::new(), more: false, bytes: 0 }
     }
 
-    /// Adds an entry with a key and a value of `data_bytes` bytes. Breaks, and sets [`Page::more`], if the page has no
-    /// space for it.
+    /// Adds an entry whose key and value together have `data_bytes` bytes. If the page has no space for the entry, sets
+    /// [`Page::more`] and returns `Break`.
     fn push(
         &mut self,
         limits: PageLimits,
@@ -105,10 +106,13 @@ impl KeyEntry {
 
 /// Returns the size of a value, as far as it is known without reading the record.
 fn value_bytes(key: &[u8], item: &Item) -> u64 {
+    // The record is a protobuf `KeyValue`. The index contains all its fields except the value and the lease.
     let others = key_value(key, item).encoded_len();
-    // The remaining bytes are the value with its tag and length, and the lease.
+    // The remaining bytes are the field of the value (a tag of 1 byte, the length as a varint, and the value itself),
+    // and the field of the lease, if there is one.
     let field = item.location().value_len().saturating_sub(others) as u64;
     let length_bytes = |value: u64| u64::from((64 - (value | 1).leading_zeros()).div_ceil(7));
+    // The varint encodes the length that is being computed. `field - 2` estimates it, as if the varint had 1 byte.
     field.saturating_sub(1 + length_bytes(field.saturating_sub(2)))
 }
 
@@ -119,7 +123,7 @@ struct Selection<'a> {
     /// The revision to read.
     at: i64,
     compact_revision: i64,
-    /// Include keys that were deleted at `at` or before.
+    /// Whether to include keys that were deleted at revision `at` or earlier, but not before `compact_revision`.
     with_deleted: bool,
 }
 
@@ -136,7 +140,8 @@ impl<'a> Selection<'a> {
         Ok(Self { index, ranges, at: scope.resolve(revision)?, compact_revision, with_deleted })
     }
 
-    /// Passes the selected keys from `from` to `end` (exclusive; `None` for no end) to `take` in order, until it breaks.
+    /// Passes the selected keys from `from` to `end` (exclusive; `None` for no end) to `take` in order, until `take`
+    /// returns `Break`.
     fn visit(
         &self,
         from: &[u8],
@@ -146,8 +151,8 @@ impl<'a> Selection<'a> {
         self.visit_unless(from, end, |_, _| false, take)
     }
 
-    /// Does the same as [`Selection::visit`], but `skip` can skip several keys at once ([`Index::visit_live`]). It is not
-    /// called if deleted keys are included.
+    /// Like [`Selection::visit`], but `skip` can return true to skip a whole leaf of the index. [`Index::visit_live`]
+    /// describes its arguments. `skip` is not called if deleted keys are included.
     fn visit_unless(
         &self,
         from: &[u8],
@@ -159,8 +164,10 @@ impl<'a> Selection<'a> {
             if !self.with_deleted {
                 return self.index.visit_live(range, self.at, &mut skip, &mut take);
             }
+            // With `since` 0, the index skips no keys because of their age.
             self.index.visit(range, 0, |key, history| {
-                // A compaction removes earlier deletions. Whether it has already processed this key must not matter.
+                // A compaction removes the deletions before its revision, one key after another. Hide all of them, so
+                // that the result does not depend on how far a running compaction has progressed.
                 let is_retained =
                     |item: &&Item| !item.is_tombstone() || item.main() >= self.compact_revision;
                 match history.floor(self.at).filter(is_retained) {

@@ -15,7 +15,8 @@ limits::limit! {
     /// Time for which the addresses of a host are reused. If a host moves, its new address is found after this time.
     const HOST_LOOKUP_TTL: Duration = Duration::from_secs(5), least Duration::from_millis(1);
 
-    /// Time for which a failed lookup is reused. It is shorter, because clients may wait for the name of a new host.
+    /// Time for which a failed lookup is reused. It is shorter than `HOST_LOOKUP_TTL`, because clients may be waiting
+    /// for the name of a new host to appear in the DNS.
     const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 }
 
@@ -30,11 +31,12 @@ type Entry = tokio::sync::Mutex<Option<Lookup>>;
 #[derive(Debug)]
 struct Lookup {
     expires: Instant,
+    /// An error is stored as its kind and text, because `io::Error` cannot be cloned.
     result: Result<Arc<[SocketAddr]>, (io::ErrorKind, String)>,
 }
 
 impl HostCache {
-    /// Returns the addresses of `host:port`, which are never empty.
+    /// Returns at least one address for `authority`, which has the form `host:port`.
     pub(super) async fn addresses(&self, authority: &str) -> io::Result<Arc<[SocketAddr]>> {
         if let Ok(address) = authority.parse::<SocketAddr>() {
             return Ok([address].into());
@@ -42,6 +44,7 @@ impl HostCache {
         self.addresses_by(authority, || async { Ok(lookup_host(authority).await?.collect()) }).await
     }
 
+    /// Returns the cached result for `authority`, or calls `look_up` if there is none or it has expired.
     async fn addresses_by<F>(
         &self,
         authority: &str,
@@ -75,7 +78,8 @@ impl HostCache {
         if let Some(entry) = all.get(authority) {
             return Arc::clone(entry);
         }
-        // Names of former members must not accumulate.
+        // Remove expired entries whenever a name is added, so that names of former members do not accumulate. A locked
+        // entry is kept, because its lookup may be in progress.
         let is_used = |entry: &Entry| match entry.try_lock() {
             Ok(latest) => latest.as_ref().is_some_and(|lookup| lookup.expires > Instant::now()),
             Err(_) => true,
@@ -134,6 +138,8 @@ mod tests {
         assert_eq!(cache.0.lock().expect("no panic").len(), 1, "expired names are removed");
     }
 
+    /// Adding `b` removes unused entries. It must keep the entry of `a`, whose lookup is in progress, so that the
+    /// second call for `a` shares that lookup.
     #[tokio::test]
     async fn other_names_do_not_interrupt_a_lookup() {
         let (cache, count) = (HostCache::default(), AtomicU32::new(0));

@@ -22,7 +22,7 @@ pub(super) struct Sent {
     pub(super) call: ActiveCall,
 }
 
-/// Sends the headers of a request to the next ready member.
+/// Sends the headers of a request to the next ready member. `is_end_stream` is true if the request has no body.
 pub(super) async fn send(
     members: &Members,
     mut head: Parts,
@@ -59,10 +59,11 @@ pub(super) async fn forward(
         if !is_end_stream
             && matches!(forward_to_member(body, to_member).await, Err(Disconnected::Sender))
         {
-            // The client has disconnected, and needs no response. In all other cases, `receiving`
-            // ends the call. If the member has stopped reading, it has sent a response.
+            // The client has disconnected, and needs no response. Returning ends the `select!` below, and so the call.
             return;
         }
+        // The request is complete, or the member has stopped reading it. The member's response, or its failure, must
+        // still reach the client, so only `receiving` may end the call.
         std::future::pending().await
     };
     let receiving = async {
@@ -85,6 +86,7 @@ pub(super) async fn forward(
                 Some(to_client) => to_client,
                 None => return,
             };
+            // The member has disconnected during its response, so end the client's stream with an error status.
             drop(to_client.send_trailers(messages::trailers(&member_gone())));
         }
     };
@@ -94,17 +96,17 @@ pub(super) async fn forward(
     }
 }
 
-/// Returns the status of a call whose member disconnected. Compat: grpc-go treats it like a lost connection, and repeats
-/// the call.
+/// Returns the status of a call whose member disconnected. Compat: the code is `Unavailable`, which clients that use
+/// grpc-go also receive for a lost connection, so they retry the call in the same way.
 pub(super) fn member_gone() -> Status {
     Status::new(Code::Unavailable, "the member is gone")
 }
 
 /// The reason why a stream was not forwarded completely.
 enum Disconnected {
-    /// The sender has disconnected.
+    /// The side from which the data is read has disconnected: the client for a request, the member for a response.
     Sender,
-    /// The receiver has disconnected, or has reset the stream.
+    /// The side to which the data is written has disconnected, or has reset the stream.
     Receiver,
 }
 
@@ -148,7 +150,8 @@ async fn copy_stream(
         if !messages::send(to, data).await {
             return Err(Disconnected::Receiver);
         }
-        // The sender may send as many bytes again, because the receiver has accepted these.
+        // Reopen the sender's flow-control window only now that `to` has accepted the bytes. So a slow receiver slows
+        // down the sender, and the proxy buffers little.
         from.flow_control().release_capacity(len).map_err(|_| Disconnected::Sender)?;
     }
     let trailers = from.trailers().await.map_err(|_| Disconnected::Sender)?;

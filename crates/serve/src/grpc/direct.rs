@@ -21,7 +21,8 @@ use futures_util::stream::{self, StreamExt as _};
 use grpc::Status;
 use prost::Message as _;
 
-/// The store of Lock and Election: this member. Calls have the identity of the client.
+/// The [`Store`] that the services Lock and Election use. It calls the handlers of this member directly, with the
+/// identity of the client that called the service.
 #[derive(Clone)]
 pub(crate) struct InProcessStore {
     resources: Resources,
@@ -33,6 +34,7 @@ impl InProcessStore {
         Self { resources: call.resources().for_inner_requests(), caller: call.caller().clone() }
     }
 
+    /// Runs the checks that all calls have in common, and returns the admitted call.
     async fn call(&self, method: Method) -> Result<Call<'_>> {
         // `false`: the request is not a serializable range.
         Call::admit(&self.resources, &self.caller, method, false).await.map_err(client_error)
@@ -78,10 +80,12 @@ impl Store for InProcessStore {
 
 impl LeaseStore for InProcessStore {
     async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse> {
+        // `lease::grant` does not write to the audit log, so this function does, even if the call is rejected.
         let method = Method::LeaseGrant;
         let encoded = request.encode_to_vec().into();
         let audit = self.caller.audited().map(|requester| requester.call(method, &encoded));
         let audit = audit.transpose().map_err(client_error)?.flatten();
+        // `false`: the request is not a serializable range.
         let granted = match Call::admit(&self.resources, &self.caller, method, false).await {
             Ok(call) => lease::grant(call, request).await,
             Err(status) => Err(status),
@@ -93,7 +97,7 @@ impl LeaseStore for InProcessStore {
     }
 }
 
-/// A stream with one watcher.
+/// A watch stream with one watcher.
 pub(crate) struct InProcessWatch(WatchSession);
 
 impl Events for InProcessWatch {
@@ -123,7 +127,8 @@ mod tests {
     use testkit::Logs;
     use tracing::Level;
 
-    /// The client did not send the requests of which the call consists.
+    /// With a threshold of zero, every request is slow. But the inner requests of the call `Leader` must not be logged,
+    /// because the client did not send them.
     #[tokio::test]
     async fn only_the_call_of_the_client_is_logged_as_slow() {
         let config = Config { warning_request: Duration::ZERO, ..Config::default() };
@@ -141,7 +146,8 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// A lock without a lease grants one.
+    /// If a lock request names no lease, the service grants one. Without a leader, this grant must be rejected like
+    /// that of a client, and the audit log must record the rejection.
     #[tokio::test]
     async fn a_lock_receives_no_lease_without_a_leader() {
         let heartbeat_interval = Duration::from_millis(10);

@@ -1,8 +1,8 @@
 //! The services Lock and Election, for clients without a library that implements locks. The
 //! algorithms are in `concurrency`.
 //!
-//! A call that may wait runs in its own task until it is complete: if the client disconnects, the
-//! task must delete the client's key.
+//! `Lock` and `Campaign` put a key for the client, and then wait for its turn. They run in their own task, which
+//! outlives the call: if the client disconnects while it waits, the task must still delete that key.
 
 use crate::concurrency;
 use crate::grpc::call::Call;
@@ -68,7 +68,8 @@ pub(crate) async fn resign(
     convert_error(&store, concurrency::resign(&store, request).await)
 }
 
-/// Returns the current leader of an election, and all further ones.
+/// Returns a stream with the current leader of an election, and with later leaders. The stream ends with the error
+/// `Stopped` if the member is stopping, and without an error after any other failure.
 pub(crate) async fn observe(
     call: Call<'_>,
     request: LeaderRequest,
@@ -80,8 +81,8 @@ pub(crate) async fn observe(
     Ok(leaders.chain(end).boxed())
 }
 
-/// Runs a call that may wait in its own task. If the client disconnects, this future is dropped,
-/// and the receiver that `run` gets is notified.
+/// Spawns the future of `run` as a task, and waits for its result. If the client disconnects, the future of this
+/// function is dropped, but the task continues. The receiver that was passed to `run` then completes.
 async fn run_detached<T, F>(
     call: Call<'_>,
     run: impl FnOnce(InProcessStore, oneshot::Receiver<()>) -> F,
@@ -98,8 +99,8 @@ where
     convert_error(&store, result)
 }
 
-/// Returns the result of a call. While the member stops, every error is reported as Stopped, so
-/// that clients switch to another member.
+/// Converts the error of a call to a gRPC status. While the member stops, every error is reported as `Stopped`, so that
+/// clients switch to another member.
 fn convert_error<T>(
     store: &InProcessStore,
     result: Result<T, client::concurrency::Error>,
@@ -107,6 +108,7 @@ fn convert_error<T>(
     result.map_err(|error| store.stopped().unwrap_or_else(|| concurrency::to_status(&error)))
 }
 
+/// Completes when the client has disconnected.
 async fn cancelled(client_gone: oneshot::Receiver<()>) -> CancelReason {
     // The sender is never used, only dropped.
     let _ = client_gone.await;
@@ -120,7 +122,8 @@ mod tests {
     use crate::methods::Method;
     use crate::testing::Member;
 
-    /// Otherwise, all later clients would wait until the lease of the disconnected client expires.
+    /// The key of a client that disconnects while it waits must be deleted. Otherwise, all later clients would wait
+    /// until the lease of that key expires. Here, `select!` drops the second call, as a disconnect does.
     #[tokio::test]
     async fn a_disconnected_client_waits_no_longer() {
         let (member, caller) = (Member::start().await, Caller::default());

@@ -4,8 +4,8 @@ use super::responses::respond;
 use crate::body::Response;
 use http::{HeaderValue, Method, StatusCode, header};
 
-/// Returns the path without empty and dot segments. Requests with another path are redirected to
-/// this one.
+/// Returns the path without empty segments, and with `.` and `..` resolved. A trailing slash is kept. If the result
+/// differs from the path of a request, the caller redirects the request to the result.
 pub(super) fn clean(path: &str) -> String {
     let mut segments_kept: Vec<&str> = Vec::new();
     for segment in path.split('/') {
@@ -19,13 +19,14 @@ pub(super) fn clean(path: &str) -> String {
     format!("/{}{slash}", segments_kept.join("/"))
 }
 
-/// Returns the segments of a clean path. Each is unescaped separately.
+/// Returns the segments of a clean path. Each is unescaped separately, so `%2f` does not start a new segment. A segment
+/// with a malformed escape sequence becomes empty.
 pub(super) fn segments(path: &str) -> Vec<String> {
     let path = path.strip_prefix('/').unwrap_or(path);
     path.split('/').map(|segment| unescape(segment, false).unwrap_or_default()).collect()
 }
 
-/// Redirects to the clean path. Compat: only the response to a GET has a text.
+/// Returns a redirect to `path`, the result of [`clean`]. Compat: as in Go, only the response to a GET has a body.
 pub(super) fn redirect(method: &Method, path: &str, query: Option<&str>) -> Response {
     let mut location = escape_path(path);
     if let Some(query) = query.filter(|query| !query.is_empty()) {
@@ -53,8 +54,10 @@ pub(super) fn redirect(method: &Method, path: &str, query: Option<&str>) -> Resp
     response
 }
 
-/// Escapes the path of a redirect. Compat: characters that the client has escaped are escaped again. If the client has
-/// not escaped all characters that need it, the remaining ones are escaped twice.
+/// Escapes the path of a redirect.
+///
+/// Compat: Go escapes a path that is already escaped, so `%20` becomes `%2520`. If the client has sent a character that
+/// is not valid in a path, such as `|`, Go escapes the path once more before that, so `|` becomes `%257C`.
 fn escape_path(path: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte);
     let is_escaped = path.bytes().all(|byte| is_plain(byte) || b"%!'()*[]".contains(&byte));
@@ -68,7 +71,7 @@ fn escape_path(path: &str) -> String {
         .collect()
 }
 
-/// Returns all values of a key in a query. Malformed pairs are ignored.
+/// Returns all values of a key in a query. As in Go, a pair with a `;` or a malformed escape sequence is ignored.
 pub(super) fn values(query: &str, key: &str) -> Vec<String> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';'));
     let values_found = pairs.filter_map(|pair| {
@@ -80,7 +83,7 @@ pub(super) fn values(query: &str, key: &str) -> Vec<String> {
     values_found.collect()
 }
 
-/// Decodes percent-encoded text; `None` if it is malformed.
+/// Decodes percent-encoded text, or returns `None` if it is malformed. With `in_query`, a `+` means a space.
 pub(crate) fn unescape(text: &str, in_query: bool) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut remaining = text.bytes();

@@ -4,10 +4,12 @@ use crate::body::{Body, Response, whole};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 
+/// Returns a response with `text` as its whole body. `kind` is the value of `Content-Type`.
 pub(super) fn respond(status: StatusCode, kind: &'static str, text: impl Into<Bytes>) -> Response {
     respond_with(status, kind, whole(text))
 }
 
+/// Like [`respond`], but accepts any body, such as a stream.
 pub(super) fn respond_with(status: StatusCode, kind: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
@@ -26,6 +28,7 @@ pub(crate) fn not_found() -> Response {
     go::http_not_found().map(whole)
 }
 
+/// Returns a response with status 405. `allow` lists the permitted methods, for the header `Allow`.
 pub(super) fn not_allowed(allow: &'static str) -> Response {
     go::http_method_not_allowed(allow).map(whole)
 }

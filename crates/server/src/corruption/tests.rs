@@ -5,16 +5,16 @@ use super::*;
 use testkit::Logs;
 use tracing::Level;
 
-/// The leader, or the member that starts.
+/// The member that compares the hashes: the leader, or a member that checks its data at startup.
 const LOCAL_ID: u64 = 1;
 
 fn hash(hash: u32, compact_revision: i64, hash_revision: i64) -> KeyHash {
     KeyHash { hash, compact_revision, hash_revision }
 }
 
-/// Returns the reply of a member at revision 10.
-fn peer_hash(id: u64, number: u32, compact_revision: i64) -> PeerHash {
-    let reply = MemberHash { keys: hash(number, compact_revision, 10), revision: 10 };
+/// Returns the reply of member `id`, which is at revision 10 and reports the hash `crc` for that revision.
+fn peer_hash(id: u64, crc: u32, compact_revision: i64) -> PeerHash {
+    let reply = MemberHash { keys: hash(crc, compact_revision, 10), revision: 10 };
     PeerHash { id, urls: vec![format!("http://m{id}")], reply: Ok(reply) }
 }
 
@@ -22,6 +22,8 @@ fn no_hash(id: u64, error: HashError) -> PeerHash {
     PeerHash { id, urls: Vec::new(), reply: Err(error) }
 }
 
+/// Only hashes with the same compact revision are comparable. A peer with another compact revision, or without a hash,
+/// does not prevent the start. Each case has the replies of the peers, and whether the member may serve clients.
 #[test]
 fn a_member_serves_clients_unless_another_has_different_keys() {
     let own = hash(7, 3, 10);
@@ -50,6 +52,7 @@ fn the_first_member_with_different_keys_is_corrupt() {
         let reply = MemberHash { keys: own, revision };
         PeerHash { id, urls: Vec::new(), reply: Ok(reply) }
     };
+    // The leader computes `own` before it requests the hashes of the `others`, and `after` when they have replied.
     let check = |others: Vec<PeerHash>, after: KeyHash, corrupt: Option<u64>| {
         assert_eq!(
             find_corrupt_member(LOCAL_ID, own, &others, after),
@@ -72,6 +75,7 @@ fn the_first_member_with_different_keys_is_corrupt() {
     check(vec![peer_hash(2, 7, 3)], hash(9, 4, 12), None);
     // The follower has compacted further than the leader had at first, but no further than the leader has now.
     check(vec![peer_hash(2, 8, 4)], hash(9, 4, 12), None);
+    // A follower that has compacted further than the leader is corrupt. One that lags cannot be compared.
     check(vec![peer_hash(2, 8, 4)], own, Some(2));
     check(vec![peer_hash(2, 8, 2)], own, None);
     // No follower can be ahead of the leader.
@@ -85,8 +89,10 @@ fn the_first_member_with_different_keys_is_corrupt() {
 #[test]
 fn members_outside_of_the_quorum_are_corrupt() {
     let failed = |id| no_hash(id, HashError::Failed);
+    // Each case has the replies of the followers, and the corrupt members. The leader's hash is 7. `None` means that
+    // the comparison has no result, and the id 0 means the whole cluster.
     let cases = [
-        // All reported the same hash, or some reported none.
+        // All reported the same hash, or some reported no hash with the leader's compact revision.
         (vec![peer_hash(2, 7, 3)], Some(vec![])),
         (vec![peer_hash(2, 7, 3), peer_hash(3, 7, 3)], Some(vec![])),
         (vec![peer_hash(2, 7, 3), failed(3)], None),
@@ -162,7 +168,7 @@ fn compaction_hashes_are_compared_from_the_newest_on() {
     assert_eq!(revisions(&compactions), [4, 3, 2, 1]);
     assert_eq!(compactions.compare(LOCAL_ID, hashes[1], &[peer_hash(2, 7, 1)]), Some(vec![]));
     assert_eq!(revisions(&compactions), [4, 3]);
-    // An older hash changes nothing.
+    // Revision 2 was confirmed. Confirming the older revision 1 afterwards must not make it unchecked again.
     assert_eq!(compactions.compare(LOCAL_ID, hashes[0], &[peer_hash(2, 7, 0)]), Some(vec![]));
     assert_eq!(revisions(&compactions), [4, 3]);
 }

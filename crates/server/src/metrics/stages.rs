@@ -1,4 +1,5 @@
-//! The time that a slow write has spent in each stage of the member, for its line in the server's log.
+//! The time that a slow write has spent in each stage of the member, for the warning that reports the write. A stage is
+//! one step of the member's work: raft, writing the log, or applying entries.
 //!
 //! The stages work in batches. Each stage records the times of its last batches, and the last request or log index in
 //! each batch. These records are only searched for a slow write. So a fast write costs a few stores into memory, and no
@@ -13,15 +14,15 @@ use std::time::{Duration, Instant};
 /// The time that a write has spent in each stage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StageTimes {
-    /// Until raft received the request. This includes the wait for a leader.
+    /// From the arrival of the request until raft received it. This includes the wait for a leader.
     pub queue: Duration,
     /// Writing and syncing the log of this member.
     pub log: Duration,
-    /// The remaining time until the entry was committed, above all for messages to and from other members.
+    /// The time that the other fields do not account for, mostly for messages to and from other members.
     pub raft: Duration,
     /// Applying the batch of entries to the state machine.
     pub apply: Duration,
-    /// From the end of that batch until the result was sent to the client's connection.
+    /// From the end of that batch until the result was passed to the client's connection.
     pub response: Duration,
 }
 
@@ -42,8 +43,9 @@ pub(crate) struct StageClock {
     applied_first: AtomicU64,
     /// The time that it took to apply this batch, in nanoseconds.
     apply_nanos: AtomicU64,
-    /// The time at which this batch was applied, in nanoseconds since `origin`.
+    /// The time at which applying this batch ended, in nanoseconds since `origin`.
     applied_at: AtomicU64,
+    /// The time at which this struct was created.
     origin: Instant,
 }
 
@@ -77,7 +79,7 @@ impl StageClock {
         self.proposals.push(last_id, nanos(now));
     }
 
-    /// Records a write to the log. `took` is in nanoseconds.
+    /// Records that writing the log up to the entry `last_index` took `took` nanoseconds.
     pub(crate) fn logged(&self, last_index: u64, took: u64) {
         self.log.push(last_index, took);
     }
@@ -94,7 +96,8 @@ impl StageClock {
     /// the member's clock, and its duration is `took`.
     pub(crate) fn times(&self, id: u64, began: Duration, took: Duration) -> StageTimes {
         let mut rest = nanos(took);
-        // Takes a part of the remaining time, so that the sum is correct even if a record is inexact.
+        // Subtracts a stage's time from `rest`, but never more than remains. So the sum is `took`, even if a record is
+        // inexact.
         let mut part = |nanos: u64| {
             let part = nanos.min(rest);
             rest -= part;
@@ -105,7 +108,8 @@ impl StageClock {
         let applied_at = self.applied_at.load(Ordering::Relaxed);
         let response = part(nanos(self.origin.elapsed()).saturating_sub(applied_at));
         let apply = part(self.apply_nanos.load(Ordering::Relaxed));
-        // The log can have written the entries of the batch in several steps. All of them waited for the slowest one.
+        // The entries of the applied batch can have reached the log in several writes. They were applied together, so
+        // all of them waited for the slowest of these writes.
         let log = part(self.log.longest_from(self.applied_first.load(Ordering::Relaxed)));
         StageTimes { queue, log, raft: Duration::from_nanos(rest), apply, response }
     }
@@ -115,8 +119,9 @@ impl StageClock {
 /// one thread adds batches at a time.
 #[derive(Debug)]
 struct Batches {
-    /// Number of batches so far. The next one replaces the oldest.
+    /// Number of batches so far. The next batch is stored at `next % BATCHES`, where it replaces the oldest.
     next: AtomicUsize,
+    /// A ring buffer of pairs: the last number of a batch, and its time.
     batches: Box<[(AtomicU64, AtomicU64)]>,
 }
 
@@ -136,7 +141,8 @@ impl Batches {
         self.next.store(next.wrapping_add(1), Ordering::Release);
     }
 
-    /// Returns the time of the batch that contains a number, or `None` if the record of that batch was overwritten.
+    /// Returns the time of the batch that contains `number`. Returns `None` if that batch is not recorded, or is the
+    /// oldest recorded one.
     fn find(&self, number: u64) -> Option<u64> {
         let mut batches = self.oldest_first();
         // It is unknown where the oldest batch starts, so only later batches can contain the number with certainty.
@@ -145,7 +151,7 @@ impl Batches {
         found.filter(|_| oldest < number)
     }
 
-    /// Returns the longest time of the batch that contains a number and all later ones, or 0.
+    /// Returns the longest time among the batch that contains `number` and all later batches, or 0 if there are none.
     fn longest_from(&self, number: u64) -> u64 {
         let matching = self.oldest_first().filter(|(last, _)| *last >= number);
         matching.map(|(_, time)| time).max().unwrap_or_default()
@@ -182,6 +188,8 @@ mod tests {
         // The entries 5 to 7 are applied together.
         let now = Instant::now();
         clock.applied(5, now.checked_sub(ms(40)).expect("the clock is not at 0"), now);
+        // Request 15 arrived at 1000 ms, and raft received its batch (ids 11 to 20) at 1030 ms. The slowest log write
+        // for the entries 5 to 7 took 200 ms.
         let times = clock.times(15, ms(1000), ms(10_000));
         assert_eq!((times.queue, times.log, times.apply), (ms(30), ms(200), ms(40)));
         let StageTimes { queue, log, raft, apply, response } = times;

@@ -26,7 +26,8 @@ impl Unfinished {
         Self(unfinished)
     }
 
-    /// Gives finished work its final name. A signal that arrives at the same time removes none of it.
+    /// Calls `rename`, which gives the finished files their final names, and removes the paths of this guard from the
+    /// list. The list stays locked in between, so a concurrent signal cannot remove any file of a finished result.
     pub(super) fn finish<T, E>(self, rename: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let mut paths = paths();
         let renamed = rename();
@@ -45,8 +46,8 @@ impl Drop for Unfinished {
     }
 }
 
-/// Installs a handler that removes unfinished files before a signal ends the process. Only for programs that
-/// handle no signals themselves.
+/// Installs a handler for `SIGHUP`, `SIGINT` and `SIGTERM` that removes the unfinished files, and then terminates the
+/// process. Programs that handle these signals themselves must not call this function.
 ///
 /// # Errors
 /// The error of the operating system.
@@ -66,7 +67,7 @@ pub fn clean_up_on_signals() -> io::Result<()> {
 /// Removes files and directories.
 fn remove_all(paths: &[PathBuf]) {
     for path in paths {
-        // Ignore errors: the file may not exist yet, and the next run removes the remaining ones.
+        // Ignore errors: the file may not exist yet. The next run of the command removes any file that remains.
         let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     }
 }

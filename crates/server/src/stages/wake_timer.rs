@@ -1,8 +1,8 @@
-//! The timer that wakes the driver.
+//! The timer that wakes the driver, the stage that runs raft, at its next deadline.
 //!
-//! It is a timer of the kernel (`timerfd`). With a timer of tokio, the thread wakes up once more, up to 64 ms early. It also
-//! notifies itself each time the timer is set to an earlier time than all other timers. An idle member would then have 50 %
-//! more context switches.
+//! It is a kernel timer (`timerfd`), because a tokio timer would cause 50 % more context switches in an idle member,
+//! for two reasons. Tokio wakes the thread one extra time, up to 64 ms before the deadline. And the runtime wakes
+//! itself whenever a timer is set to an earlier time than all its other timers.
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
@@ -21,15 +21,16 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) enum WakeTimer {
     Kernel {
         timer: AsyncFd<OwnedFd>,
-        /// The time to which the timer is set.
+        /// The deadline to which the timer was last set, or `None` if it is stopped.
         set_to: Option<Instant>,
     },
-    /// The timers of tokio, for tests with a paused clock, and if too many files are open.
+    /// Uses tokio's timers. Unit tests need them for a paused clock. They are also the fallback if no kernel timer can
+    /// be created, for example because too many files are open.
     Tokio,
 }
 
 impl WakeTimer {
-    /// Creates the timer on the runtime that waits for it.
+    /// Creates the timer. Must be called on the runtime that will wait for it.
     pub(crate) fn new() -> Self {
         if cfg!(test) { Self::Tokio } else { Self::from_kernel().unwrap_or(Self::Tokio) }
     }
@@ -45,7 +46,7 @@ impl WakeTimer {
         Ok(Self::Kernel { timer, set_to: None })
     }
 
-    /// Waits until `deadline`, or without a limit.
+    /// Waits until `deadline`, or forever if it is `None`.
     pub(crate) async fn wait_until(&mut self, deadline: Option<Instant>) {
         let (timer, set_to) = match (self, deadline) {
             (Self::Kernel { timer, set_to }, _) => (timer, set_to),

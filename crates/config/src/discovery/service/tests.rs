@@ -11,6 +11,7 @@ use tokio::net::UnixListener;
 use tokio::time::Instant;
 use tracing::Level;
 
+/// The key with the expected number of members, for the token `t`.
 const SIZE: &str = "/_etcd/registry/t/_config/size";
 
 /// Starts a discovery service, and returns the settings for it.
@@ -30,6 +31,7 @@ async fn start() -> (FakeServer, Service) {
     (server, service)
 }
 
+/// Registers the member `a`, and returns the cluster in the format of `--initial-cluster`.
 async fn join(service: &Service) -> Result<String, String> {
     let urls = ["http://a:1".to_owned(), "http://a:2".to_owned()];
     service.join("a", &urls).await.map(|cluster| cluster.to_string())
@@ -43,6 +45,7 @@ async fn invalid_settings_of_the_service_are_reported() {
         server.put(SIZE, size);
         assert_eq!(join(&service).await, Err("discovery: size key is bad".to_owned()), "{size}");
     }
+    // White space around the size is accepted. Another member has taken the only slot.
     server.put(SIZE, " 1\n");
     server.put("/_etcd/registry/t/members/1", "b");
     let full = Err("discovery: cluster is full".to_owned());
@@ -70,7 +73,7 @@ async fn a_member_waits_for_the_others_and_repeats_failed_requests() {
         }
         server.put("/_etcd/registry/t/members/1", "b=http://b:1");
     };
-    // As in etcd, the name can contain the password.
+    // As in etcd, the user name can have the form `name:password`.
     service.user.0 = "root:secret".to_owned();
     let (cluster, ()) = tokio::join!(join(&service), others);
     assert_eq!(cluster.as_deref(), Ok("a=http://a:1,a=http://a:2,b=http://b:1"));
@@ -107,6 +110,7 @@ async fn a_restarted_member_registers_only_once_and_a_late_one_is_rejected() {
 
 #[tokio::test]
 async fn plain_text_is_used_only_if_it_is_permitted() {
+    // The first byte shows the protocol: `P` starts the HTTP/2 preface in plain text, and 22 starts a TLS handshake.
     for (insecure_transport, expected) in [(true, b'P'), (false, 22)] {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("it has one").to_string();
@@ -128,6 +132,7 @@ async fn plain_text_is_used_only_if_it_is_permitted() {
 #[tokio::test]
 async fn tls_settings_are_checked_before_the_first_request() {
     let (_server, service) = start().await;
+    // The files are the client certificate, its key, and the CA certificates.
     let missing = |files: [&str; 3]| Service { files: files.map(str::to_owned), ..service.clone() };
     for files in [["/no-cert", "/no-key", ""], ["", "", "/no-ca"]] {
         let error = join(&missing(files)).await.expect_err("there is no such file");
@@ -147,7 +152,8 @@ async fn each_failure_doubles_the_pause_up_to_the_longest_one() {
     for _ in 0..4 {
         server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     }
-    // Unix sockets pass data on at once, so the test clock does not advance in the meantime.
+    // The paused clock advances whenever all tasks wait. A Unix socket delivers data at once, so the clock does not
+    // advance while a request is in transit.
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
     let listener = UnixListener::bind(&path).expect("the path is free");
@@ -162,5 +168,6 @@ async fn each_failure_doubles_the_pause_up_to_the_longest_one() {
     let begin = Instant::now();
     assert_eq!(join(&service).await.as_deref(), Ok("a=http://a:1,a=http://a:2"));
     let times = server.times("Range").into_iter().map(|time| (time - begin).as_millis());
+    // The pauses are 70 ms, 140 ms, and then twice the maximum of 150 ms.
     assert_eq!(times.take(5).collect::<Vec<_>>(), [0, 70, 210, 360, 510]);
 }

@@ -61,12 +61,15 @@ async fn a_message_above_4_gib_resets_its_stream() {
 #[tokio::test]
 async fn a_message_in_parts_above_4_gib_resets_its_stream() {
     let mut client = Client::open(Options::default()).await;
+    // The arguments of `request` are the length of the response, the size of its parts, and the offset of a failure.
     client.call(1, "/t.T/Parts", &ByteSequence::request(1 << 32, 100, 1 << 32)).await;
     let frames = client.response(1).await;
     assert_eq!((frames.len(), frames[0].kind), (1, RST_STREAM), "{frames:?}");
     assert_eq!(Reason(frames[0].number(0)), Reason::INTERNAL_ERROR);
 }
 
+/// Timeouts of `Duration::MAX` must neither expire nor overflow when they are added to a time. A message in parts gets
+/// extra time for its length. At a minimum rate of 1 byte per second, that extra time is not zero even for 100 bytes.
 #[tokio::test(start_paused = true)]
 async fn all_timeouts_can_be_disabled() {
     let _limit = RESPONSE_BYTES_PER_SECOND_MIN.set(1);
@@ -85,7 +88,8 @@ async fn all_timeouts_can_be_disabled() {
     }
 }
 
-/// When a deadline expires, the connection also removes the deadlines of calls that have ended before.
+/// The three `Echo` calls end at once, and leave their deadlines in the connection's heap. When the first `Never` call
+/// expires, the connection removes these stale deadlines. It must keep the deadline of the second `Never` call.
 #[tokio::test(start_paused = true)]
 async fn an_expired_deadline_leaves_the_later_ones() {
     let _limit = STALE_DEADLINES_MAX.set(1);
@@ -100,6 +104,7 @@ async fn an_expired_deadline_leaves_the_later_ones() {
             assert!(has(&client.response(id).await, "grpc-status", "0"));
         }
     }
+    // Status 4 is `DEADLINE_EXCEEDED`.
     for (id, seconds) in [(1, 1), (3, 5)] {
         assert!(has(&client.response(id).await, "grpc-status", "4"));
         assert_eq!(start.elapsed().as_secs(), seconds);

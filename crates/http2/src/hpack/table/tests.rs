@@ -1,8 +1,9 @@
-//! The memory of a table that is used for long.
+//! Tests of the HPACK tables: eviction of fields, memory use over a long time, and the identifiers of names.
 
 use super::*;
 
-/// The position of a field in the text changes each time that the text of removed fields is freed.
+/// The table keeps all names and values in one buffer, in which they move whenever the bytes of evicted fields are
+/// freed. After each random insertion or resize, the table must still equal `model`, a plain list of the fields.
 #[test]
 fn fields_are_found_after_long_use() {
     let (mut rng, mut table) = (testkit::Rng::new(1), Table::new());
@@ -39,7 +40,8 @@ fn the_memory_of_removed_fields_is_freed() {
     assert_eq!(table.rows(), [field.clone(), field.clone(), field]);
 }
 
-/// The server finds a field by the identifier of its name, whether the client has sent the name as text or not.
+/// A client can send a name as text, or as an index into the static table. Both must result in the same [`Name`],
+/// because the server finds a field by this identifier.
 #[test]
 fn names_have_the_same_identifier_as_text_and_as_an_index() {
     for (name, text, _) in STATIC {

@@ -3,8 +3,11 @@
 /// A request that waits for a leader.
 #[derive(Debug)]
 pub(super) struct WaitingRequest<T> {
+    /// The id of the request, under which the driver replies to it.
     pub id: u64,
+    /// The data of the proposed entry, or the membership change.
     pub content: T,
-    /// The tick after which the client has received a timeout.
+    /// The last tick of the driver at which the request may be proposed. After it, the client has received a timeout,
+    /// so the request is dropped and cannot take effect later.
     pub deadline: u64,
 }
