@@ -1,9 +1,10 @@
-//! Checks whether the user of an entry may send its request, when the entry is applied: first `check_admin`, then the
-//! alarms, then `Permissions::check`, and then the quota.
+//! Checks whether the user in a log entry is permitted to make the entry's request. When an entry is applied,
+//! `dispatch.rs` first calls `check_admin`, then checks the alarms, then calls `Permissions::check`, and then checks
+//! the quota.
 //!
-//! Compat: the result depends only on the user and the auth revision in the entry, and every check is the same as in
-//! etcd's members (`etcdserver/apply/auth.go`). If one member rejected a request that another one applies, their data
-//! would differ. Stricter checks must be made before the request is proposed.
+//! Compat: the result depends only on the entry, with its user and auth revision, and on the replicated state. Every
+//! check is the same as in etcd (`etcdserver/apply/auth.go`). If one member rejected a request that another one
+//! applies, their data would differ. Stricter checks must be made before the request is proposed.
 
 mod planted;
 
@@ -28,7 +29,7 @@ pub struct Permissions<'a> {
     auth_info: AuthInfo<'a>,
 }
 
-/// Returns the user in the header of a request. Without a header, the user is unknown.
+/// Returns the user and the auth revision in the header of a request. Without a header, the user name is empty.
 pub(crate) fn proposer(request: &InternalRaftRequest) -> AuthInfo<'_> {
     let header = request.header.as_ref();
     header.map_or_else(AuthInfo::default, |header| AuthInfo {
@@ -37,7 +38,7 @@ pub(crate) fn proposer(request: &InternalRaftRequest) -> AuthInfo<'_> {
     })
 }
 
-/// Returns true if only root may send the request.
+/// Returns true if only a user with the role `root` may send the request.
 #[must_use]
 pub fn needs_admin(request: &InternalRaftRequest) -> bool {
     request.auth_enable.is_some()
@@ -55,7 +56,7 @@ pub fn needs_admin(request: &InternalRaftRequest) -> bool {
         || request.auth_role_list.is_some()
 }
 
-/// If only root may send the request, checks that the user is root.
+/// Checks that the user has the role `root`, if [`needs_admin`] is true for the request.
 ///
 /// # Errors
 /// Those of [`AuthStore::check_admin`].
@@ -85,14 +86,15 @@ impl<'a> Permissions<'a> {
         Self { auth, lessor: Some(lessor), auth_info }
     }
 
-    /// Returns the permissions of the user `auth_info`, for requests that only read. Every lease is permitted: the
-    /// caller must check the leases of other requests.
+    /// Returns the permissions of the user `auth_info`, without any checks of leases. This is enough for requests that
+    /// only read. For a request that uses or revokes a lease, the caller must check the lease's keys itself.
     #[must_use]
     pub fn for_reads(auth: &'a AuthStore, auth_info: AuthInfo<'a>) -> Self {
         Self { auth, lessor: None, auth_info }
     }
 
-    /// Checks whether the user may send a request, except for those of [`needs_admin`].
+    /// Checks whether the user may send a request. Requests for which [`needs_admin`] is true always pass: the caller
+    /// must check them separately.
     ///
     /// # Errors
     /// Those of [`AuthStore::check_read`], [`AuthStore::check_write`] and [`AuthStore::check_admin`].
@@ -134,8 +136,8 @@ impl<'a> Permissions<'a> {
         self.check_txn_with_leases(txn, &mut BTreeSet::new())
     }
 
-    /// Checks a transaction, and each of its leases once: `leases` contains those that the user may write. A
-    /// transaction can have many puts with one lease, and the check of a lease visits all of its keys.
+    /// Checks a transaction. `leases` collects the leases that have passed [`Permissions::check_lease`], so that each
+    /// is checked only once: a transaction can have many puts with one lease, and each check visits all of its keys.
     fn check_txn_with_leases(
         &self,
         txn: &TxnRequest,
@@ -161,7 +163,8 @@ impl<'a> Permissions<'a> {
             }
             Some(Request::RequestPut(put)) => self.check_put(put, leases),
             Some(Request::RequestDeleteRange(delete)) => {
-                // Compat: the order of etcd, which is the reverse of that for a separate deletion.
+                // Compat: in a transaction, etcd checks the read permission first. For a deletion outside of a
+                // transaction, it checks the write permission first.
                 self.check_previous_values(delete)?;
                 self.check_delete(delete)
             }
@@ -200,6 +203,7 @@ impl<'a> Permissions<'a> {
     /// # Errors
     /// Those of [`AuthStore::check_write`].
     pub fn check_lease(&self, id: i64) -> Result<(), Error> {
+        // An administrator may write all keys, so the keys need not be visited.
         if self.auth.check_admin(self.auth_info).is_ok() {
             return Ok(());
         }

@@ -12,7 +12,8 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 
 /// A copy of all keys with a prefix, which lags slightly behind the store. Clones share the copy. It is updated until
-/// the last clone is dropped.
+/// the last clone is dropped. While the updates are interrupted, reads still return the last known keys; only
+/// [`revision`](Cache::revision) and [`wait_for`](Cache::wait_for) report the error.
 ///
 /// ```no_run
 /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
@@ -33,19 +34,20 @@ struct Inner {
     keys: RwLock<BTreeMap<Bytes, KeyValue>>,
     /// The revision up to which the copy has all changes, or the error that interrupted the updates.
     state: watch::Sender<Result<i64>>,
-    /// Notifies the task that a caller waits for a revision. If this revision changed none of the copied keys, only a
-    /// progress response shows that the copy is complete.
+    /// Notifies the task `follow` that a caller waits for a revision. If that revision changed none of the copied keys,
+    /// no event arrives, and only a progress notification shows that the copy has reached the revision.
     progress_wanted: Arc<Notify>,
-    /// Stops the task when it is dropped.
+    /// Dropping this sender stops the task `follow`.
     _task_guard: oneshot::Sender<()>,
 }
 
 limits::limit! {
-    /// Pause before a cache copies all keys again after a failure. Shorter pauses would load a cluster that recovers.
+    /// Pause before a cache copies all keys again after a failure. A shorter pause would add load to a cluster that is
+    /// recovering.
     const CACHE_RETRY_DELAY: Duration = Duration::from_millis(500), least Duration::from_millis(1);
 
-    /// Time for which a caller waits for a revision before the cache requests the progress of its watch. Usually, an
-    /// event with the revision arrives earlier.
+    /// Interval at which the cache requests a progress notification while a caller waits for a revision. Usually, an
+    /// event with that revision arrives before the first request.
     const CACHE_PROGRESS_INTERVAL: Duration = Duration::from_millis(100), least Duration::from_millis(1);
 }
 
@@ -128,7 +130,8 @@ impl Inner {
     }
 
     fn apply(&self, response: WatchResponse) {
-        // The header can have a later revision than the last event, and events up to that revision can still arrive.
+        // Use the header's revision only for a response without events. In other responses, it can be later than the
+        // last event, and further events up to that revision can still arrive.
         let last = response.events.last().and_then(|event| event.kv.as_ref());
         let revision =
             last.map_or_else(|| response.header.unwrap_or_default().revision, |kv| kv.mod_revision);
@@ -149,7 +152,8 @@ impl Inner {
     }
 }
 
-/// Reads all keys with a prefix. Returns them with the mirror, which can then watch their changes.
+/// Reads all keys with a prefix at one revision. Also returns the [`Mirror`] that has read them, which can watch the
+/// changes after that revision.
 async fn copy_keys<K: Kv>(
     store: &K,
     prefix: &[u8],
@@ -169,7 +173,8 @@ async fn copy_keys<K: Kv>(
     }
 }
 
-/// Keeps the copy up to date until its last clone is dropped.
+/// Keeps the copy up to date until the last clone of the cache is dropped. `first` has read the initial copy. After an
+/// error, this task reads all keys again.
 async fn follow<K: Kv>(
     store: K,
     prefix: Vec<u8>,

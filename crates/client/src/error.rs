@@ -1,4 +1,5 @@
-//! Errors of the client, with a variant for each reaction that a caller can choose.
+//! Errors of the client. The variants separate the cases that a caller may want to handle differently. Here, a "change"
+//! is a request that writes, such as a put.
 
 use api::Code;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The cluster rejected the request with an error that etcd defines.
+    /// The cluster returned an error that etcd defines. After some of these errors, such as timeouts, a change may
+    /// still have been applied: see [`Error::is_uncertain`].
     #[error("{0}")]
     Refused(#[from] api::Error),
     /// The cluster rejected the request with an error that etcd does not define.
@@ -22,8 +24,8 @@ pub enum Error {
         /// The text from the server.
         message: String,
     },
-    /// The cluster has accepted the request, but its response is malformed, or longer than the limit in the settings. A
-    /// change has been applied.
+    /// The cluster has accepted the request, but its response is malformed, or longer than the limit in the client's
+    /// settings. If the request was a change, it has been applied.
     #[error("{message}")]
     InvalidResponse {
         /// The corresponding gRPC status code.
@@ -48,11 +50,11 @@ pub enum Error {
         /// The error of the connection.
         cause: Arc<str>,
     },
-    /// The watch needs events from a revision that was compacted. Read the keys again, and start a new watch after the
-    /// revision of that read.
+    /// The watch needs events that were compacted. Contains the revision of the compaction. Read the keys again, and
+    /// start a new watch after the revision of that read.
     #[error("the events before revision {0} were compacted")]
     Compacted(i64),
-    /// The lease has expired or was revoked, and its keys were deleted.
+    /// The lease with this id has expired or was revoked, and its keys were deleted.
     #[error("the lease {0:x} has expired or was revoked")]
     LeaseLost(i64),
     /// An argument or a setting is not valid. Nothing was sent.
@@ -80,6 +82,9 @@ impl Error {
     }
 
     /// Returns true if a change that failed with this error may have been applied nevertheless.
+    ///
+    /// Exception: the result is false for `NoSpace`, although, as in etcd, a change remains applied if a member only
+    /// notices the exceeded quota while it applies the change.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
         use api::Error as E;
@@ -166,7 +171,8 @@ mod tests {
         }
     }
 
-    /// Programs repeat a change after any other error.
+    /// The list of uncertain errors must be complete, because programs assume that a change had no effect after any
+    /// other error, and may repeat it.
     #[test]
     fn a_change_may_have_been_applied_after_errors_without_a_result() {
         let all = E::ALL.iter().copied();

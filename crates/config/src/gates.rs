@@ -1,6 +1,7 @@
 //! The feature gates of etcd, and their effect in Quorate.
 //!
-//! Each gate accepts both values. If a value has no effect, the log contains the reason.
+//! Each gate accepts both `true` and `false`, but `LeaseCheckpointPersist` requires `LeaseCheckpoint`. If a value other
+//! than the default has no effect in Quorate, the server logs the reason.
 //!
 //! Source: etcd `server/features/etcd_features.go`, `pkg/featuregate/feature_gate.go`.
 
@@ -12,6 +13,7 @@ pub struct Gates {
     set: BTreeMap<&'static str, bool>,
 }
 
+/// The maturity of a gate in etcd. `AllAlpha` and `AllBeta` each set all gates of one stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Alpha,
@@ -69,7 +71,7 @@ impl Gates {
     /// Parses a list such as `A=true,B=false`.
     ///
     /// # Errors
-    /// The reason in etcd's words.
+    /// etcd's error message for an unknown gate, or for a missing or invalid value.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut given = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
@@ -103,7 +105,7 @@ impl Gates {
         Ok(gates)
     }
 
-    /// Returns true if the gate is on.
+    /// Returns the configured value of a gate, or else its default. Returns false for an unknown name.
     #[must_use]
     pub fn is_on(&self, name: &str) -> bool {
         let default = GATES.iter().any(|gate| gate.name == name && gate.default);
@@ -124,7 +126,7 @@ impl Gates {
         Ok(())
     }
 
-    /// Returns the gates whose value has no effect, as `A=true`, with the reasons.
+    /// Returns the gates that differ from their default without any effect, each as `Name=value` with the reason.
     pub(super) fn ignored(&self) -> Vec<(String, &'static str)> {
         let ignored = |gate: &Gate| match gate.effect {
             Ignored(why) if self.is_on(gate.name) != gate.default => {

@@ -1,6 +1,7 @@
 //! The table of all commands and flags. The parser, the help pages, the completion and the tests read it.
 //!
-//! The commands have the order in which etcdctl suggests them for a mistyped command.
+//! The order of the commands in [`ROOT`] matters: it is the order in which etcdctl lists its suggestions for a mistyped
+//! command.
 
 mod additional;
 mod cluster;
@@ -65,7 +66,8 @@ pub static ROOT: Command = {
     root
 };
 
-/// The headings of the main help page, and the commands below each heading.
+/// The headings of the main help page, and the commands below each heading. The commands that etcdctl does not have are
+/// not listed here: `help.rs` adds them under a heading of their own.
 const TOPICS: &[(&str, &[&str])] = &[
     ("Keys", &["get", "put", "del", "txn", "watch", "compaction", "lease"]),
     ("Cluster", &["member", "endpoint", "alarm", "defrag", "snapshot", "move-leader", "downgrade"]),

@@ -1,9 +1,9 @@
-//! Functions of Go's standard library with the same results and messages, because clients, scripts or stored data of
-//! etcd depend on them.
+//! Ports of functions from Go's standard library. They have the same results and error messages as in Go, because
+//! etcd's clients, scripts or stored data depend on these details.
 //!
-//! Layer F0 of ARCHITECTURE.md. Each module contains a part of a Go package: `sort.rs` of `sort`, `number.rs` and
-//! `quote.rs` of `strconv`, `duration.rs` of `time`, `error.rs` of `os`, `json.rs` of `encoding/json`, and `http.rs` of
-//! `net/http`.
+//! This crate is in the lowest layer (F0) of `ARCHITECTURE.md`. Each module contains a part of a Go package: `sort.rs`
+//! of `sort`, `number.rs` and `quote.rs` of `strconv`, `duration.rs` of `time`, `error.rs` of `os`, `json.rs` of
+//! `encoding/json`, and `http.rs` of `net/http`.
 
 mod duration;
 mod error;

@@ -1,4 +1,4 @@
-//! The status of a call: a code, a message and details; and its header fields.
+//! The status of a gRPC call (a code, a message and details), and its encoding in header fields or trailers.
 
 use crate::Code;
 use http::{HeaderMap, HeaderValue};
@@ -57,7 +57,8 @@ impl Status {
         Some(Self { code, message: unescape(message).into(), details })
     }
 
-    /// Adds the status to header fields or trailers.
+    /// Adds the status to header fields or trailers. Omits an empty message, and details that are empty or not a valid
+    /// header value.
     pub fn write(&self, fields: &mut HeaderMap) {
         fields.insert(CODE_FIELD, i32::from(self.code).into());
         for (name, value) in
@@ -80,13 +81,14 @@ impl fmt::Display for Status {
 
 impl error::Error for Status {}
 
-/// Percent-encodes the characters that a header field must not contain.
+/// Percent-encodes a text for `grpc-message`: control characters, `%`, and all characters outside of ASCII.
 #[must_use]
 pub fn escape(text: &str) -> Cow<'_, str> {
     utf8_percent_encode(text, ENCODED).into()
 }
 
-/// Decodes a percent-encoded message. As in grpc-go, invalid escape sequences remain unchanged.
+/// Decodes a percent-encoded message. As in grpc-go, invalid escape sequences remain unchanged. Bytes that are not
+/// UTF-8 become U+FFFD.
 #[must_use]
 pub fn unescape(message: &[u8]) -> String {
     percent_decode(message).decode_utf8_lossy().into_owned()

@@ -1,5 +1,6 @@
-//! The body of a request for the service: the driver adds received data to a [`BodyQueue`], and the
-//! service reads it from a [`Body`].
+//! The body of a request that is passed to the service, the function that the caller of `serve` provides for ordinary
+//! HTTP requests. The connection's task adds received data to a [`BodyQueue`], and the service reads it from a
+//! [`Body`].
 //!
 //! - The stream's receive window is reopened when the service reads data, not when the data
 //!   arrives. So a slow service limits the client.
@@ -19,7 +20,7 @@ use std::task::{Context, Poll, Waker};
 pub struct Body {
     /// None if the request has no body, or after its end was read.
     queue: Option<Arc<BodyQueue>>,
-    /// Unread bytes, according to `content-length`.
+    /// Unread bytes, according to `content-length`; `None` if the request has no such header.
     remaining: Option<u64>,
 }
 
@@ -121,6 +122,7 @@ pub(crate) struct BodyQueue {
 #[derive(Default)]
 struct Inner {
     chunks: VecDeque<Bytes>,
+    /// `None` until the body has ended, and again after the service has read the end.
     end: Option<BodyEnd>,
     /// The service has dropped the [`Body`].
     is_dropped: bool,
@@ -190,14 +192,14 @@ mod tests {
         }
     }
 
-    /// Returns a body of `len` bytes, its queue, and the window.
+    /// Returns a body whose `content-length` is `len`, its queue, and the window.
     fn body(len: Option<u64>) -> (Body, Arc<BodyQueue>, Arc<ReopenedBytes>) {
         let window = Arc::<ReopenedBytes>::default();
         let queue = Arc::new(BodyQueue::new(Arc::clone(&window) as Arc<dyn Window>));
         (Body::new(Arc::clone(&queue), len), queue, window)
     }
 
-    /// Reads the next frame. Pending frames are `None`.
+    /// Polls for the next frame. Returns `None` if it is pending, and `Some(None)` at the end of the body.
     fn read(body: &mut Body) -> Option<Option<Result<Frame<Bytes>, BodyError>>> {
         match Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(frame) => Some(frame),

@@ -1,4 +1,5 @@
-//! Formats messages and states as text, in the format of etcd-io/raft, which its test scripts expect.
+//! Formats messages and states as text. The format is that of etcd-io/raft, because the test scripts of that library
+//! contain it as their expected output.
 
 use crate::ready::{ReadState, Ready, SoftState};
 use crate::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, NONE};
@@ -35,7 +36,7 @@ pub fn describe_soft_state(state: &SoftState) -> String {
     format!("Lead:{} State:{}", state.lead, state.state)
 }
 
-/// Formats all sets of members.
+/// Formats the sets of voters and learners, and the flag `auto_leave`.
 pub fn describe_conf_state(state: &ConfState) -> String {
     format!(
         "Voters:{} VotersOutgoing:{} Learners:{} LearnersNext:{} AutoLeave:{}",
@@ -89,7 +90,8 @@ pub fn describe_entry(entry: &Entry) -> String {
     format!("{}/{} {kind}{space}{content}", entry.term(), entry.index())
 }
 
-/// Formats a message's sender, receiver, type and all fields that are set.
+/// Formats a message's sender, receiver, type, term and log position, and the other fields that are set, except for
+/// `context`.
 pub fn describe_message(message: &Message) -> String {
     let mut text = String::new();
     write_message(&mut text, "", message).expect("a string takes any text");
@@ -139,7 +141,8 @@ fn kind_name(kind: MessageType) -> &'static str {
     kind.as_str_name()
 }
 
-/// Formats a node id in hexadecimal, or the name of a storage thread.
+/// Formats a node id in hexadecimal. The reserved ids for no node and for the local append and apply threads are
+/// formatted as names.
 pub fn describe_target(id: u64) -> String {
     match id {
         NONE => "None".to_owned(),

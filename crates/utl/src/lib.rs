@@ -2,11 +2,11 @@
 //! and data directories of etcd and Quorate.
 //!
 //! If the program is started as `etcdutl`, its output equals that of etcdutl. The program `quorate` also runs these
-//! commands, if it is started under one of the two names. The crate `ctl` provides flags, help and output formats. This
-//! crate contains the commands:
+//! commands, if it is started as `quorateutl` or `etcdutl`. The crate `ctl` provides flags, help and output formats.
+//! This crate contains the commands:
 //! - `database.rs` opens all kinds of databases in the same way;
 //! - `status.rs`, `hashkv.rs` and `verify.rs` check them, and `dump_db.rs` and `dump_logs.rs` print their content;
-//! - `restore.rs`, `defrag.rs` and `migrate.rs` write new ones.
+//! - `restore.rs`, `defrag.rs` and `migrate.rs` write new databases.
 //!
 //! `server::offline` does most of the work. Start reading at [`QUORATEUTL`].
 
@@ -26,6 +26,6 @@ pub use table::RESTORE_FLAGS;
 
 use ctl::Program;
 
-/// The program for files.
+/// The names and the command table of `quorateutl`.
 pub const QUORATEUTL: Program =
     Program { name: "quorateutl", etcd_name: "etcdutl", root: &table::ROOT };

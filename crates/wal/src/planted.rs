@@ -1,12 +1,13 @@
-//! Planted bugs, which the simulator (`tests/sim`) must find. Each of them is a mistake that a project has made, or
-//! almost made. In ordinary builds, `is` always returns false.
+//! Planted bugs: deliberate mistakes that a test can enable, and that the simulator (`tests/sim`) must then find. Each
+//! of them is a mistake that a project has made, or almost made. The macro generates `is(bug)`, which always returns
+//! false without the feature `planted-bugs`.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
         /// A hard state with a new term or vote is not synced.
         VoteNotSynced,
-        /// The stage acknowledges requests before the sync.
+        /// The log stage (`stage.rs`) acknowledges writes without syncing them.
         AcknowledgesBeforeSync,
         /// The CRC chain restarts in each segment.
         CrcNotChained,
@@ -22,9 +23,10 @@ failpoint::planted_bugs! {
         SnapshotNotSynced,
         /// The record of a snapshot is written before the name of its file is durable.
         SnapshotNameNotSynced,
-        /// An entry at or before the snapshot's index does not remove the entries after it.
+        /// When the log is read, an entry at or before the snapshot's index does not discard the entries with higher
+        /// indexes that were written earlier.
         ReplacedEntriesReturn,
-        /// A snapshot from a leader does not remove the entries after its index.
+        /// When the log is read, a snapshot from a leader does not discard the earlier written entries after its index.
         ReceivedSnapshotKeepsLog,
     }
 }

@@ -1,4 +1,5 @@
-//! Reads segments one after the other, and checks frames, checksums and the order of records.
+//! Reads segments one after the other, and checks frames, checksums and the order of records. Here, a frame is one
+//! record with its length field and its padding (`record.rs`).
 //!
 //! Reading, verifying and repairing a log all use [`Scan`], so they treat the same bytes in the same way. It guarantees
 //! that:
@@ -10,11 +11,13 @@
 //! ```text
 //! length field 0, rest of its sector 0, last segment       clean end
 //! file ends on a record boundary                           clean end
-//! record cut by the end of the file, or bad with an
-//!   all-zero sector in it, in the last segment             torn
+//! last segment: the file ends inside a record, or an
+//!   invalid record contains a sector of zeros              torn
 //! anything else                                            corrupt
 //! ```
-//! `replay` decides which entries replace earlier ones.
+//! A segment that lacks a part of its first two records is always corrupt.
+//!
+//! The scan returns all entries as they were written. `replay` decides which of them replace earlier ones.
 
 use crate::record::{self, FrameSize, Header, HeaderError, Kind, LENGTH_BYTES};
 use crate::{Error, Result};
@@ -45,7 +48,7 @@ pub(crate) enum Record {
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
     sources: Vec<Source<'a>>,
-    /// Index in `sources`. At the end of the log, it is the index of the last one.
+    /// Index in `sources` of the segment that is being read. It stays at the last segment when the log ends.
     current: usize,
     buffer: ReadBuffer,
     /// Offset of the next frame, which is also the end of the last valid record.
@@ -56,7 +59,9 @@ pub(crate) struct Scan<'a> {
     records: u64,
     /// The running CRC. It is unknown before the first record, unless the log is read from its start.
     crc: Option<u32>,
+    /// The content of the first metadata record, which all later segments must repeat.
     metadata: Option<Bytes>,
+    /// The term of the last hard state, or 0 before the first one.
     term: u64,
 }
 
@@ -190,7 +195,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Checks that the log can end at a zero length field.
+    /// Checks that the log can end at the current offset, where the length field is 0. `remaining` is the number of
+    /// bytes from there to the end of the file.
     fn end_of_records(&mut self, remaining: u64) -> Result<()> {
         if !self.is_last() {
             return Err(self.corrupt("the end of a segment that was cut", "a zero length field"));
@@ -206,7 +212,8 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Checks that the type of a record is valid at its position in the segment, and decodes its content.
+    /// Checks that the type of a record is valid at its position in the segment, and decodes its content. Returns
+    /// `None` for a CRC record. `self.records` already includes this record, so it is 1 for the first one.
     fn decode_record(&mut self, header: &Header, data: Bytes) -> Result<Option<Record>> {
         let found = || format!("{:?} record", header.kind);
         match (self.records, header.kind) {
@@ -282,6 +289,7 @@ enum FrameCheck {
 }
 
 /// Checks the bytes of a frame after its length field. `bytes` is shorter than the frame if the file ends early.
+/// `offset` is the position of the length field in the file.
 fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u32>) -> FrameCheck {
     let wrong = |expected: &str, found: &str| FrameCheck::Corrupt {
         expected: expected.to_owned(),
@@ -309,9 +317,9 @@ fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u
             return wrong(&format!("crc {crc:08x}"), &format!("crc {:08x}", header.crc));
         }
     };
-    // The bytes before the first sector of zeros were written. If no record of this length can
-    // start with them, they are corrupt, and not the result of a crash. So a complete frame without
-    // such a sector is always corrupt here.
+    // The header is invalid, or the frame is incomplete. A crash can leave sectors of zeros or a short file, but the
+    // bytes before the first sector of zeros were written. If no record of this length can start with those bytes, the
+    // cause is corruption and not a crash. A complete frame without a sector of zeros is therefore always corrupt here.
     let written = &bytes[..empty_sector.unwrap_or(bytes.len())];
     match record::read_header(written, size.record) {
         Err(HeaderError::Bad(what)) => wrong("a record", what),
@@ -319,8 +327,8 @@ fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u
     }
 }
 
-/// Returns the position of the first sector of zeros in a frame. The frame's parts of its first and last sector count
-/// as sectors (etcd `decoder.go: isTornEntry`).
+/// Returns the position in `bytes` of the first sector of zeros. `bytes` is a frame without its length field. If it
+/// covers only a part of its first or last disk sector, that part counts as a sector (etcd `decoder.go: isTornEntry`).
 fn zero_sector(bytes: &[u8], frame_offset: u64) -> Option<usize> {
     let within = (frame_offset + LENGTH_BYTES as u64) % SECTOR_BYTES as u64;
     let first = SECTOR_BYTES - usize::try_from(within).expect("less than a sector");
@@ -347,7 +355,8 @@ struct ReadBuffer {
 }
 
 limits::limit! {
-    /// Bytes that a reader of the log requests at once. With fewer, small records need a system call each.
+    /// Bytes that a scan reads from a segment at once, unless a record is larger or the file ends earlier. A lower
+    /// value would need more system calls.
     pub(crate) const LOG_READ_BYTES: u64 = 256 << 10, least 1;
 }
 

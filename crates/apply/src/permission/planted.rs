@@ -1,5 +1,6 @@
-//! Planted bugs in permission checks. Only unit tests find them, because the simulator's clients have no users. Except
-//! in these tests, `is` always returns false.
+//! Planted bugs: deliberate mistakes in permission checks. A test enables one at a time, to show that the tests would
+//! notice the missing check. Only unit tests find these bugs, because the simulator's clients have no users. The macro
+//! generates `is(bug)`, which always returns false outside of this crate's unit tests.
 
 failpoint::planted_bugs! {
     cfg(test),
@@ -14,7 +15,7 @@ failpoint::planted_bugs! {
         DeleteUnchecked,
         /// A deletion returns the previous values without read permission.
         DeletePreviousUnchecked,
-        /// A range in the log needs no read permission.
+        /// A range request that is a log entry of its own needs no read permission.
         RangeUnchecked,
         /// A range in a transaction needs no read permission.
         RangeInTxnUnchecked,

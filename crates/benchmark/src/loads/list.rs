@@ -1,8 +1,8 @@
 //! `list`: lists all keys with a prefix repeatedly.
 //!
-//! The first response must have the expected number of keys. If it is large, all other responses must have the same
-//! length except for their headers, which costs less CPU time than parsing them. Otherwise, the field `count` of each
-//! response is checked.
+//! The first response must have the expected number of keys. If that response is large, later responses are only
+//! checked for having about the same length, which costs less CPU time than parsing them. Otherwise, the field `count`
+//! of each response is checked.
 
 use crate::args::{Consistency, List, Put};
 use crate::bench::Bench;
@@ -28,6 +28,7 @@ pub(crate) fn run(mut bench: Bench, flags: &List) -> Result<()> {
         ..prefix_range(&flags.prefix)
     };
     let request = range.encode_to_vec();
+    // One request on connection 0, before the measurement starts.
     let first = bench.pool.call(0, Method::Range, &request)?;
     // The number of keys in the response, and the number of keys with the prefix.
     let (kvs, count) = (scan::all_bytes(&first, KVS).count() as u64, scan::number(&first, COUNT));
@@ -90,18 +91,21 @@ fn fill(bench: &mut Bench, flags: &List) -> Result<()> {
 /// The number of clients that put the keys.
 const FILLERS: usize = 16;
 
-/// The length above which responses are only counted, and not kept.
+/// The length of the first response above which the content of later responses is discarded, and only their length is
+/// checked.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// The number of bytes by which the headers of two responses can differ, because the member id, the revision and the
-/// term are varints. A key takes at least 11 bytes in a response.
+/// The tolerated difference between the lengths of two responses. Their headers can differ in length, because the
+/// member id, the revision and the term are varints. A missing key is still noticed: it takes at least 11 bytes.
 const HEADER_DIFFERENCE_BYTES: u64 = 5;
 
-/// A field number of RangeResponse.
+/// The protobuf field number of `RangeResponse::count`.
 const COUNT: u64 = 4;
 
+/// The load that repeats one encoded range request.
 struct Lists {
     request: Vec<u8>,
+    /// The expected number of keys with the prefix.
     keys: u64,
     /// The length of the first response.
     bytes: u64,
@@ -156,6 +160,7 @@ mod tests {
 
     #[test]
     fn large_lists_can_come_from_members_with_ids_of_different_lengths() {
+        // As varints, the member id `1 << 62` takes 9 bytes, and `1 << 63` takes 10.
         let bytes = response_bytes(1 << 62, 3);
         let mut lists = Lists { request: Vec::new(), keys: 3, bytes, is_large: true };
 

@@ -1,4 +1,4 @@
-//! The methods that loads call.
+//! The gRPC methods that the benchmark's workloads call.
 
 /// A method of the client API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

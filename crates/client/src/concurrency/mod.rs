@@ -4,6 +4,7 @@
 //! # async fn run(client: quorate_client::Client) -> Result<(), quorate_client::concurrency::Error> {
 //! use quorate_client::concurrency::Session;
 //!
+//! // The session's lease has a time to live of 10 seconds.
 //! let session = Session::new(&client, 10).await?;
 //! let lock = session.lock("printer").await?;
 //! println!("this process holds the lock, which has the revision {}", lock.revision());
@@ -61,16 +62,16 @@ pub enum Error {
     /// The election has no leader.
     #[error("election: no leader")]
     NoLeader,
-    /// Another candidate is the leader by now.
+    /// The candidate's key was deleted, so the candidate is not the leader.
     #[error("election: not leader")]
     NotLeader,
     /// The lease expired or was revoked during the wait.
     #[error("mutex: session is expired")]
     SessionExpired,
-    /// The watch of an earlier key in the queue ended.
+    /// The watch that waits for the deletion of an earlier key in the queue ended without that deletion.
     #[error("lost watcher waiting for delete")]
     LostWatch,
-    /// The caller stopped waiting. Its key was deleted.
+    /// The caller canceled the wait, or its deadline passed. The caller's key is then removed from the queue.
     #[error("{}", match .0 {
         CancelReason::Canceled => "context canceled",
         CancelReason::DeadlineExceeded => "context deadline exceeded",

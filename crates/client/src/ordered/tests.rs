@@ -1,16 +1,18 @@
-//! Tests with members that lag behind.
+//! Tests of `Ordered` with a fake server that responds with old revisions, as a member that lags would.
 
 use super::*;
 use crate::testing::connect;
 use crate::{Compare, EtcdError, Put, Txn};
 use fake_server::{FakeServer, Outcome};
 
+/// A member executes a transaction without the leader if all its operations are serializable reads, or if it has none.
 #[test]
 fn transactions_that_a_member_executes_alone_become_linearizable() {
     let read = || Get::new("a").serializable();
     let both = Txn::new().then(read()).or_else(read()).into_request();
     let expected = Txn::new().then(Get::new("a")).or_else(Get::new("a")).into_request();
     assert_eq!(linearizable(&both), Some(expected));
+    // A transaction with only conditions gets a linearizable read of the compared key in both branches.
     let condition = || Compare::version("a").equal(0);
     let expected = Txn::new().when(condition()).then(Get::new("a")).or_else(Get::new("a"));
     let conditions = Txn::new().when(condition()).into_request();
@@ -20,7 +22,7 @@ fn transactions_that_a_member_executes_alone_become_linearizable() {
     }
 }
 
-/// Makes a member respond to the next requests with an old revision.
+/// Makes the server reply with the old `revision` to the next `responses` range requests, and to as many transactions.
 fn lag(server: &FakeServer, revision: i64, responses: usize) {
     let header = Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() });
     for _ in 0..responses {
@@ -34,6 +36,7 @@ fn lag(server: &FakeServer, revision: i64, responses: usize) {
 #[tokio::test]
 async fn only_repeated_old_responses_make_a_read_linearizable() {
     let _limit = STALE_READS_MAX.set(2);
+    // `expected` contains the flag `serializable` of each request that the client sends for one read.
     for (old_responses, expected) in
         [(0, &[true][..]), (1, &[true, true]), (2, &[true, true, false])]
     {
@@ -41,8 +44,9 @@ async fn only_repeated_old_responses_make_a_read_linearizable() {
         let store = Ordered::new(connect(&server));
         let revision = server.put("a", "1");
         store.get("a").await.expect("the server responds");
+        // The flags of all expected range requests. The read above was linearizable.
         let mut all = vec![false];
-        // Nothing changes between these reads.
+        // The revision stays the same in all three rounds. A response with the highest known revision is not old.
         for _ in 0..3 {
             lag(&server, revision - 1, old_responses);
             let found = store.get("a").serializable().await.expect("the server responds");
@@ -56,8 +60,9 @@ async fn only_repeated_old_responses_make_a_read_linearizable() {
         let reads: Vec<bool> = reads.iter().map(|read| read.serializable).collect();
         assert_eq!(reads, all);
         let txns = server.requests::<pb::TxnRequest>("Txn");
-        let alone = txns.iter().filter(|txn| txn.success.is_empty()).count();
-        assert_eq!((txns.len(), alone), (3 * expected.len(), 3 * (old_responses + 1).min(2)));
+        // A member executes the attempts without the added read locally. There are at most 2 of them per round.
+        let local = txns.iter().filter(|txn| txn.success.is_empty()).count();
+        assert_eq!((txns.len(), local), (3 * expected.len(), 3 * (old_responses + 1).min(2)));
     }
 }
 
@@ -88,7 +93,7 @@ async fn an_error_ends_a_repeated_read() {
     assert_eq!(watcher.next().await.expect("the watch continues").events.len(), 1);
 }
 
-/// The kinds of requests whose responses determine the oldest permitted data.
+/// The kinds of requests whose response sets the lowest revision that a later read may return.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Put,

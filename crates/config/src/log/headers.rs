@@ -1,13 +1,13 @@
 //! Logs the header fields of all requests, for debugging.
 //!
-//! Compat: as with etcd, `GODEBUG=http2debug=2` enables this, and the lines have Go's format: plain text on stderr that
-//! ends with the field.
+//! Compat: as in etcd, `GODEBUG=http2debug=2` enables these log lines. They have Go's format, not that of the other log
+//! lines: each is plain text on stderr, and ends with one header field.
 
 use super::output::Sink;
 use chrono::Local;
 use std::ffi::OsStr;
 
-/// Returns true if the environment variable enables the lines.
+/// Returns true if `GODEBUG` enables the logging of header fields.
 pub(super) fn is_enabled() -> bool {
     std::env::var_os("GODEBUG").is_some_and(|value| has_http2debug(&value))
 }

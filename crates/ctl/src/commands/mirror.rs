@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::time::{Instant, interval_at};
 
 limits::limit! {
-    /// Keys that `make-mirror` reads with one request. More would need more memory at once, and fewer more round trips.
+    /// Keys that `make-mirror` reads with one request. A higher limit needs more memory, a lower one more round trips.
     const COPY_PAGE_KEYS: i64 = 1000, least 1;
 }
 
-/// The time between two reports of progress.
+/// The interval at which the number of copied changes is printed, after the initial copy is complete.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The destination, and the names of the keys there.
+/// The writer to the destination cluster.
 struct Mirror {
     to: Client,
     /// The prefix of the copied keys at the source.
@@ -58,7 +58,8 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         ops_max: usize::try_from(call.number("max-txn-ops")).unwrap_or_default().max(1),
         changes: 0,
     };
-    // Compat: revision 1 is like no revision. All present keys are copied first.
+    // Compat: as in etcdctl, `--rev=1` is treated like no `--rev`: all present keys are copied first. With a higher
+    // revision, only the changes from that revision on are copied.
     let first = match call.number("rev") {
         revision @ 2.. => revision,
         _ => mirror.copy(&from).await? + 1,
@@ -75,10 +76,12 @@ impl Mirror {
 
     /// Copies all keys at the present revision, and returns this revision.
     async fn copy(&mut self, from: &Client) -> Result<i64, Exit> {
+        // 0 reads the latest revision. All later pages are read at the revision of the first one.
         let mut revision = 0;
         let mut next = self.prefix.clone();
         let end = Get::new(&self.prefix[..]).prefix().into_request().range_end;
         loop {
+            // The server rejects an empty key. `\0` is the first possible key.
             let key = if next.is_empty() { vec![0] } else { next };
             let page = from
                 .get(key)
@@ -99,6 +102,7 @@ impl Mirror {
             }
             self.copy_batch(&mut batch).await?;
             match page.kvs.last() {
+                // Appending `\0` gives the smallest key after the last one.
                 Some(last) if page.more => next = [&last.key[..], &[0]].concat(),
                 _ => return Ok(revision),
             }
@@ -111,13 +115,14 @@ impl Mirror {
         Ok(result?)
     }
 
-    /// Copies changes, with one transaction for each revision, or several if it has more than `ops_max` changes.
+    /// Copies all changes from the revision `first` on, until an error occurs. Each revision becomes one transaction,
+    /// or several if the revision has more than `ops_max` changes.
     async fn follow(&mut self, call: &mut Call, from: &Client, first: i64) -> Result<(), Exit> {
         let mut watcher = from.watch(&self.prefix[..]).prefix().revision(first).await?;
         let mut report = interval_at(Instant::now() + REPORT_INTERVAL, REPORT_INTERVAL);
         loop {
-            let happened = tokio::select! {
-                happened = watcher.next() => happened?,
+            let response = tokio::select! {
+                response = watcher.next() => response?,
                 _ = report.tick() => {
                     call.io.print(format!("{}\n", self.changes))?;
                     continue;
@@ -125,7 +130,7 @@ impl Mirror {
             };
             let mut success: Vec<RequestOp> = Vec::new();
             let mut revision = 0;
-            for event in &happened.events {
+            for event in &response.events {
                 let kv = event.kv.clone().unwrap_or_default();
                 if kv.mod_revision != revision || success.len() == self.ops_max {
                     self.send(std::mem::take(&mut success)).await?;

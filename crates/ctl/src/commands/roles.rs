@@ -39,7 +39,8 @@ pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     call.show(&RoleList(roles))
 }
 
-/// Returns the key and the range end of a permission.
+/// Returns the key and the range end of a permission. `words` contains the key, and optionally the range end. An empty
+/// range end in the result means a single key.
 fn range(call: &Call, words: &[Word]) -> Result<(Word, Word), Exit> {
     let (prefix, from_key) = (call.switch("prefix"), call.switch("from-key"));
     if prefix && from_key && (words.len() == 1 || words[0].is_empty()) {
@@ -47,7 +48,8 @@ fn range(call: &Call, words: &[Word]) -> Result<(Word, Word), Exit> {
     }
     let key = words[0].clone();
     if key.is_empty() {
-        // Compat: with an empty key, the argument for the range end is ignored.
+        // Compat: as in etcdctl, an empty key becomes `\0`, the first possible key, and the argument for the range end
+        // is ignored.
         let end = if prefix || from_key { NO_END.to_vec() } else { Vec::new() };
         return Ok((b"\0".to_vec(), end));
     }
@@ -80,9 +82,11 @@ pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     call.show(&Confirmation { text: format!("Role {role} updated"), response, header })
 }
 
+/// The error message for a wrong number of arguments to `role grant-permission`.
 pub(super) const GRANT: &str =
     "role grant command requires role name, permission type, and key [endkey] as its argument";
 
+/// The error message for a wrong number of arguments to `role revoke-permission`.
 pub(super) const REVOKE: &str =
     "role revoke-permission command requires role name and key [endkey] as its argument";
 
@@ -121,6 +125,7 @@ mod tests {
     fn permissions_are_granted_and_revoked_for_the_same_range() {
         let test_server = TestServer::start();
         let server = &test_server.server;
+        // The arguments, the key and range end in the requests, and the range as `revoke-permission` prints it.
         for (keys, key, end, range) in [
             (&["a"][..], "a", "", "key a"),
             (&["a", "c"], "a", "c", "range [a, c)"),
@@ -169,8 +174,9 @@ mod tests {
             (&["a", "b", "--prefix"], "unexpected endkey argument with --prefix flag"),
             (&["a", "b", "--from-key"], "unexpected endkey argument with --from-key flag"),
         ] {
-            let ended = test_server.run(&[&["role", "revoke-permission", "r"], keys].concat(), "");
-            assert_eq!((ended.code, ended.errors), (128, format!("Error: {error}\n")));
+            let result = test_server.run(&[&["role", "revoke-permission", "r"], keys].concat(), "");
+            // 128 is the exit code for invalid arguments.
+            assert_eq!((result.code, result.errors), (128, format!("Error: {error}\n")));
         }
     }
 }

@@ -50,7 +50,8 @@ fn prompt(call: &mut Call, text: &str) -> Result<(), Exit> {
     if call.switch("interactive") { call.io.print(format!("{text}\n")) } else { Ok(()) }
 }
 
-/// Adds the probable cause of the error, if `line` was copied from a web page.
+/// Adds a probable cause to an error that has none, if `line` contains a typographic character such as a curved quote.
+/// Such characters often come from text that was copied from a web page.
 fn with_cause(exit: Exit, line: &[u8]) -> Exit {
     Exit { cause: exit.cause.or_else(|| replaced_character(line)), ..exit }
 }
@@ -59,11 +60,12 @@ fn with_cause(exit: Exit, line: &[u8]) -> Exit {
 const FAILURE_REQUESTS: &str = "failure requests";
 
 limits::limit! {
-    /// Time that `txn` waits for more input after the last list. It delays programs that keep the pipe open.
+    /// Time that `txn` waits for unexpected input after the last list (see `surplus_line`). If the writer keeps the
+    /// pipe open, each transaction is delayed by this time.
     const SURPLUS_INPUT_WAIT: Duration = Duration::from_millis(50), least Duration::from_millis(50);
 }
 
-/// Returns the next line of a list, or `None` at its end.
+/// Returns the next line of a list, or `None` at the end of the list. `list` is the name of the list in error messages.
 fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
     match call.io.read_line() {
         Some(line) => Ok(Some(line.trim_ascii().to_vec()).filter(|line| !line.is_empty())),
@@ -74,7 +76,7 @@ fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
 }
 
 /// Returns the first non-empty line after the last list, if there is one. Such a line means that a surplus empty line
-/// has ended a list too early. Requests for success, for example, would then run as requests for failure.
+/// has result a list too early. Requests for success, for example, would then run as requests for failure.
 async fn surplus_line(call: &mut Call) -> Option<String> {
     // On a terminal, the next line is the next command for the shell.
     if std::io::stdin().is_terminal() {
@@ -145,8 +147,8 @@ fn parse_condition(text: &[u8]) -> ParsedCondition {
     parsed
 }
 
-/// Returns true if the text after a condition is only a comment or a separator. Other text is an error; etcdctl ignores
-/// it, even if it is another condition.
+/// Returns true if the text after a condition is empty, a comment or a separator. The caller rejects any other text.
+/// This differs from etcdctl, which ignores all such text, even a second condition.
 fn is_ignored_suffix(remaining: &[u8]) -> bool {
     remaining.starts_with(b"#")
         || remaining.starts_with(b"//")
@@ -230,7 +232,8 @@ mod tests {
         drop(writer);
     }
 
-    /// The program that writes the transaction may have failed.
+    /// Input that ends early must be rejected with exit code 3 (invalid input), because the program that writes the
+    /// transaction may have failed halfway.
     #[test]
     fn an_incomplete_transaction_is_not_executed() {
         let test_server = TestServer::start();
@@ -240,9 +243,9 @@ mod tests {
             ("\n", "success requests"),
             ("\nput a 1\n", "success requests"),
         ] {
-            let ended = test_server.run(&["txn"], input);
+            let result = test_server.run(&["txn"], input);
             let error = format!("Error: EOF: an empty line must end the {list}\n");
-            assert_eq!((ended.code, ended.errors), (3, error), "{input:?}");
+            assert_eq!((result.code, result.errors), (3, error), "{input:?}");
         }
         assert_eq!(test_server.server.requests::<TxnRequest>("Txn"), []);
     }
@@ -256,9 +259,9 @@ mod tests {
         let _limit = SURPLUS_INPUT_WAIT.set(millis(60_000));
         let test_server = TestServer::start();
         for empty_lines in 3..6 {
-            let ended = test_server.run(&["txn"], &("\n".repeat(empty_lines) + "put a 1\n"));
+            let result = test_server.run(&["txn"], &("\n".repeat(empty_lines) + "put a 1\n"));
             let error = "Error: the input continues after the failure requests: \"put a 1\". ";
-            assert!(ended.code == 3 && ended.errors.starts_with(error), "{ended:?}");
+            assert!(result.code == 3 && result.errors.starts_with(error), "{result:?}");
         }
         assert_eq!(test_server.server.requests::<TxnRequest>("Txn"), []);
     }
@@ -272,8 +275,8 @@ mod tests {
             ("\ngte a\n", "invalid txn request: gte a"),
             ("\n\ngte a\n", "invalid txn request: gte a"),
         ] {
-            let ended = test_server.run(&["txn"], input);
-            assert_eq!((ended.code, ended.errors), (3, format!("Error: {error}\n")), "{input:?}");
+            let result = test_server.run(&["txn"], input);
+            assert_eq!((result.code, result.errors), (3, format!("Error: {error}\n")), "{input:?}");
         }
         assert_eq!(test_server.server.requests::<TxnRequest>("Txn"), []);
     }
@@ -281,10 +284,13 @@ mod tests {
     #[test]
     fn curved_quotes_are_reported_with_their_line() {
         let test_server = TestServer::start();
-        let ended = test_server.run(&["txn"], "\nput \u{201c}a\u{201d} 1\n\n\n");
-        assert_eq!((ended.code, &*ended.output), (0, "SUCCESS\n\nOK\n"));
-        assert!(ended.errors.starts_with("Note: argument 1 contains a curved quote"), "{ended:?}");
-        assert!(ended.errors.ends_with(": put \u{201c}a\u{201d} 1\n"), "{ended:?}");
+        let result = test_server.run(&["txn"], "\nput \u{201c}a\u{201d} 1\n\n\n");
+        assert_eq!((result.code, &*result.output), (0, "SUCCESS\n\nOK\n"));
+        assert!(
+            result.errors.starts_with("Note: argument 1 contains a curved quote"),
+            "{result:?}"
+        );
+        assert!(result.errors.ends_with(": put \u{201c}a\u{201d} 1\n"), "{result:?}");
     }
 
     #[test]
@@ -308,7 +314,8 @@ mod tests {
         call.io.input = Box::new(BufReader::new(reader));
         let mut waiting = pin!(surplus_line(&mut call));
         let mut has_ended = Vec::new();
-        // While another thread reads the input, the test clock advances only here.
+        // tokio does not advance its paused clock automatically while a blocking task reads the input. So the wait must
+        // end exactly at the last step, after 70 ms in total.
         for pause in [0, 69, 1] {
             advance(millis(pause)).await;
             has_ended.push(

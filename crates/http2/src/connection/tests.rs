@@ -1,5 +1,8 @@
 //! Compares a connection with a model of its client in random scenarios. Bodies must arrive
-//! complete and in order, however the input is split, and no window may be exceeded.
+//! complete and in order, however the input is split, and no flow-control window may be exceeded.
+//!
+//! The header blocks are HPACK literals: `\x83\x86\x84` is a POST of `/` over http, `\x88` is the status 200, and
+//! `\x00\x01a\x01b` is the field `a: b`.
 
 mod limits;
 mod responses;
@@ -22,7 +25,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The bytes of a stream that were sent.
+/// Counts the bytes that the server has sent on a stream.
 #[derive(Debug, Default)]
 struct SentBytes(usize);
 
@@ -34,7 +37,8 @@ impl StreamData for SentBytes {
     }
 }
 
-/// A message in parts of `part` bytes, which can fail after some parts.
+/// A response message that is produced in parts of `part` bytes. With `fails_after`, an error follows after that number
+/// of parts, unless the message is already complete.
 #[derive(Debug)]
 struct SplitMessage {
     remaining: Bytes,
@@ -53,7 +57,9 @@ impl Parts for SplitMessage {
     }
 }
 
-/// A step of a scenario.
+/// A step of a scenario. `Respond`, `Parts` and `Finish` are actions of the server, and the steps before them are
+/// actions of the client. `index` selects one of the requests that suit the step (see `pick_request`). `len` is in
+/// bytes, and `end` sets `END_STREAM`.
 #[derive(Debug, Clone)]
 enum Step {
     Open {
@@ -62,6 +68,7 @@ enum Step {
     Body {
         index: usize,
         len: usize,
+        /// The bytes of padding. The frame is only padded if this number is a multiple of 3.
         padding: u8,
         end: bool,
     },
@@ -87,7 +94,7 @@ enum Step {
         len: usize,
         more: bool,
     },
-    /// The last message, produced in parts of `part` bytes. It can fail after some of them.
+    /// Sends the last message of a response as a `SplitMessage`.
     Parts {
         index: usize,
         len: usize,
@@ -124,7 +131,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The client's view of a request.
+/// The model of a request: the data that each side has sent and received.
 #[derive(Debug, Default)]
 struct Request {
     /// The part of the body that the client has sent, and whether it is complete.
@@ -133,20 +140,22 @@ struct Request {
     /// The part of the body that the server has received.
     received_body: Vec<u8>,
     body_end_received: bool,
-    /// The part of the response that the server has sent, and whether it is complete.
+    /// The part of the response that the server has passed to the connection, and whether it is complete.
     response: Vec<u8>,
     response_ended: bool,
     /// The part of the response that the client has received.
     received_response: Vec<u8>,
     response_end_received: bool,
+    /// The client or the server has reset the stream.
     cancelled: bool,
-    /// The response was complete before the request.
+    /// The stream was closed before the server had received the end of the request.
     responded_early: bool,
-    /// The production of the response fails.
+    /// The response is a `SplitMessage` that may fail.
     fails: bool,
     /// The send window of the server, as counted by the client. The server may not know of the
     /// latest changes.
     window: i64,
+    /// The server's handle of the stream; `None` until the request's headers have arrived.
     key: Option<Key>,
 }
 
@@ -154,18 +163,21 @@ struct Scenario {
     connection: Connection<SentBytes>,
     /// Bytes from the client that have not arrived yet.
     to_server: Vec<u8>,
+    /// Bytes that have arrived, but that the connection has not processed yet.
     arrived: BytesMut,
     /// All bytes that have arrived.
     input_bytes: Vec<u8>,
     /// Bytes from the server, which can end within a frame.
     from_server: BytesMut,
     requests: BTreeMap<u32, Request>,
+    /// The server's send window for the whole connection, as counted by the client.
     window: i64,
     initial_window: i64,
     next_id: u32,
     next_byte: u8,
 }
 
+/// The initial size in bytes of all flow-control windows in HTTP/2.
 const SMALL_WINDOW: u32 = 65_535;
 
 impl Scenario {
@@ -192,6 +204,7 @@ impl Scenario {
         }
     }
 
+    /// Returns `len` bytes of test data. Consecutive calls return different data, so that a wrong order is noticed.
     fn bytes(&mut self, len: usize) -> Vec<u8> {
         self.next_byte = self.next_byte.wrapping_add(31);
         (0..len).map(|offset| self.next_byte.wrapping_add(offset.to_le_bytes()[0])).collect()
@@ -226,6 +239,7 @@ impl Scenario {
                 let Some(id) = self.pick_request(index, |request| !request.cancelled) else {
                     return;
                 };
+                // 8 is the error code CANCEL.
                 put(&mut self.to_server, frame::RST_STREAM, 0, id, &8_u32.to_be_bytes());
                 self.requests.get_mut(&id).unwrap().cancelled = true;
             }
@@ -279,7 +293,7 @@ impl Scenario {
             payload.extend(std::iter::repeat_n(0, usize::from(padding)));
         }
         put(&mut self.to_server, frame::DATA, flags, id, &payload);
-        // The server can consume only data that has arrived.
+        // Deliver the frame now. Otherwise, several unconsumed frames could add up to more than the window.
         self.arrive(usize::MAX);
     }
 
@@ -293,7 +307,7 @@ impl Scenario {
             request.window += i64::from(size) - self.initial_window;
         }
         self.initial_window = i64::from(size);
-        // A smaller window is valid only after the server has received it.
+        // Deliver the setting now, because the server cannot respect a smaller window before it has received it.
         self.arrive(usize::MAX);
     }
 
@@ -373,6 +387,7 @@ impl Scenario {
         }
         while let Some(head) = FrameHead::read(&self.from_server) {
             let frame_len = frame::FRAME_HEAD_LEN + head.len;
+            // The default maximum frame size of HTTP/2.
             assert!(head.len <= 16_384);
             if self.from_server.len() < frame_len {
                 break;
@@ -392,7 +407,7 @@ impl Scenario {
         }
     }
 
-    /// Produces a part of a message like the driver.
+    /// Produces the next part of a pending `SplitMessage`, as the connection's task does in a real server.
     fn produce_part(&mut self) {
         let Some((key, parts)) = self.connection.next_pending_parts() else { return };
         let mut part = Buffer::default();
@@ -428,8 +443,9 @@ impl Scenario {
             frame::RST_STREAM => {
                 let request = self.requests.get_mut(&head.id).unwrap();
                 let reason = frame::read_u32(payload);
-                // NO_ERROR: the server resets half-closed streams above a limit, which can be low
-                // in this test.
+                // The permitted error codes are 2 (INTERNAL_ERROR) for a response that fails, 5 (STREAM_CLOSED), and
+                // 0 (NO_ERROR) after a complete response. The server sends NO_ERROR if the number of half-closed
+                // streams exceeds a limit, which can be low in this test.
                 let expected =
                     request.fails && reason == 2 || request.response_end_received && reason == 0;
                 assert!(expected || reason == 5, "reset with {reason}");
@@ -475,6 +491,7 @@ impl Scenario {
     }
 }
 
+/// Appends a frame for the stream `id` to `out`. The id 0 means the whole connection.
 fn put(out: &mut Vec<u8>, kind: u8, flags: u8, id: u32, payload: &[u8]) {
     out.extend_from_slice(&FrameHead { len: payload.len(), kind, flags, id }.bytes());
     out.extend_from_slice(payload);

@@ -1,5 +1,5 @@
-//! Responds from other threads while the connection's task runs, in many interleavings (`tests/schedules`). Each message
-//! must reach the client once, and no thread may wait forever.
+//! Tests responders that other threads use while the connection's task runs. The crate `schedules` (`tests/schedules`)
+//! runs the threads in many interleavings. Each message must reach the client once, and no thread may wait forever.
 
 use super::{PauseGuard, Responder};
 use crate::support::{
@@ -15,7 +15,7 @@ use std::task::Poll;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::oneshot;
 
-/// Orders in which the test runs the threads.
+/// The number of thread interleavings that the test tries.
 const ORDERS: u64 = 1000;
 
 /// Responds to each message on a thread of its own.
@@ -45,8 +45,10 @@ impl Handler for ThreadedHandler {
     fn closed(&mut self, _: Self::Call, _: Code) {}
 }
 
-/// Sends the message twice. Waits each time until it is written, if the message is `wait`. Then ends the call, or drops
-/// all responders if the message is `drop`.
+/// Sends `message` back twice, and then ends the call. The text of the message selects the variant:
+/// - `finish`: finishes the call with a status, and waits until the call is closed;
+/// - `wait`: like `finish`, but also waits after each send until the response queue is empty;
+/// - `drop`: drops the last two responders concurrently, without finishing the call.
 fn respond(responder: Responder<Bytes>, pause: PauseGuard<Bytes>, message: &Bytes) {
     for _ in 0..2 {
         responder.send(message.clone());
@@ -97,6 +99,7 @@ async fn call_all(stream: &mut DuplexStream, texts: &[&str]) -> Vec<Vec<u8>> {
     while open > 0 {
         let frame = next_frame(stream, &mut input).await.expect("the calls are open");
         if frame.kind == DATA {
+            // The streams have the ids 1, 3, 5 and so on.
             received[frame.id as usize / 2].extend_from_slice(&frame.payload);
         }
         assert_ne!(frame.kind, RST_STREAM);
@@ -105,7 +108,7 @@ async fn call_all(stream: &mut DuplexStream, texts: &[&str]) -> Vec<Vec<u8>> {
     received
 }
 
-/// Receives the frames of the graceful shutdown, until the server closes the connection.
+/// Acknowledges the PING that the server sends during a graceful shutdown, and reads until the connection is closed.
 async fn acknowledge_shutdown(mut stream: DuplexStream) {
     let mut input = BytesMut::new();
     while let Some(received) = next_frame(&mut stream, &mut input).await {
@@ -119,14 +122,14 @@ async fn acknowledge_shutdown(mut stream: DuplexStream) {
 #[test]
 fn responses_of_other_threads_reach_the_client() {
     schedules::check(ORDERS, || {
-        let (mut near, far) = duplex(1 << 12);
+        let (mut client_end, server_end) = duplex(1 << 12);
         let handler = ThreadedHandler::default();
         let threads = Arc::clone(&handler.threads);
         let (stop, stopped) = oneshot::channel::<()>();
         let server = Builder::new().spawn(move || {
             let stopped = async { _ = stopped.await };
             block_on(serve(
-                far,
+                server_end,
                 Bytes::new(),
                 Arc::new(Options::default()),
                 handler,
@@ -135,12 +138,12 @@ fn responses_of_other_threads_reach_the_client() {
             ))
         });
         let texts = ["wait", "finish", "drop"];
-        let received = block_on(call_all(&mut near, &texts));
+        let received = block_on(call_all(&mut client_end, &texts));
         for (text, received) in texts.iter().zip(received) {
             assert_eq!(received, message(text.as_bytes()).repeat(2), "{text}");
         }
         drop(stop);
-        block_on(acknowledge_shutdown(near));
+        block_on(acknowledge_shutdown(client_end));
         let server = server.expect("a check can start threads").join();
         server.expect("it does not panic").expect("the connection ends gracefully");
         let threads = std::mem::take(&mut *threads.lock().expect("no thread panics with it"));

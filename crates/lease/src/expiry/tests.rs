@@ -1,4 +1,8 @@
-//! Tests of [`Expiry`] at selected times, and a comparison with a simple model.
+//! Tests of [`Expiry`] at selected times, and a comparison with a simple model. `expiry.rs` explains the two kinds of
+//! checkpoints: etcd's checkpoints, and term checkpoints.
+//!
+//! The last argument of `due` and `due_checkpoints` is the maximum number of results; 9 stands for "more than enough".
+//! `checkpoint(id, remaining_ttl, now)` reports an applied checkpoint, and a `remaining_ttl` of 0 removes it.
 
 mod checkpoints;
 mod leaders;
@@ -8,6 +12,7 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
+/// The time that a new leader adds to each lease, because clients could not renew their leases during the election.
 const EXTENSION: Duration = Duration::from_secs(1);
 
 fn s(seconds: u64) -> Duration {
@@ -18,6 +23,8 @@ fn lease(id: i64, ttl: i64) -> Lease {
     Lease { id, ttl, remaining_ttl: 0 }
 }
 
+/// Returns a leader without leases, promoted at time 0. `checkpoints` enables etcd's checkpoints. The leader writes no
+/// term checkpoints, because it knows no term.
 fn leader(checkpoints: bool) -> Expiry {
     let mut expiry = Expiry::new(Options { checkpoints });
     expiry.promote(EXTENSION, s(0));
@@ -31,6 +38,7 @@ fn a_lease_is_due_at_its_deadline_and_again_until_it_is_revoked() {
     assert_eq!(expiry.due(s(10) - Duration::from_nanos(1), 9), []);
     assert_eq!(expiry.next_timer(), Some(s(10)));
     assert_eq!(expiry.due(s(10), 9), [1]);
+    // A lease that is not revoked is returned again after `REVOKE_RETRY`, which is 3 seconds.
     assert_eq!(expiry.due(s(12), 9), []);
     assert_eq!(expiry.due(s(13), 9), [1]);
     expiry.revoke(1);
@@ -87,7 +95,7 @@ fn a_new_leader_uses_checkpoints_and_extends_leases() {
     let mut expiry = Expiry::new(Options::default());
     expiry.load([lease(1, 100)]);
     expiry.checkpoint(1, 40, s(0));
-    // The lease of this checkpoint was revoked.
+    // A checkpoint for an unknown lease, such as a revoked one, is ignored.
     expiry.checkpoint(2, 40, s(0));
     expiry.promote(EXTENSION, s(0));
     assert_eq!(expiry.remaining(1, s(0)), Ok(TimeToLive { granted: 100, remaining: 41 }));
@@ -97,7 +105,7 @@ fn a_new_leader_uses_checkpoints_and_extends_leases() {
 fn a_renewal_first_removes_the_checkpoint() {
     let mut expiry = leader(false);
     expiry.grant(lease(1, 600), s(0));
-    // An earlier leader with the feature gate has written this checkpoint.
+    // This leader writes no checkpoints, but an earlier leader with the feature gate `LeaseCheckpoint` wrote this one.
     expiry.checkpoint(1, 299, s(300));
     assert_eq!(expiry.renew(1, s(301)), Ok(Renewal::RemoveCheckpointFirst));
     expiry.checkpoint(1, 0, s(301));
@@ -135,7 +143,8 @@ fn leader_of(terms: Terms, leases: impl IntoIterator<Item = Lease>) -> Expiry {
     expiry
 }
 
-/// Returns the time that a leader gives a lease of 10 seconds with the term checkpoint `remaining_ttl`.
+/// Returns the time, without `EXTENSION`, that a new leader gives a lease with a TTL of 10 seconds and the encoded term
+/// checkpoint `remaining_ttl`.
 fn left_after(remaining_ttl: i64, terms: Terms) -> Duration {
     let expiry = leader_of(terms, [Lease { id: 1, ttl: 10, remaining_ttl }]);
     expiry.deadlines()[0].0.unwrap() - EXTENSION
@@ -158,7 +167,8 @@ fn a_term_checkpoint_is_only_valid_for_the_next_leader() {
     assert_eq!(expiry.due_checkpoints(s(9), 9), [], "the checkpoint is in flight");
     let remaining_ttl = checkpoints[0].1;
     assert_eq!(left_after(remaining_ttl, Terms { current: 6, previous: 5 }), ms(8500));
-    // Another leader may have renewed the lease since. Renewals are not in the log.
+    // The leader of term 7 ignores the checkpoint from term 5. The leader of term 6 may have renewed the lease, and
+    // renewals are not in the log.
     assert_eq!(left_after(remaining_ttl, Terms { current: 7, previous: 6 }), s(10));
 }
 
@@ -185,7 +195,7 @@ fn leases_that_are_renewed_in_time_have_no_term_checkpoint() {
             assert_eq!(expiry.renew(1, s(second)), Ok(Renewal::Renewed(10)));
         }
     }
-    // The last renewal was at 96 seconds.
+    // The last renewal was at 96 seconds. A checkpoint is due after half of the TTL without a renewal.
     assert_eq!(expiry.due_checkpoints(ms(100_999), 9), []);
     assert_eq!(expiry.due_checkpoints(s(101), 9).len(), 1);
 }
@@ -232,7 +242,7 @@ fn failed_term_checkpoints_are_repeated() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10)]);
     assert_eq!(expiry.due_checkpoints(s(1), 9).len(), 1);
     expiry.checkpoints_failed([1, 2], s(1));
-    // The log may contain an earlier checkpoint.
+    // The proposal has failed, but the log may contain an earlier checkpoint, which a renewal must still remove.
     assert_eq!(expiry.renew(1, s(1)), Ok(Renewal::RemoveCheckpointFirst));
     expiry.checkpoint(1, 0, s(1));
     assert_eq!(expiry.renew(1, s(1)), Ok(Renewal::Renewed(10)));
@@ -244,6 +254,7 @@ fn renewals_ignore_term_checkpoints_of_earlier_leaders() {
     let remaining_ttl = leader_of(terms, [lease(1, 10)]).due_checkpoints(s(4), 9)[0].1;
     let terms = Terms { current: 6, previous: 5 };
     let mut expiry = leader_of(terms, [Lease { id: 1, ttl: 10, remaining_ttl }]);
+    // The 6 seconds in the checkpoint, and `EXTENSION`.
     assert_eq!(expiry.remaining(1, s(0)), Ok(TimeToLive { granted: 10, remaining: 7 }));
     assert_eq!(expiry.renew(1, s(0)), Ok(Renewal::Renewed(10)));
     assert_eq!(expiry.remaining(1, s(0)), Ok(TimeToLive { granted: 10, remaining: 10 }));
@@ -289,7 +300,7 @@ fn timers_of_revoked_leases_are_removed() {
         assert!(expiry.timers.len() < 100, "{}", expiry.timers.len());
         assert!(expiry.checkpoint_timers.len() < 100, "{}", expiry.checkpoint_timers.len());
     }
-    // The timers of the remaining lease are still there.
+    // The clean-ups have kept the timers of lease 0, which was never revoked.
     assert_eq!(expiry.due_checkpoints(s(300), 9), [(0, 3300)]);
     assert_eq!(expiry.due(s(3600), 9), [0]);
 }
@@ -300,11 +311,14 @@ fn renewals_do_not_remove_timers() {
     expiry.load((1..=500).map(|id| lease(id, 10)));
     expiry.promote(EXTENSION, s(0));
     (1..=400).for_each(|id| assert_eq!(expiry.renew(id, s(0)), Ok(Renewal::Renewed(10))));
+    // Each renewal drops the extension, so the deadline becomes earlier and needs a second timer. The 400 outdated
+    // timers remain, because they are too few for a clean-up.
     assert_eq!(expiry.timers.len(), 900);
     assert_eq!(expiry.renew(1, s(0)), Ok(Renewal::Renewed(10)));
     assert_eq!(expiry.timers.len(), 900, "its timer is right already");
 }
 
+/// A pass is one call of `due`. It stops early, so that it does not block grants and renewals for long.
 #[test]
 fn a_pass_stops_after_a_batch_of_renewed_leases() {
     let _limit = RENEWED_BATCH.set(2);
@@ -315,7 +329,8 @@ fn a_pass_stops_after_a_batch_of_renewed_leases() {
     for id in 1..=4 {
         expiry.renew(id, s(5)).expect("it has not expired");
     }
-    // The timers of leases 1 and 2, then of 3 and 4, then of 5, which has expired.
+    // The first call handles the timers of leases 1 and 2, the second those of 3 and 4. Only the third call reaches
+    // lease 5, which has expired.
     assert_eq!(expiry.due(s(10), 9), []);
     assert_eq!(expiry.next_timer(), Some(s(10)));
     assert_eq!(expiry.timers.iter().filter(|Reverse((at, _))| *at > s(10)).count(), 2);
@@ -356,8 +371,8 @@ fn a_later_deadline_is_moved_by_less_when_deadlines_are_spread() {
     expiry.promote(EXTENSION, s(0));
     let mut deadlines = expiry.deadlines();
     deadlines.sort_unstable();
-    // Lease 3 would expire one second after the first one, so it needs a delay of two seconds and
-    // not of three.
+    // Without spreading, the deadlines would be 11, 11 and 12 seconds. The third lease is moved to 3 seconds after the
+    // first. It already expires one second after the first, so its delay is only 2 seconds.
     assert_eq!(deadlines, [(Some(s(11)), 1), (Some(s(13)), 2), (Some(s(14)), 3)]);
 }
 
@@ -386,7 +401,7 @@ fn a_number_of_outdated_timers_is_kept() {
     let _limit = OUTDATED_TIMERS_MAX.set(3);
     let mut expiry = leader(false);
     expiry.grant(lease(1, 10), s(0));
-    // Twice the one lease and 3 are kept.
+    // The heap may have two timers per lease plus `OUTDATED_TIMERS_MAX`: 2 * 1 + 3. A sixth timer causes a clean-up.
     for id in 2..=5 {
         expiry.grant(lease(id, 10), s(0));
         expiry.revoke(id);
@@ -418,14 +433,18 @@ fn times_of_retries_and_checkpoints_are_exact() {
     assert_eq!(idle.next_checkpoint(), Some(ms(9)));
 }
 
+/// A step of the comparison with the model.
 #[derive(Clone, Debug)]
 enum Op {
+    /// The id, and the TTL in seconds.
     Grant(i64, i64),
     Revoke(i64),
     Renew(i64),
     Promote,
     Demote,
+    /// Collects up to this number of due leases.
     Pass(usize),
+    /// Advances the time by this number of milliseconds.
     Wait(u64),
 }
 
@@ -456,7 +475,7 @@ proptest! {
         let mut expiry = leader(false);
         let mut primary = true;
         let mut now = s(0);
-        // Time to live, deadline, and the earliest time at which the lease can be returned.
+        // For each lease id: the time to live, the deadline, and the earliest time at which `due` can return the lease.
         let mut model: BTreeMap<i64, (i64, Duration, Duration)> = BTreeMap::new();
         for op in ops {
             match op {
@@ -475,9 +494,9 @@ proptest! {
                         _ if !primary => Err(ExpiryError::NotPrimary),
                         None => Err(ExpiryError::NotFound),
                         Some((_, deadline, _)) if *deadline <= now => Err(ExpiryError::Expired),
-                        Some((ttl, deadline, offer)) => {
+                        Some((ttl, deadline, due_at)) => {
                             *deadline = now + s(ttl.unsigned_abs());
-                            *offer = *deadline;
+                            *due_at = *deadline;
                             Ok(Renewal::Renewed(*ttl))
                         }
                     };
@@ -486,9 +505,9 @@ proptest! {
                 Op::Promote => {
                     primary = true;
                     expiry.promote(EXTENSION, now);
-                    for (ttl, deadline, offer) in model.values_mut() {
+                    for (ttl, deadline, due_at) in model.values_mut() {
                         *deadline = now + EXTENSION + s(ttl.unsigned_abs());
-                        *offer = *deadline;
+                        *due_at = *deadline;
                     }
                 }
                 Op::Demote => {
@@ -501,12 +520,12 @@ proptest! {
                     while due.len() < max && expiry.next_expiry().is_some_and(|next| next <= now) {
                         due.extend(expiry.due(now, max - due.len()));
                     }
-                    let waiting = model.values().filter(|(.., offer)| *offer <= now).count();
+                    let waiting = model.values().filter(|(.., due_at)| *due_at <= now).count();
                     prop_assert_eq!(due.len(), if primary { waiting.min(max) } else { 0 });
                     for id in due {
-                        let (_, deadline, offer) = model.get_mut(&id).expect("a known lease");
-                        prop_assert!(*deadline <= now && *offer <= now);
-                        *offer = now + REVOKE_RETRY.get();
+                        let (_, deadline, due_at) = model.get_mut(&id).expect("a known lease");
+                        prop_assert!(*deadline <= now && *due_at <= now);
+                        *due_at = now + REVOKE_RETRY.get();
                     }
                 }
                 Op::Wait(millis) => now += Duration::from_millis(millis),

@@ -1,10 +1,11 @@
 //! The changes that restore a range of keys as they were at a revision.
 //!
 //! Invariants:
-//! - The changes are computed from a single state. Other clients can change keys while the caller writes. So each change
-//!   contains the present revision of its key, which the caller must compare.
-//! - The old values stay readable until the [`Restoration`] is dropped, even if a compaction removes them. Otherwise, it
-//!   could end in the middle, and the rest of the old state would be lost.
+//! - The changes are computed from a single [`View`]; "present" and "now" refer to that view. Other clients can change
+//!   keys while the caller writes the changes. So each change contains the present revision of its key, and the caller
+//!   must write the change only if the key still has this revision.
+//! - The old values stay readable until the [`Restoration`] is dropped, even if a compaction removes them. Otherwise, a
+//!   compaction could stop a restoration halfway, and the rest of the old state would be lost.
 
 use crate::index::{Item, KeyRange};
 use crate::read::Read as _;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// Bytes of a change in a transaction, in addition to its record and the key in its comparison.
+/// Estimated overhead in bytes of one change in the caller's transaction, beyond the record and the compared key.
 const CHANGE_BYTES: u64 = 64;
 
 /// The changes of a range of keys, which are read in parts.
@@ -44,11 +45,12 @@ pub struct RestoredKey {
     pub record: Option<Bytes>,
 }
 
-/// A key that differs, before its records are read.
+/// A key that has changed since the revision to restore, as the index describes it. Its values are not compared yet.
 struct Difference {
     key: Bytes,
+    /// The index item of the key's last put, or `None` if the key does not exist now.
     present: Option<Item>,
-    /// Index of the old record in [`Restoration::old_records`].
+    /// Index of the old record in [`Restoration::old_records`], or `None` if the key did not exist at the revision.
     old_record: Option<usize>,
 }
 
@@ -96,8 +98,8 @@ impl View {
         changed
     }
 
-    /// Passes the keys that have changed after `revision`, and exist now or existed then, to `take`: the key, its item at
-    /// the revision, and its present item.
+    /// Calls `take` for each key that has changed after `revision`, and exists now or existed then. The arguments are
+    /// the key, its index item at `revision`, and its present index item. An item is `None` if the key is absent.
     fn visit_changed(
         &self,
         range: KeyRange<'_>,
@@ -116,8 +118,8 @@ impl View {
 }
 
 impl Restoration {
-    /// Returns the old leases of all keys that do not exist now. The changes attach these keys to their leases again. Call
-    /// this before the first part.
+    /// Returns the leases that the keys which were deleted since the revision had at that revision. The changes attach
+    /// these keys to their leases again. Must be called before the first call of [`Restoration::next_part`].
     ///
     /// # Errors
     /// Errors of the store.
@@ -138,6 +140,7 @@ impl Restoration {
                 leases.extend(KeyValue::parse(record).map(|record| record.lease));
             })?;
         }
+        // 0 means that a key had no lease.
         leases.remove(&0);
         Ok(leases)
     }
@@ -145,8 +148,8 @@ impl Restoration {
     /// Returns the next changes, or `None` after the last ones. A part has at most `keys_max` keys. It can be empty,
     /// because keys whose value is the same as at the revision are omitted.
     ///
-    /// A transaction with the changes, and a comparison for each key, has at most `bytes_max` bytes, unless it has a
-    /// single key. The same limit applies to the records that are read for the part.
+    /// `bytes_max` limits the size of a transaction with these changes and a comparison for each key. It also limits
+    /// the size of the old and present records that are read for the part. A part with a single key can be larger.
     ///
     /// # Errors
     /// Errors of the store.
@@ -201,8 +204,8 @@ impl Restoration {
     fn has_value_of(&self, present: Location, old: &[u8]) -> Result<bool> {
         let present = match self.view.gather(&[present]) {
             Ok(records) => records,
-            // Another client has changed the key since, and a compaction has removed this record. The comparison of its
-            // revision will fail.
+            // Another client has changed the key after the view was created, and a compaction has removed this record.
+            // Treat the values as different: the caller's comparison of the key's revision will then fail.
             Err(Error::Compacted) => return Ok(false),
             Err(error) => return Err(error),
         };

@@ -1,10 +1,13 @@
-//! The lines of puts, deletions and transactions, for all transports.
+//! Creates the audit log lines of puts, deletions and transactions, for all transports.
 //!
-//! `grpc/write.rs` completes these requests on the thread that applies them. User and keys are read from the entry of the
-//! raft log, so that nothing else is kept until then. For a transaction, the line has the keys that the executed branch
-//! has written, and those that the transaction has read or compared if the rules select them. Otherwise, a client could
-//! hide a read behind a put.
-//! `put.rs` creates the lines of successful puts.
+//! `grpc/write.rs` completes these requests on the thread that applies them. The user and the keys are decoded from the
+//! raft log entry, so no copy of them must be kept while the request waits. `put.rs` creates the lines of successful
+//! puts.
+//!
+//! The line of a transaction lists the keys that the executed branch has written; after an error, the keys that either
+//! branch would have written. It also lists the keys that were read or compared, if the transaction writes nothing, or
+//! if the audit rules (`rules.rs`) select one of these keys. Without the second case, a client could hide a read by
+//! adding a put to the transaction.
 
 use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;
@@ -80,6 +83,7 @@ impl AuditedClient {
         }
         let Entry { header, request } = Entry::decode(entry);
         let response = result.ok();
+        // Also true for a request that has failed, if it would have written a key.
         let mut has_written = !matches!(request, WriteRequest::Txn(_));
         if !has_written {
             request.for_each_key(response, &mut |key| has_written |= key.is_written());
@@ -97,7 +101,8 @@ impl AuditedClient {
         let (is_logged, shows_reads) = if rules.is_empty() {
             (subject.is_logged_by_default(), !has_written)
         } else {
-            // The keys that a change has only read are logged like those of other reads, and not because it was denied.
+            // The rules decide separately about the written keys, and about the keys that were only read. If a
+            // transaction that writes was denied, the denial is no reason to log the keys that it only reads.
             let is_denied = subject.is_denied && !has_written;
             let read = Subject { class: Class::Read, is_denied, ..subject };
             let (mut writes, mut reads) = (rules.decide(&subject), rules.decide(&read));
@@ -128,7 +133,7 @@ impl AuditedClient {
     }
 }
 
-/// The parts of an entry that a line shows.
+/// The parts of a raft log entry that an audit line shows.
 struct Entry {
     header: Option<Header>,
     request: WriteRequest,
@@ -152,7 +157,8 @@ struct EncodedEntry {
     put: Option<Put>,
     #[prost(message, optional, tag = "5")]
     delete_range: Option<DeleteRangeRequest>,
-    /// A transaction. It is decoded separately, because the protobuf library limits the depth of messages.
+    /// An encoded transaction. It is decoded separately, because the protobuf library limits the depth of messages: a
+    /// request of the maximum depth would exceed the limit as a field of the entry.
     #[prost(bytes = "bytes", optional, tag = "6")]
     txn: Option<Bytes>,
 }
@@ -187,8 +193,8 @@ impl Entry {
 }
 
 impl WriteRequest {
-    /// Calls `visit` with each key or range that the request has written or read. Without a response, these are all that
-    /// it could have written or read.
+    /// Calls `visit` with each key or range that the request has written or read. If `response` is `None`, the executed
+    /// branch is unknown, so the keys of both branches of a transaction are visited.
     fn for_each_key(
         &self,
         response: Option<&dyn WriteResponse>,
@@ -211,7 +217,7 @@ fn visit_txn(
     response: Option<&TxnResponse>,
     visit: &mut dyn FnMut(KeyRange<'_>),
 ) {
-    // The result of a comparison reveals the value, so the user also needs the permission to read the key.
+    // A comparison counts as a read, because its result reveals information about the key.
     txn.compare.iter().for_each(|compare| visit(KeyRange::read(&compare.key, &compare.range_end)));
     let Some(response) = response else {
         return txn.success.iter().chain(&txn.failure).for_each(|op| visit_op(op, None, visit));
@@ -290,7 +296,8 @@ mod tests {
         assert_eq!(keys(&entry, Some(&TxnResponse::default())), ["d"]);
     }
 
-    /// Without the response to a deletion, a line has its keys and no number.
+    /// The number of deleted keys comes from the response to the deletion. With a response of another type, the range
+    /// is still visited, but has no number.
     #[test]
     fn the_number_of_deleted_keys_is_in_the_response() {
         fn check(
@@ -305,7 +312,7 @@ mod tests {
         let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
         let deleted = DeleteRangeResponse { deleted: 3, ..DeleteRangeResponse::default() };
         let mut txn = txn(vec![Request::RequestDeleteRange(delete.clone())], vec![]);
-        // The member rejects a transaction with an empty operation.
+        // An empty operation, which a member would reject, adds no key.
         txn.success.push(RequestOp::default());
         let response = Some(Response::ResponseDeleteRange(deleted.clone()));
         let responses = vec![ResponseOp { response }];
@@ -326,6 +333,8 @@ mod tests {
         let range = RangeRequest { key: "b".into(), ..RangeRequest::default() };
         let read = || Request::RequestRange(range.clone());
         let denied = api::Error::PermissionDenied.into();
+        // The first transaction gets no line, because the rule skips the only key that it writes. The line of the
+        // second omits the key that is only read. The third is a denied read, which is logged by default.
         for txn in [
             txn(vec![put("/a/1"), read()], vec![]),
             txn(vec![put("c"), read()], vec![]),
@@ -340,7 +349,8 @@ mod tests {
         assert_eq!(log.lines(), expected);
     }
 
-    /// Otherwise, a client could hide its changes.
+    /// The keys are found even in the most deeply nested transaction that the server can decode. Otherwise, a client
+    /// could hide its changes from the audit log by nesting them.
     #[test]
     fn a_request_of_the_maximum_depth_has_its_keys() {
         let mut nested = txn(vec![put("a")], vec![]);

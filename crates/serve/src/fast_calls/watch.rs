@@ -1,8 +1,8 @@
 //! A watch stream: the connection's task receives the requests ([`Watch`]), and the thread of the
 //! watches (`server::watches`) sends the responses ([`Outbox`]).
 //!
-//! The number of bytes that wait for a client is limited. Above the limit, the client's watchers
-//! read their events from the store later.
+//! The number of bytes that wait for a client is limited. At the limit, the outbox rejects further responses. No event
+//! is lost: the client's watchers fall behind (etcd: "unsynced"), and read their events from the store later.
 
 use super::end_on_event::EndOnEvent;
 use super::request_queue::RequestQueue;
@@ -26,8 +26,8 @@ use std::time::Instant;
 use tokio::task::AbortHandle;
 
 limits::limit! {
-    /// Maximum number of bytes of events that wait for the client of a watch stream. Above this, its watchers read
-    /// their events from the store later.
+    /// Number of queued bytes at which the outbox of a watch stream rejects further responses. The last accepted
+    /// response can exceed this limit.
     const UNREAD_WATCH_BYTES_MAX: usize = 1 << 20, least 1;
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct Watch {
     /// Removes the watchers when the stream is closed.
     _handle: WatchHandle,
     handler: Arc<RequestHandler>,
-    /// The queue of the task for requests. The task is started when a request must wait, to keep
-    /// the order.
+    /// `None` as long as every request could be handled at once. When a request must wait, a task takes it over. All
+    /// later requests then pass through this queue to that task, which keeps them in order.
     queue: Option<RequestQueue<WatchRequest, PauseGuard<CallResponse>>>,
     responder: Responder<CallResponse>,
     metrics: Arc<StreamEvents>,
@@ -113,7 +113,7 @@ impl Watch {
         }
     }
 
-    /// Starts a task for this request and all later ones.
+    /// Starts a task that completes `first`, and then handles the requests from the returned queue.
     fn start_task(
         &self,
         first: impl Future<Output = ()> + Send + 'static,
@@ -148,6 +148,7 @@ impl Drop for Watch {
 struct Outbox {
     headers: Headers,
     responder: Responder<CallResponse>,
+    /// The watched ranges whose permissions are checked periodically; `None` unless `recheck_watches` is set.
     ranges: Option<RecheckedRanges>,
     counter: WatchCounter,
     metrics: Arc<StreamEvents>,
@@ -234,7 +235,7 @@ pub(super) mod tests {
     use tokio::sync::oneshot;
     use tokio::time::{sleep, timeout};
 
-    /// A handler that passes the response handle of the first call to the test.
+    /// A handler that passes the `Responder` of the first call to the test.
     struct ResponderCatcher(Option<oneshot::Sender<Responder<CallResponse>>>);
 
     impl http2::Handler for ResponderCatcher {
@@ -254,7 +255,8 @@ pub(super) mod tests {
         fn closed(&mut self, (): (), _: grpc::Code) {}
     }
 
-    /// Starts a call of a client that reads nothing.
+    /// Starts a call whose responses stay queued, because the client's flow-control window is 0. Returns the client's
+    /// end of the connection, and the server's responder.
     pub(in crate::fast_calls) async fn unread_call() -> (DuplexStream, Responder<CallResponse>) {
         let (mut client, far) = duplex(1000);
         let (sender, receiver) = oneshot::channel();
@@ -272,7 +274,8 @@ pub(super) mod tests {
             .await
         });
         let start = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-        // SETTINGS with an initial window of 0 bytes, then the header fields of a call.
+        // SETTINGS with an initial window of 0 bytes. Then HEADERS on stream 1, whose HPACK block is a gRPC call of
+        // `/a/b`.
         let settings = b"\0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0";
         let block = b"\x83\x86\x04\x04/a/b\x0f\x10\x10application/grpc";
         let length = u8::try_from(block.len()).expect("a short block");
@@ -282,7 +285,8 @@ pub(super) mod tests {
         (client, receiver.await.expect("the call arrives"))
     }
 
-    /// Another member may have issued the token a moment ago. The client does not wait for the first response.
+    /// A request waits if its token is unknown, because another member may have issued the token a moment ago. Further
+    /// requests that the client sends during this wait must be queued, and each must get a response.
     #[tokio::test]
     async fn requests_are_kept_while_the_token_is_unknown() {
         let _limit = WAITING_REQUESTS_MAX.set(1);
@@ -290,7 +294,7 @@ pub(super) mod tests {
         let member = Member::start_with(config).await;
         let root = member.enable_auth().await;
         let (client, responder) = unread_call().await;
-        // The member waits for this entry of the log.
+        // A token ends with the index of the log entry that created it. The member waits until it has applied this one.
         let token = format!("unknown.{}", member.server.status().applied + 3);
         let caller = Caller::default().with_token(token.as_bytes());
         let mut watch = Watch::new(member.resources(), caller, responder.clone());
@@ -300,15 +304,17 @@ pub(super) mod tests {
             watch.message(create.encode_to_vec().into());
             assert!(watch.queue.is_some(), "the member waits");
         }
-        // The first request is being handled, and the second one can wait while the window is open.
+        // The first request is being handled, and the second is within `WAITING_REQUESTS_MAX`. So only the third has a
+        // guard that keeps the stream's window closed.
         assert_eq!(watch.queue.as_ref().map(RequestQueue::guards), Some(1));
         let responses = || member.server.metrics().watches.control_sends.read().count;
         assert_eq!(responses(), 0);
         let call = member.call(&root, Method::RoleAdd).await;
+        // These entries advance the applied index beyond the index in the token.
         for name in ["a", "b", "c", "d", "e"] {
             auth::role_add(call, AuthRoleAddRequest { name: name.into() }).await.expect("a role");
         }
-        // All three watchers are rejected, because the entry contained no token.
+        // All three watchers are rejected, because the entry at that index has not created the token.
         let all_responses = async {
             while responses() < 3 {
                 sleep(Duration::from_millis(1)).await;
@@ -316,7 +322,8 @@ pub(super) mod tests {
         };
         timeout(Duration::from_secs(20), all_responses).await.expect("three responses");
 
-        // When the client disconnects, the task of the connection ends, and the next request ends that of the stream.
+        // Two tasks must end: the connection's task when the client disconnects, and the task from `start_task` when it
+        // takes the next request.
         let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
         let before = tasks();
         drop(client);
@@ -333,7 +340,8 @@ pub(super) mod tests {
         member.server.stop().await;
     }
 
-    /// Otherwise, each closed stream would need memory until the member stops.
+    /// Dropping a `Watch` or a `KeepAlive` must stop its tasks. Otherwise, each closed stream would use memory until
+    /// the member stops.
     #[tokio::test]
     async fn a_closed_stream_leaves_no_task() {
         let config = Config { recheck_watches: true, ..Config::default() };
@@ -382,7 +390,8 @@ pub(super) mod tests {
         member.server.stop().await;
     }
 
-    /// The size of the records does not include the tags and lengths in the response.
+    /// The records have 900 bytes, which is below `fragment_bytes`. With the tags and lengths of the events, the
+    /// response exceeds that limit, so it must be split.
     #[tokio::test]
     async fn a_response_with_many_small_events_is_divided() {
         let member = Member::start().await;

@@ -1,13 +1,14 @@
 //! The driver stage, which runs the raft node of a member.
 //!
-//! The driver receives proposals, messages, reads and ticks. It returns appends for the log, committed entries for the
-//! apply stage, messages for peers, and results for clients. It has no thread and no clock:
-//! [`crate::stages::driver_loop`] runs it.
+//! The driver receives proposals, messages, reads and ticks. It returns appends, committed entries for the apply stage,
+//! messages for peers, and results for clients. It has no thread and no clock: [`crate::stages::driver_loop`] runs it.
+//! Here, an append is a write request for the log stage (`MsgStorageAppend`). Appends and batches of committed entries
+//! carry responses: raft messages that may only be delivered once that work is complete.
 //!
 //! Invariants:
-//! - it never waits for a disk, a peer or the apply stage. The log has at most [`APPENDS_MAX`] appends, and the apply
-//!   stage at most [`APPLIES_MAX`] batches of committed entries, which fit into their channels. Further ones wait in
-//!   the driver, so that a slow stage delays no heartbeat, acknowledgement or vote;
+//! - the driver never waits for a disk, a peer or the apply stage. At most [`APPENDS_MAX`] appends and [`APPLIES_MAX`]
+//!   batches are outstanding, so they fit into the channels of the two stages. Further ones wait in the driver, so
+//!   that a slow stage delays no heartbeat, acknowledgement or vote;
 //! - a read completes once this member has applied the index that a quorum confirmed after the read arrived
 //!   (`read_index.rs`);
 //! - a received snapshot is first written to the log, and then installed by the apply stage. Until both are done, raft
@@ -58,8 +59,8 @@ limits::limit! {
     /// Maximum number of bytes of entries before a snapshot that stay in memory for followers that lag. Followers that
     /// need older entries receive a snapshot.
     const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, least 1;
-    /// Like `COMPACTED_LOG_BYTES_MAX`, for entries that all members have. If a follower is disconnected for a moment,
-    /// it needs some of them again.
+    /// The lower limit that replaces `COMPACTED_LOG_BYTES_MAX` for entries that all members have acknowledged. A
+    /// follower that is disconnected for a moment needs some of these entries again.
     const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, least 1;
     /// Maximum number of appends that the log has not completed; further ones wait in the driver. While a slow disk
     /// syncs, each request can cause an append, because the other members continue to commit entries.
@@ -74,8 +75,7 @@ limits::limit! {
 pub(crate) struct Driver {
     id: u64,
     raw: RawNode<MemoryStorage>,
-    /// Proposals that were not passed to raft yet, each with the id of its request. A leader can delay them for a
-    /// short time (`proposal_groups.rs`).
+    /// Proposals not yet passed to raft, with their request ids. A leader can delay them (`proposal_groups.rs`).
     proposals: Vec<(u64, Bytes)>,
     /// Membership changes that wait for a leader.
     waiting_conf_changes: VecDeque<WaitingRequest<ConfChange>>,
@@ -91,11 +91,11 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
-    /// The commit index when this member started to commit entries alone. `None` if other members take part.
+    /// The commit index when this member became both the leader and the only member. `None` while it is not both.
     single_voter_from: Option<u64>,
     commit_coalescing: CommitCoalescing,
-    /// Appends for which the log has no space. Each is passed on separately, because it can replace entries of the
-    /// previous one.
+    /// Appends that wait for space in the log stage, or that `late_sync` delays. They are never merged, because an
+    /// append can replace entries of the previous one.
     waiting_appends: VecDeque<Message>,
     /// Batches and snapshots for which the apply stage has no space.
     waiting_applies: VecDeque<Message>,
@@ -106,11 +106,12 @@ pub(crate) struct Driver {
     disk_stall: DiskStall,
     peer_activity: PeerActivity,
     outstanding_applies: usize,
-    /// Index of the snapshot that the apply stage installs, and the responses to later appends that are complete. Raft
+    /// While the apply stage installs a snapshot: its index, and the responses of later appends that are complete. Raft
     /// must receive these responses after the response to the snapshot: otherwise it would assume that its log ends
     /// with the snapshot.
     installing: Option<(u64, Vec<Message>)>,
     log_retention: LogRetention,
+    /// The id of the leader in raft's last soft state, or `raft::NONE`.
     lead: u64,
     fast_election: FastElection,
     lost_proposals: LostProposals,
@@ -186,8 +187,7 @@ impl Driver {
             self.request_read_index();
         }
         self.submit_waiting(out);
-        // With a learner, reads must be confirmed: the learner can already have served entries that
-        // this member has not applied yet.
+        // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
         let has_no_learners =
             self.raw.is_only_member() || planted::is(Bug::LearnersIgnoredForReads);
         let commits_alone = self.raw.is_single_voter_leader() && has_no_learners;
@@ -348,7 +348,7 @@ impl Driver {
         }
     }
 
-    /// Adds an append with the latest commit index, if the log lacks it and no earlier append waits. This is not urgent.
+    /// Adds an append with the commit index that the log lacks, if any. If appends wait, a later call adds it instead.
     fn flush_commit(&mut self) {
         if self.waiting_appends.is_empty() {
             self.waiting_appends.extend(self.commit_coalescing.flush());
@@ -380,7 +380,7 @@ impl Driver {
         self.send_due_responses(out);
     }
 
-    /// Handles the responses that only waited for earlier appends.
+    /// Handles the responses of appends that `commit_coalescing` has skipped, once all earlier appends are complete.
     fn send_due_responses(&mut self, out: &mut Outbox) {
         while let Some(responses) = self.commit_coalescing.next_responses() {
             self.send_responses(responses, out);
@@ -445,7 +445,7 @@ impl Driver {
         }
     }
 
-    /// Campaigns if the leader has exited and it is this member's turn.
+    /// Campaigns if the leader has exited and it is this member's turn to replace it (`fast_election.rs`).
     fn campaign_in_turn(&mut self) {
         let raw = &self.raw;
         if self.fast_election.is_turn(self.id, self.ticks, || raw.status()) {
@@ -464,9 +464,9 @@ impl Driver {
         }
     }
 
-    /// Removes the entries before a snapshot of the log from memory, except for the last `keep`, and those that
-    /// followers still need after they have received a snapshot. The first entry of the log is always removed, so that
-    /// new members start with a snapshot.
+    /// Removes the entries up to `snapshot` from memory. The last `keep` of them stay, as far as the two byte limits
+    /// allow, and so do the entries that followers need after they have received a snapshot. Entry 1 is removed
+    /// regardless of `keep`, so that new members start with a snapshot.
     fn compact(&mut self, snapshot: Snapshot, keep: u64) {
         let index = snapshot.index();
         let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
@@ -552,8 +552,8 @@ impl Driver {
         }
     }
 
-    /// Handles a change of the leader. Reads fail if their index was requested from the previous leader, which may
-    /// never respond. A request that was made without a leader is repeated at once.
+    /// Handles a change of the leader. If one leader directly replaces another, the reads in progress fail, because the
+    /// old leader may never respond. If there was no leader before, the request for the read index is repeated at once.
     fn leader_changed(&mut self, lead: u64, out: &mut Outbox) {
         let changed = lead != self.lead && lead != raft::NONE && self.lead != raft::NONE;
         let found = self.lead == raft::NONE && lead != raft::NONE;

@@ -1,4 +1,5 @@
-//! Tests of proxies that stop, and whose leases expire, while this proxy is disconnected.
+//! Tests that the list of proxies stays correct when other proxies stop, when this proxy is disconnected, and when its
+//! lease expires. The last argument of `register` is the TTL of that lease in seconds.
 
 use super::*;
 use client::pb::LeaseGrantRequest;
@@ -35,6 +36,7 @@ async fn the_list_contains_all_running_proxies() {
     server.set_next_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
     tokio::spawn(boxed(Arc::clone(&registry).register(connect(&server), keys.clone(), 9)));
     tokio::spawn(boxed(Arc::clone(&registry).follow(connect(&server), keys)));
+    // The JSON value with which another proxy registers.
     let endpoint = |name: &str| {
         let metadata = serde_json::json!({"name": name}).to_string();
         serde_json::json!({"Op": 0, "Addr": format!("{name}.test:1"), "Metadata": metadata})
@@ -48,18 +50,20 @@ async fn the_list_contains_all_running_proxies() {
     server.delete("ns/proxies/a");
     sleep(second).await;
     assert_eq!(members(&registry), [other("b"), own.clone()]);
-    // The connection is lost, and the event of this deletion is compacted.
+    // While the proxy is disconnected, `b` is deleted and the event is compacted. So the watch cannot resume, and the
+    // proxy must read the list again.
     server.stop();
     server.delete("ns/proxies/b");
     server.compact(server.put("other", ""));
     server.resume();
     sleep(5 * second).await;
     assert_eq!(members(&registry), std::slice::from_ref(&own));
-    // The lease of this proxy expires, and the proxy learns of this when it renews the lease.
+    // The lease of this proxy, which has the id 1, expires. The next renewal fails, and the proxy registers again.
     server.put("ns/proxies/c", &endpoint("c").to_string());
     server.expire(1);
     sleep(10 * second).await;
     assert_eq!(members(&registry), [other("c"), own]);
+    // The failed registration, its retry, and the registration after the expiry.
     assert_eq!(server.requests::<LeaseGrantRequest>("LeaseGrant").len(), 3);
 }
 

@@ -30,6 +30,7 @@ pub(super) fn description() -> String {
     description.to_string()
 }
 
+/// Returns the full path of a route and its OpenAPI path item, or `None` if there is no gRPC method `name`.
 fn route(path: &str, name: &str) -> Option<(String, Value)> {
     let method = METHODS.iter().find(|method| method.name == name)?;
     let (service, call) = name.rsplit_once('/')?;
@@ -37,7 +38,7 @@ fn route(path: &str, name: &str) -> Option<(String, Value)> {
     let content =
         |index: usize| json!({"application/json": {"schema": reference(MESSAGES[index].name)}});
     let post = json!({
-        // Some methods have two paths, so their names are not unique.
+        // The id must be unique. It is derived from the path, because some methods have two paths.
         "operationId": path.replace(['/', '-'], "_"),
         "summary": call,
         "tags": [service],
@@ -59,8 +60,8 @@ fn schema(message: &Message) -> Value {
     json!({"type": "object", "properties": object(fields.collect())})
 }
 
-/// Returns a JSON object. The argument is a `Vec` instead of any iterator, so that the map's code
-/// is compiled only once.
+/// Returns a JSON object. The argument is a `Vec`, because a generic iterator would make the compiler generate the code
+/// that builds the map once for each caller.
 fn object(fields: Vec<(String, Value)>) -> Map<String, Value> {
     fields.into_iter().collect()
 }
@@ -97,6 +98,7 @@ mod tests {
             put["$ref"].as_str().and_then(|path| path.rsplit('/').next()).expect("a reference");
         let key = &description["components"]["schemas"][name]["properties"]["key"];
         assert_eq!(*key, json!({"type": "string", "format": "byte"}));
+        /// Checks that each `$ref` in `value` names an existing schema.
         fn check(value: &Value, schemas: &Value) {
             if let Some(path) = value["$ref"].as_str() {
                 let name = path.rsplit('/').next().unwrap_or_default();

@@ -26,19 +26,21 @@ const RESERVED: [&str; 8] = [
     "user-agent",
 ];
 
-/// Maximum length of the JSON in relation to the largest request.
+/// The JSON of a message may be this many times as long as the largest permitted request, plus `JSON_EXTRA_BYTES`. JSON
+/// is longer than protobuf, for example because keys and values are in base64.
 const JSON_FACTOR: usize = 2;
 
 limits::limit! {
-    /// Bytes of JSON that a request may have beyond twice the size of the largest request, for names and white space.
+    /// Bytes of JSON that a request may have beyond twice the size of the largest request, for field names and spaces.
     const JSON_EXTRA_BYTES: usize = 1 << 20, least 1;
 }
 
-/// Returns the messages of a request, with at most `max` bytes each. `has_one_message` is true unless the client of the
-/// method sends a stream.
+/// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, a message may have `max` bytes plus
+/// `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false for methods whose client
+/// sends a stream of messages.
 ///
 /// # Errors
-/// The first message is invalid.
+/// The JSON of the first message is invalid, incomplete or too long.
 pub(super) async fn messages(
     method: &'static Method,
     has_one_message: bool,
@@ -60,7 +62,7 @@ pub(super) async fn messages(
             Err(_) if reader.is_interrupted => {
                 Some((Err(Status::new(Code::Cancelled, "context canceled")), None))
             }
-            // Compat: an invalid message ends the client's side of the stream.
+            // Compat: an invalid message after the first causes no error. It only ends the client's side of the stream.
             Err(_) => None,
         }
     });
@@ -72,7 +74,8 @@ pub(super) async fn messages(
     Ok(messages.boxed())
 }
 
-/// Returns the header fields of the call for those of a request.
+/// Returns the metadata of the gRPC call for the headers of an HTTP request: `Authorization`, and the headers that
+/// start with `PREFIX`, unless their remaining name is reserved.
 pub(super) fn call_headers(request_headers: &HeaderMap) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in request_headers {
@@ -107,7 +110,8 @@ struct ValueScanner {
 }
 
 impl ValueScanner {
-    /// Returns true if `text` contains a complete JSON value.
+    /// Returns true if `text` contains the end of a JSON value. Does not validate the value. `text` must start with the
+    /// text of the previous call.
     fn has_value(&mut self, text: &[u8]) -> bool {
         while let Some(byte) = text.get(self.position) {
             self.position += 1;
@@ -124,7 +128,7 @@ impl ValueScanner {
                         return true;
                     }
                 }
-                // A literal ends here. It is not a message, and is rejected later.
+                // A value without brackets, such as a number, ends here. It is not a message, and is rejected later.
                 _ if is_space && self.has_started && self.open == 0 => return true,
                 _ => {}
             }
@@ -140,6 +144,7 @@ struct JsonReader {
     /// The search for a byte-order mark at the start of the body is not complete.
     is_at_start: bool,
     buffer: BytesMut,
+    /// Maximum number of bytes in `buffer` while the end of the next value is missing.
     limit: usize,
     has_ended: bool,
     /// The client disconnected before the end of the body.
@@ -179,8 +184,8 @@ impl JsonReader {
         true
     }
 
-    /// Converts the next JSON value, and returns it as an encoded message. Returns `None` at the
-    /// end.
+    /// Converts the next JSON value, and returns it as an encoded message of the type `message`. Returns `None` at the
+    /// end of the body. `has_one_message` only selects the text of errors.
     async fn next(
         &mut self,
         message: &'static Message,
@@ -232,6 +237,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 fn encoding_hint(body: &[u8]) -> &'static str {
     match body {
         [0x1f, 0x8b, ..] => " (the body is compressed with gzip: send it uncompressed)",
+        // A byte-order mark of UTF-16, or the zero byte of an ASCII character in UTF-16.
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..] => {
             " (the body is in UTF-16: send it in UTF-8)"
         }
@@ -270,7 +276,7 @@ mod tests {
         messages.expect("the first message is valid").collect().await
     }
 
-    /// Only a call with one message has one if the body is empty.
+    /// An empty body counts as one empty message, unless the client sends a stream. A stream then has no messages.
     #[tokio::test]
     async fn an_empty_body_is_an_empty_message() {
         let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("it is there");
@@ -316,11 +322,12 @@ mod tests {
         assert!(messages.iter().all(Result::is_ok), "{messages:?}");
     }
 
-    /// JSON can be longer than the message, so its limit is not enough.
+    /// The limit for JSON is higher than the limit for messages, so the converted message needs a check of its own.
     #[tokio::test]
     async fn a_message_is_not_larger_than_over_grpc() {
+        // The key consists of this many groups of 3 bytes. Each group is `QUFB` in base64.
         let triples = OVERHEAD_BYTES / 3;
-        // The key and the request each have a tag and a length, with four bytes together.
+        // The fields `key` and `create_request` each add 4 bytes: a tag of 1 byte, and a length of 3.
         let len = triples * 3 + 2 * 4;
         for (limit, is_valid) in [(len, true), (len - 1, false)] {
             let key = "QUFB".repeat(triples);
@@ -358,7 +365,8 @@ mod tests {
     async fn json_can_be_larger_than_the_request() {
         let _limit = JSON_EXTRA_BYTES.set(30);
         let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
-        // A request of 10 bytes may have 50 bytes of JSON before its end is known.
+        // With a request limit of 10 bytes, an incomplete value may have 2 * 10 + 30 bytes of JSON. The text before the
+        // spaces has 13 bytes.
         for (len, is_accepted) in [(50, true), (51, false)] {
             let start = format!("{{\"key\":\"YQ==\"{}", " ".repeat(len - 13));
             assert_eq!(start.len(), len);

@@ -13,8 +13,8 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use std::convert::Infallible;
 use std::future::ready;
 
-/// Compat: a response with a message contains the headers of its gRPC call, which scripts may
-/// print.
+/// Compat: etcd's gateway passes on the content type of its gRPC call as this header. Successful responses contain it
+/// here too, because scripts may print the headers.
 const CONTENT_TYPE: (HeaderName, HeaderValue) = (
     HeaderName::from_static("grpc-metadata-content-type"),
     HeaderValue::from_static("application/grpc"),
@@ -45,7 +45,7 @@ pub(super) fn status_json(status: &Status) -> String {
     format!("{{\"code\":{},\"message\":{text}}}", i32::from(status.code))
 }
 
-/// Appends a message as JSON to `out`.
+/// Appends `reply` as JSON to `out`. `reply` must have the response type of `method`.
 fn write_json(method: &Method, reply: &Reply, out: &mut Vec<u8>) -> Result<(), Status> {
     let len = reply.encoded_len();
     let mut convert = || {
@@ -53,14 +53,14 @@ fn write_json(method: &Method, reply: &Reply, out: &mut Vec<u8>) -> Result<(), S
         reply.put(&mut message);
         transcode::to_json(message_types(method)[1], &message, out)
     };
-    // The conversion of a large message takes long.
+    // The conversion of a large message takes long, and must not delay the other tasks of this thread.
     let is_large = len as u64 > SMALL_RESPONSE_BYTES.get();
     let written = if is_large { block_in_place(convert) } else { convert() };
     written.map_err(|error| Status::new(Code::Internal, error.to_string()))
 }
 
-/// Returns the response of a unary call as JSON. The response keeps the call's share of the memory
-/// budget until it is sent.
+/// Returns the response of a unary call as JSON. The response keeps the call's share of the memory budget for large
+/// responses (`budget.rs`) until it is sent.
 pub(super) fn unary_response(method: &Method, mut reply: Reply) -> Response {
     let (share, mut text) = (reply.share.take(), Vec::new());
     let response = match write_json(method, &reply, &mut text) {
@@ -70,8 +70,8 @@ pub(super) fn unary_response(method: &Method, mut reply: Reply) -> Response {
     keep_share_until_sent(response, share)
 }
 
-/// Returns a response with a line for each message. It waits for the first message, because the
-/// HTTP status must report an error that occurs before.
+/// Returns a response with a line of JSON for each message. Waits for the first message, because an error before that
+/// message determines the HTTP status. A later error can only be reported as the last line.
 pub(super) async fn stream_response(
     method: &'static Method,
     mut replies: Replies,
@@ -136,7 +136,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::Instant;
 
-    /// Returns the status and the text of a response with these messages.
+    /// Returns the HTTP status and the body of the response for `replies`. `timeout` is the value of the header
+    /// `grpc-timeout`; an empty value means no deadline.
     async fn response(replies: Replies, timeout: &'static str) -> (u16, String) {
         let method = Method::by_name("etcdserverpb.Watch/Watch").expect("it is there");
         let timeout =
@@ -172,6 +173,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(700)).await;
             reply(watch_id)
         });
+        // Two messages arrive within the timeout of 2 seconds. The third line is the error.
         let (status, text) = response(replies.boxed(), "2S").await;
         assert_eq!((status, text.lines().count()), (200, 3), "{text}");
         assert!(text.ends_with("\"message\":\"context deadline exceeded\"}}\n"), "{text}");
@@ -190,7 +192,7 @@ mod tests {
     #[test]
     fn a_message_of_another_type_is_an_internal_error() {
         let method = Method::by_name("etcdserverpb.KV/Range").expect("it is there");
-        // A string where a response has its header.
+        // Field 1 of this message is a string. In a `RangeResponse`, field 1 is the header, so the conversion fails.
         let reply = Reply::new(api::etcdserverpb::AuthRoleAddRequest { name: "role".into() });
         let response = unary_response(method, reply);
         assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);

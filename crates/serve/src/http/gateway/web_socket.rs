@@ -23,8 +23,8 @@ use tokio::sync::mpsc;
 use tokio_websockets::{Config, Limits, Message, ServerBuilder, WebSocketStream};
 
 limits::limit! {
-    /// Maximum number of messages of a WebSocket that wait for the call to read them. The client waits with further
-    /// messages.
+    /// Maximum number of received messages of a WebSocket that wait for the call to read them. If a further message
+    /// arrives, the server stops reading from the socket until the queue has space.
     const WEB_SOCKET_MESSAGES_MAX: usize = 2, least 1;
 }
 
@@ -116,7 +116,8 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     format!("Bearer {}", cookie.or(protocol_token)?).parse().ok()
 }
 
-/// Makes one call for a WebSocket, until the call ends or the client disconnects. `head` contains the token.
+/// Runs the single gRPC call of a WebSocket, until the call ends, the client disconnects, or the memory budget closes
+/// the connection (`budget.rs`). `head` is a request without a body, whose only header is the token, if there is one.
 async fn serve<S>(
     grpc: &GrpcService,
     caller: &Caller,
@@ -154,8 +155,8 @@ async fn serve<S>(
     }
 }
 
-/// Splits a response into lines. The end of a line is searched only in new data, because the response
-/// to a unary call is one long line.
+/// Splits a response into lines. Only new data is searched for a line feed. The response to a unary call is one long
+/// line, so a search from the start after each piece would take quadratic time.
 #[derive(Default)]
 struct LineBuffer {
     data: BytesMut,
@@ -178,8 +179,8 @@ impl LineBuffer {
     }
 }
 
-/// Returns the messages of a WebSocket as the body of a request, with a line for each, and the task that reads
-/// them. The task ends when the client closes the WebSocket.
+/// Returns a request body with a line for each message of a WebSocket, and a future that reads the messages into that
+/// body. The caller must poll the future. It completes when the client closes the WebSocket, or reading fails.
 fn message_body<E>(
     mut incoming: impl Stream<Item = Result<Message, E>> + Unpin,
 ) -> (Body, impl Future<Output = ()>) {
@@ -227,19 +228,21 @@ mod tests {
     #[tokio::test]
     async fn waiting_messages_are_limited() {
         let _limit = WEB_SOCKET_MESSAGES_MAX.set(3);
-        let buffer = Cell::new(0_u8);
+        let received = Cell::new(0_u8);
         let messages = stream::repeat_with(|| {
-            buffer.set(buffer.get() + 1);
-            Ok::<_, Infallible>(Message::text(buffer.get().to_string()))
+            received.set(received.get() + 1);
+            Ok::<_, Infallible>(Message::text(received.get().to_string()))
         });
         let (mut body, read_messages) = message_body(messages);
         let mut read_messages = Box::pin(read_messages);
+        // In each round, the call takes `taken` more messages. `total` counts all messages that were read from the
+        // socket: those taken so far, 3 in the queue, and 1 that waits for space.
         for (taken, total) in [(0, 4), (1, 5), (2, 7)] {
             for _ in 0..taken {
                 body.frame().await.expect("a message").expect("no error");
             }
             assert_eq!(read_messages.as_mut().now_or_never(), None);
-            assert_eq!(buffer.get(), total, "one message waits for space");
+            assert_eq!(received.get(), total, "one message waits for space");
         }
     }
 
@@ -264,7 +267,7 @@ mod tests {
         };
         check(vec![text(), close()], true, true);
         check(vec![text(), Message::ping("a")], true, false);
-        // The call reads no more messages, and can still send responses.
+        // The call has dropped the request body. It can still send responses, so only a close message ends the reading.
         check(vec![text(), text()], false, false);
         check(vec![text(), text(), close()], false, true);
     }
@@ -316,7 +319,7 @@ mod tests {
         let response = accept(&[key, (header::SEC_WEBSOCKET_PROTOCOL, "Bearer, a.1")]);
         assert_eq!(response.status(), StatusCode::SWITCHING_PROTOCOLS);
         assert_eq!(response.headers()[header::SEC_WEBSOCKET_PROTOCOL], "Bearer");
-        // The request has no connection that could be upgraded.
+        // The test's request has no real connection, so the spawned task logs that the upgrade has failed.
         tokio::task::yield_now().await;
         let lines = logs.take(Level::DEBUG);
         assert!(

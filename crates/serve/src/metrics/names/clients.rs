@@ -1,4 +1,4 @@
-//! Metrics of watches and leases.
+//! Writes the metrics of watches and leases to the Prometheus page, under etcd's names.
 
 use super::{float, signed};
 use crate::metrics::text::Page;

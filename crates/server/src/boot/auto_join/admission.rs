@@ -1,10 +1,11 @@
-//! The request with which a member without data gets an entry in the list of members. The leader decides, because it
-//! has the newest list, and knows which members have acknowledged entries.
+//! Admission: the request with which a member without data gets an entry in the list of members. The leader decides,
+//! because it has the newest list, and knows which members have acknowledged log entries. A member "has been active" if
+//! it may have voted or acknowledged log entries. Such a member must not reuse its id after it has lost its data.
 //!
 //! ```text
 //! POST /quorate/join {"id":0,"peerURLs":[...],"clientURLs":[...]}
 //!   200  all members, one of which has these peer URLs and has never been active
-//!   421  the id of the leader, or nothing if there is none
+//!   421  the receiver is not the leader: the id of the leader, or an empty body if it knows none
 //! ```
 
 use super::client_api;
@@ -21,14 +22,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot;
 
-/// Time that a member without data waits for its admission. The leader makes two membership changes, and waits up to
-/// twelve seconds for each.
+/// Time limit of one request for admission. The leader makes up to two membership changes (it removes the old entry and
+/// adds a learner), and waits up to twelve seconds for each.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The reason why there is no admission.
+/// The reason why this member was not admitted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// No member that replies knows a leader.
+    /// No request has failed, but none has reached a leader that could admit this member.
     NoLeader,
     Other(String),
 }
@@ -42,9 +43,9 @@ enum Reply {
     Unsupported,
 }
 
-/// Requests the admission from the leader. The first requests go to the members that have reported the cluster. If
-/// these do not lead, they reply with the id of the leader. `never_started` is true for an initial member that has
-/// never started.
+/// Requests the admission from the leader. `clusters` contains the reports of several members about the same cluster,
+/// and must not be empty. The first requests go to these members. A member that does not lead replies with the id of
+/// the leader, which is tried next. `never_started` is true if this member is an initial member that has never started.
 pub(super) async fn request(
     search: &Search<'_>,
     clusters: &[&KnownCluster],
@@ -65,7 +66,8 @@ pub(super) async fn request(
                 let leader = members.filter(|member| Some(member.id) == leader_id);
                 leader.flat_map(|leader| &leader.peer_urls).for_each(|url| urls.push_front(url));
             }
-            // An initial member that has never started needs no admission.
+            // An initial member that has never started needs no admission. If the result remains `NoLeader`, the caller
+            // starts this member with the initial configuration.
             Ok(Reply::Unsupported) if never_started => {}
             Ok(Reply::Unsupported) => match client_api::admission(search, clusters).await {
                 Ok(members) => return joined(search, clusters, members).map_err(Refusal::Other),
@@ -120,11 +122,14 @@ async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<R
 }
 
 impl Server {
-    /// Admits a member without data at the leader. Returns all members. The entry with the URLs of `new` has never been
-    /// active: an old entry of the member is replaced by a new one, as a learner.
+    /// Admits the member `new`, which has no data, and returns all members. This member must be the leader.
+    ///
+    /// If an existing member has one of the peer URLs of `new` and has never been active, nothing changes. Otherwise,
+    /// `new` is added as a learner with a new id, after the removal of the existing member, if there is one.
     ///
     /// # Errors
     /// [`api::Error::NotLeader`], `TooManyLearners`, and those of [`Server::add_member`] and [`Server::remove_member`].
+    /// `Error::Other` if the existing member still runs.
     pub(crate) async fn admit_member(&self, new: &Member) -> Result<Arc<Cluster>, Error> {
         if !self.leads() {
             return Err(api::Error::NotLeader.into());
@@ -165,14 +170,15 @@ impl Server {
         cluster: &Cluster,
         new: &Member,
     ) -> Result<bool, Error> {
-        // A member with client URLs publishes them at its first start. So its entry shows whether it has started, and
-        // the cluster's version, which `was_active` otherwise uses as a sign of a start, is not considered.
+        // A member with client URLs publishes them at its first start, so `old` shows whether it has started. Only for
+        // a member without client URLs does `was_active` need the cluster's version, as a sign that all initial members
+        // have started.
         let version = cluster.version().filter(|_| new.client_urls.is_empty());
         if was_active(old, version) {
             return Ok(true);
         }
-        // A member publishes its name a moment after it has acknowledged the first entries. So also check whether it
-        // has acknowledged any.
+        // A member publishes its name and URLs a moment after it has acknowledged its first log entries. So also check
+        // the leader's record of acknowledged entries.
         let (reply, positions) = oneshot::channel();
         self.send_to_driver(Input::LogPositions { id: old.id, reply })?;
         let (matched, _) =

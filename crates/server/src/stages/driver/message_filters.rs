@@ -2,25 +2,27 @@
 
 use raftpb::{Message, MessageType};
 
-/// Removes appends that only announce a commit index, if a later append to the same member announces it too.
+/// Removes each `MsgApp` without entries that is followed by another `MsgApp` to the same member. Such a message only
+/// announces a commit index, and the later message contains the same or a higher one.
 pub(super) fn without_outdated_commits(mut messages: Vec<Message>) -> Vec<Message> {
     let is_append = |message: &Message| message.r#type() == MessageType::MsgApp;
-    let mut later = Vec::new();
+    let mut later_receivers = Vec::new();
     for index in (0..messages.len()).rev() {
         let message = &messages[index];
         if !is_append(message) {
             continue;
         }
-        if message.entries.is_empty() && later.contains(&message.to()) {
+        if message.entries.is_empty() && later_receivers.contains(&message.to()) {
             messages.remove(index);
         } else {
-            later.push(message.to());
+            later_receivers.push(message.to());
         }
     }
     messages
 }
 
-/// Removes and returns the votes for other members.
+/// Removes and returns this member's responses, including rejections, to the vote and pre-vote requests of other
+/// members.
 pub(super) fn take_votes(
     responses: &mut Vec<Message>,
     own_id: u64,

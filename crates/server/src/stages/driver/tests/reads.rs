@@ -1,9 +1,12 @@
 //! Linearizable reads: requests for the read index, and their results.
+//!
+//! The driver is member 1, a follower. The argument of `Input::Read` is the id of the read. `[0; 0]` is an empty list.
+//! The arguments of `append` are the index before the new entries, the number of entries, and the commit index.
 
 use super::*;
 use crate::stages::driver::read_index::read_context;
 
-/// Returns the reads whose ids are the contexts of requests for the read index.
+/// Returns the context of each `MsgReadIndex` in `out`. The context is the id of a read that waits for the response.
 fn requested(out: &Outbox) -> Vec<u64> {
     let requests =
         out.to_peers.iter().filter(|message| message.r#type() == MessageType::MsgReadIndex);
@@ -33,11 +36,12 @@ fn a_request_for_the_read_index_ends_when_its_clients_receive_a_timeout() {
         step(&mut driver, heartbeat());
         requested(&step(&mut driver, Input::Tick)).contains(&8)
     });
-    // A request times out after 7 s, which are 70 ticks.
+    // Read 8 waits until the request for read 7 ends. That request gets no response, and times out after the request
+    // timeout of 7 s, which is 70 ticks.
     assert_eq!(next, Some(71));
 }
 
-/// Returns the response of member 2, the leader, to a request for the read index.
+/// Returns the response of member 2, the leader, which confirms `index` as the read index for the read with id `read`.
 fn confirmed_at(index: u64, read: u64) -> Input {
     let entry = Entry { data: Some(read_context(read)), ..Entry::default() };
     let confirmed = from_leader(MessageType::MsgReadIndexResp);
@@ -58,7 +62,7 @@ fn a_read_waits_until_its_index_is_applied() {
         completed.push(completed_reads(&step(&mut driver, Input::Applied(applied))));
     }
     assert_eq!(completed, [vec![], vec![7_u64], vec![]]);
-    // Confirmed at the next entry, and at an entry that is already applied.
+    // Entry 13 is applied. So a read with the index 14 waits, and a read with the index 13 completes at once.
     step(&mut driver, Input::Read(8));
     assert_eq!(completed_reads(&step(&mut driver, confirmed_at(14, 8))), [0; 0]);
     step(&mut driver, Input::Read(9));
@@ -90,6 +94,7 @@ fn a_request_for_the_read_index_is_repeated_until_there_is_a_response() {
         requested(&step(&mut driver, Input::Tick))
     };
     let repeated: Vec<u64> = (1..=10).filter(|_| tick() == [7]).collect();
+    // A tick is 10 ms, so the request is repeated at every third tick.
     assert_eq!(repeated, [3, 6, 9]);
 }
 
