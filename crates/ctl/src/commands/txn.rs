@@ -76,7 +76,7 @@ fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
 }
 
 /// Returns the first non-empty line after the last list, if there is one. Such a line means that a surplus empty line
-/// has result a list too early. Requests for success, for example, would then run as requests for failure.
+/// has ended a list too early. Requests for success, for example, would then run as requests for failure.
 async fn surplus_line(call: &mut Call) -> Option<String> {
     // On a terminal, the next line is the next command for the shell.
     if std::io::stdin().is_terminal() {
