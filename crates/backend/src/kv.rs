@@ -1,8 +1,11 @@
 //! Encodes and decodes an `mvccpb.KeyValue`, the value of each revision in the store. Decoding copies nothing, and
 //! encoding needs one allocation.
 //!
-//! Stored values have a canonical form: fields in ascending order, without zeros. Decoding accepts any order and
-//! unknown fields, because values are also imported from database files of etcd.
+//! The encoding is protobuf. Each field starts with a tag, which is `field number << 3 | wire type`. The wire type is 0
+//! for a varint, 2 for bytes with a length, and 1 and 5 for numbers of 8 and 4 bytes, which only unknown fields have.
+//!
+//! Encoding produces a canonical form: fields in ascending order, without those that are zero or empty. Decoding
+//! accepts any order and unknown fields, because values are also imported from database files of etcd.
 
 /// The fields of an `mvccpb.KeyValue`, borrowed from its encoded form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,7 +90,7 @@ impl<'a> KeyValue<'a> {
             + number_len(self.lease)
     }
 
-    /// Returns the numbers between key and value, with their tags.
+    /// Returns the tags and values of the fields 2 to 4, which are encoded between the key and the value.
     fn numbers(&self) -> [(u8, i64); 3] {
         [(2 << 3, self.create_revision), (3 << 3, self.mod_revision), (4 << 3, self.version)]
     }
@@ -114,7 +117,8 @@ fn varint_len(value: u64) -> usize {
     bits.div_ceil(7) as usize
 }
 
-/// Decodes a varint and removes it from the start of `bytes`.
+/// Decodes a varint and removes it from the start of `bytes`. Returns `None` if it is incomplete, or has more than the
+/// 10 bytes that a `u64` needs.
 #[inline]
 pub(crate) fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
@@ -158,6 +162,7 @@ mod tests {
         assert_eq!(original.encode(), bytes);
         let with_lease = b"\x0a\x01k\x30\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
         assert_eq!(KeyValue::parse(with_lease).unwrap().lease, -1);
+        // Incomplete bytes, a missing number, the unsupported wire type 3, and a varint of more than 10 bytes.
         for bad in
             [&b"\x0a\x09foo"[..], b"\x10", b"\x0b", b"\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80"]
         {

@@ -1,5 +1,9 @@
-//! [`Reader`], which reads a database: buckets by name, and items by key. The server reads received snapshots with it,
-//! and `crates/utl` reads backups and the files of etcd.
+//! [`Reader`], which reads a bbolt database: buckets by name, and items by key. The server reads received snapshots
+//! with it, and `crates/utl` reads backups and the files of etcd.
+//!
+//! The file is divided into *slots* of the page size. A large page occupies further slots, its *overflow*. The *mark*
+//! is the first slot that was never used (bbolt's high-water mark). A small bucket can be *inline*: its only leaf is
+//! stored in the bucket's entry in the list of buckets.
 //!
 //! ```text
 //! meta -> root page -> ... -> leaf of buckets: name, root page or inline page
@@ -8,7 +12,7 @@
 //! ```
 //! The file can come from an untrusted source. Everything in it is checked before it is used, and each failure is an
 //! [`Error`]. The following is true for any content:
-//! - Reading stops, because no page is read twice, and no tree is deeper than `DATABASE_DEPTH_MAX`.
+//! - Reading terminates, because a cursor visits no page twice, and no tree is deeper than `DATABASE_DEPTH_MAX`.
 //! - Memory usage is limited. A [`Cursor`] contains at most one copy of each page, no page larger than
 //!   [`Limits::page_bytes_max`], and one bit for each page of the file.
 //! - Keys are ascending in the whole bucket. Each page is checked on its own, and against the keys of the branches
@@ -83,8 +87,8 @@ impl<R: ReadAt> Reader<R> {
         Ok(found.filter(|bucket| bucket.name == name))
     }
 
-    /// Reads and checks all buckets. In addition to the checks of every cursor, no two buckets can share a page. Pages
-    /// to which no other page refers are free, and are not read.
+    /// Reads and checks all buckets. In addition to the checks of every cursor, checks that no two buckets share a
+    /// page. Pages to which no other page refers are free, and are not read.
     ///
     /// # Errors
     /// The first error.
@@ -92,6 +96,7 @@ impl<R: ReadAt> Reader<R> {
         let mut buckets = self.buckets()?;
         let mut checked = CheckSummary::default();
         while let Some(bucket) = buckets.next() {
+            // All cursors use the same set of visited pages in turn, so that a shared page is detected.
             let visited = std::mem::take(&mut buckets.cursor.visited);
             let mut cursor = bucket?.into_cursor(visited)?;
             checked.buckets += 1;
@@ -158,10 +163,11 @@ pub struct Limits {
 }
 
 limits::limit! {
-    /// Bytes of the largest page of a database that is read, with its overflow. It is far above the largest request of
-    /// any etcd, and bounds the memory that a damaged file needs.
+    /// Default maximum size of a page in bytes, including its overflow. The limit is far above the largest request of
+    /// any etcd, and bounds the memory that reading a damaged file needs.
     const DATABASE_PAGE_BYTES_MAX: u64 = 256 << 20, least 16 << 20;
-    /// Maximum number of branches above a leaf of a database. No file that fits on a disk has more, so more are damage.
+    /// Maximum number of branches above a leaf. No valid file that fits on a disk has a deeper tree, so a deeper tree
+    /// is reported as corrupt.
     const DATABASE_DEPTH_MAX: usize = 40, least 20;
 }
 
@@ -219,6 +225,7 @@ fn bucket_at<'r, R>(reader: &'r Reader<R>, page: &Page, i: usize) -> Result<Buck
         }
         (ValueKind::Bucket, Some(header)) => BucketHeader::decode(header),
     };
+    // The root page 0 marks an inline bucket. Its leaf follows the bucket's header, and has the page id 0.
     let root = if header.root == 0 {
         let position = Position { offset: page.value_offset(i) + BUCKET_BYTES as u64, ..position };
         let inline = Page::parse(position, 0, value[BUCKET_BYTES..].to_vec())?;
@@ -247,7 +254,7 @@ impl<'r, R: ReadAt> Bucket<'r, R> {
         &self.name
     }
 
-    /// Returns the bucket's counter. In etcd's files it is always 0.
+    /// Returns the bucket's sequence number, a counter that bbolt offers to applications. It is 0 in etcd's files.
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
@@ -317,6 +324,7 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
 
     /// Returns a cursor at the first element of the tree with this root page.
     fn at_page(reader: &'r Reader<R>, root: u64, mut visited: PageSet) -> Result<Self> {
+        // The reference to the root is in a meta page, so errors report the start of the file as its position.
         let page = reader.page(root, Position { page: 0, offset: 0 }, &mut visited)?;
         Ok(Self::new(reader, page, visited))
     }
@@ -361,6 +369,7 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
                     return Ok(());
                 }
                 PageKind::Branch => {
+                    // The last child whose key is at most `from`, or the first child if there is none.
                     let child = partition_point(&|key| key <= from).saturating_sub(1);
                     current.next = child + 1;
                     self.descend(child)?;
@@ -413,8 +422,8 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
             let expected = format!("a first key from {} on", excerpt(from));
             return Err(child.position(0).corrupt(&expected, excerpt(child.key(0))));
         }
-        // In each branch, `next` is the sibling after the current path. The nearest one limits all
-        // keys of the child.
+        // In each branch on the path, `next` is the element after the one that the path follows. The deepest branch
+        // that has such an element provides the exclusive upper bound for the keys of the child.
         let after = self.stack.iter().rev().find(|frame| frame.next < frame.page.count());
         let last = child.count() - 1;
         if let Some(after) = after

@@ -1,6 +1,6 @@
 //! A queue of commands for a background task that runs only while it has work.
 //!
-//! The length of the queue is limited by its callers: each watch or lease has a few commands at most.
+//! The queue has no size limit of its own. It stays short because each watch or lease has at most a few commands in it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -51,17 +51,18 @@ impl<C> CommandQueue<C> {
         std::mem::take(&mut self.state().commands)
     }
 
-    /// Waits until a command was added since the last call.
+    /// Waits until a command was added since the last call. An intermediate `drain` may already have removed it.
     pub(crate) async fn added(&self) {
         self.0.added.notified().await;
     }
 
-    /// Marks the queue as processed by a task. Returns true if there was none; the caller must then start it.
+    /// Records that a task processes the queue. Returns true if no task was running; the caller must then start one.
     pub(crate) fn try_start(&self) -> bool {
         !std::mem::replace(&mut self.state().has_task, true)
     }
 
-    /// Called when the task wants to stop. Returns false if there are new commands, so that it must continue.
+    /// Records that the task stops, and returns true, if the queue is empty. Otherwise, returns false, and the task
+    /// must continue. Both steps use one lock, so no command is left without a task.
     pub(crate) fn try_stop(&self) -> bool {
         let mut state = self.state();
         state.has_task = !state.commands.is_empty();

@@ -17,11 +17,12 @@ pub(super) fn unquoted(value: &str) -> &str {
     let Some((first, last)) = first.zip(last) else { return value };
     let is_pair = matches!((first, last), ('"', '"') | ('\'', '\''))
         || is_typographic(first) && is_typographic(last);
-    // In a list, the first and the last quote may belong to different items.
+    // In a list such as `"a","b"`, the first and the last quote belong to different items, and must stay.
     let is_pair = is_pair && !chars.as_str().contains(first);
     if is_pair { chars.as_str().trim() } else { value }
 }
 
+/// Returns true for a typographic quotation mark: a curly or low quote, or a guillemet.
 fn is_typographic(c: char) -> bool {
     matches!(c, '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}')
 }
@@ -43,8 +44,8 @@ fn path_in_home<'a>(value: &'a str, home: Option<&str>) -> Cow<'a, str> {
     if *normalized != *value && Path::new(value).exists() { value.into() } else { normalized }
 }
 
-/// Returns a member name without quotes. The name keeps its quotes if the default data directory with the
-/// quoted name exists.
+/// Returns a member name without spaces and quotes around it. The name is unchanged if `<name as typed>.etcd` exists,
+/// because that is the default data directory of a member with this name.
 pub(super) fn name(value: &str) -> &str {
     if Path::new(&format!("{value}.etcd")).exists() { value } else { unquoted(value) }
 }
@@ -62,7 +63,8 @@ pub(super) fn url(text: &str) -> String {
     }
 }
 
-/// Returns a note for the log if a path was typed with quotes, spaces or `~`.
+/// Returns a note for the log if a path was typed with quotes, spaces or `~`. `read` is the normalized path, which the
+/// member uses.
 pub(super) fn note_path(flag: &str, typed: &str, read: &str) -> Option<Note> {
     if typed != read {
         let reason = format!("{typed:?} is read as {read:?}");

@@ -1,4 +1,4 @@
-//! The error responses of Go's web server.
+//! The error responses of Go's web server, which etcd uses. Names in parentheses are the Go originals.
 //!
 //! Source: Go's `net/http/server.go`, `golang.org/x/net/http/httpguts`.
 
@@ -34,7 +34,8 @@ pub fn http_method_not_allowed(allowed: &'static str) -> Response<Bytes> {
 }
 
 /// Returns the response to an HTTP/1 request whose `Host` header is missing, repeated or malformed, and `None` if the
-/// request is valid. The server closes the connection after this response.
+/// request is valid. Requests before HTTP/1.1 and CONNECT requests may omit the header. The server closes the
+/// connection after this response.
 #[must_use]
 pub fn http_invalid_host<B>(request: &Request<B>) -> Option<Response<Bytes>> {
     let mut hosts = request.headers().get_all(header::HOST).iter();

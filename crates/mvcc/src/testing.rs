@@ -11,6 +11,7 @@ use vfs::MemFs;
 pub(crate) struct Member {
     pub mvcc: Mvcc,
     pub store: Store,
+    /// The raft index of the last commit.
     index: u64,
 }
 
@@ -22,7 +23,7 @@ impl Member {
         Self { mvcc, store, index: 0 }
     }
 
-    /// Puts a key in a separate transaction.
+    /// Puts a key without a lease, in a separate transaction.
     pub(crate) fn put(&mut self, key: &str, value: &str) {
         let mut txn = self.mvcc.begin(&mut self.store);
         txn.put(Bytes::copy_from_slice(key.as_bytes()), value.as_bytes(), 0);
@@ -30,6 +31,7 @@ impl Member {
         self.commit();
     }
 
+    /// Commits the finished transactions as the next raft entry, in term 1, and makes them visible to readers.
     pub(crate) fn commit(&mut self) {
         self.index += 1;
         self.store.commit(self.index, 1);

@@ -1,8 +1,8 @@
 //! Boxed futures, which reduce compile time.
 //!
-//! A future with its own type is compiled again in each crate that awaits it, and the runtime is compiled again for
-//! each type of task. For functions that are called once per connection or start, and for tasks that run for long, this
-//! does not improve performance, so they are boxed.
+//! An unboxed future is compiled again in each crate that awaits it, and the runtime's generic code is compiled again
+//! for each type of task. These copies bring no gain in speed for long-running tasks, or for functions that are called
+//! once per connection or per start. So the futures of such tasks and functions are boxed.
 
 use std::pin::Pin;
 

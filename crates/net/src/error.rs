@@ -1,6 +1,7 @@
 //! Errors in the configuration of listeners and connections. Texts that etcd's users know are the same as in etcd.
 //!
-//! The text includes the cause. The errors return no `source`, because a log line would repeat it.
+//! The text of an error includes its cause. The errors therefore return no `source`: a log line with the chain of
+//! sources would contain the cause twice.
 
 use std::io;
 use std::path::{Path, PathBuf};

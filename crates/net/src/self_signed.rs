@@ -21,8 +21,8 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Longest validity in years. Certificates can contain dates up to the year 9999 (RFC 5280, 4.1.2.5).
 const YEARS_MAX: u32 = 7900;
 
-/// Returns options with the certificate in `folder`. If there is none, creates one for `hosts` (`host:port` each),
-/// which is valid for this number of years.
+/// Returns options that use the certificate in `folder`, and do not verify the certificate of the other side. If the
+/// certificate or its key is missing, creates both for `hosts` (`host:port` each), with a validity of `years` years.
 ///
 /// # Errors
 /// [`Error`], if the files cannot be created, or `years` is 0.
@@ -55,6 +55,7 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<TlsOpt
     })
 }
 
+/// Returns a new certificate and its private key, both in PEM format.
 fn generate(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -89,7 +90,7 @@ fn generate(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Err
     Ok((cert.pem(), key.serialize_pem()))
 }
 
-/// Writes a file. If the machine fails during this, the file is complete or does not exist.
+/// Writes a file with the permissions `mode`, atomically: after a power failure, `path` is complete or unchanged.
 #[allow(clippy::disallowed_methods, reason = "the directory is synced after the rename")]
 fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("pem.tmp");

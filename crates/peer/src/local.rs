@@ -2,7 +2,7 @@
 //! compatible.
 //!
 //! Source: etcd rafthttp/{http,util}.go. Compat: etcd's client crashes if a version header is not a semantic version,
-//! so the versions of this member are constants.
+//! so this member sends only version constants in these headers.
 
 use crate::url::PeerUrl;
 use api::version::{MIN_CLUSTER_VERSION, VERSION};
@@ -73,7 +73,8 @@ impl Local {
         headers.insert(QUORATE_VERSION, HeaderValue::from_static(api::version::QUORATE_VERSION));
     }
 
-    /// Checks the headers of a request. If the sender is incompatible, returns the body for status 412.
+    /// Checks the headers of a request. Returns the body for status 412 if the sender belongs to another cluster, or if
+    /// the version of either member is below the minimum that the other one requires. Returns `None` otherwise.
     pub(crate) fn incompatibility(&self, headers: &HeaderMap) -> Option<&'static str> {
         let server = major_minor(headers, &SERVER_VERSION_HEADER);
         let min_cluster = major_minor(headers, &MIN_CLUSTER_VERSION_HEADER);
@@ -107,7 +108,8 @@ fn parse_version(text: &str) -> Option<(u64, u64)> {
     parts.next().is_none().then_some((major, minor))
 }
 
-/// Returns true if the responding server supports these streams, which exist since version 3.0.
+/// Returns true if the peer that sent these response headers supports streams of raft messages in the format that this
+/// crate uses. That is the case from version 3.0 on.
 pub(crate) fn serves_streams(headers: &HeaderMap) -> bool {
     major_minor(headers, &SERVER_VERSION_HEADER).is_some_and(|version| version >= (3, 0))
 }
@@ -124,6 +126,7 @@ mod tests {
     #[test]
     fn versions_and_clusters_are_compared() {
         let local = Local { id: 1, cluster_id: 0x1000, urls: Vec::new() };
+        // The arguments are the sender's version, minimum cluster version and cluster id. `None` omits the header.
         let check = |server: Option<&str>, min: Option<&str>, cluster: &str| {
             let mut headers = HeaderMap::new();
             if let Some(server) = server {

@@ -3,7 +3,7 @@
 use ctl::Exit;
 use net::{Address, Endpoint};
 
-/// Parses an endpoint as etcd's clients do.
+/// Parses an endpoint as etcd's clients do. `is_secure` is true if an endpoint without a scheme uses TLS.
 pub(crate) fn parse_endpoint(text: &str, is_secure: bool) -> Result<Address, Exit> {
     let parsed = Address::parse_endpoint(text, is_secure);
     parsed.map_err(|error| Exit::error(format!("--endpoints: {error}")))
@@ -14,7 +14,8 @@ pub(crate) fn without_empty(endpoints: &[String]) -> Vec<String> {
     endpoints.iter().filter(|endpoint| !endpoint.trim().is_empty()).cloned().collect()
 }
 
-/// Parses a URL to listen on. Without a host, the proxy listens on all addresses of the machine.
+/// Parses a URL to listen on. Without a host (`http://:9090`), the proxy listens on all addresses of the machine.
+/// `flag` is the name of the flag, without dashes, for error messages.
 pub(crate) fn listen_url(flag: &str, url: &str) -> Result<Address, Exit> {
     let url = url.trim();
     let (scheme, rest) = url.split_once("://").unwrap_or_default();

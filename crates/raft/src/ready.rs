@@ -43,15 +43,15 @@ pub struct SoftState {
 pub struct ReadState {
     /// The index that must be applied before the read.
     pub index: u64,
-    /// The bytes that were passed with the request.
+    /// The context that the application passed with the read request, to recognize the result.
     pub request_ctx: bytes::Bytes,
 }
 
 /// All work that a node requests from its application at one moment.
 ///
-/// Without asynchronous storage writes, the application stores `snapshot` durably, and `entries` and `hard_state`
-/// durably if `must_sync`. It then sends `messages`, applies `snapshot` and `committed_entries`, and finally calls
-/// `advance`.
+/// Without asynchronous storage writes, the application first stores `snapshot`, `entries` and `hard_state`. The
+/// snapshot must always be durable, the other two only if `must_sync` is true. The application then sends `messages`,
+/// applies `snapshot` and `committed_entries`, and finally calls `advance` on the node.
 ///
 /// With asynchronous storage writes, `messages` also contains messages to the storage threads with everything to store
 /// and apply. The fields with the same contents are then only informative, and `advance` is not called.
@@ -61,7 +61,7 @@ pub struct Ready {
     pub soft_state: Option<SoftState>,
     /// The new hard state, if it changed. Must be stored before messages are sent.
     pub hard_state: Option<HardState>,
-    /// Reads that can be served.
+    /// Confirmed reads. Each can be served once its index is applied.
     pub read_states: Vec<ReadState>,
     /// Entries to store before messages are sent.
     pub entries: Vec<Entry>,

@@ -1,7 +1,7 @@
 //! Membership changes: the two versions that log entries can contain.
 //!
-//! Version 1 changes one node. Version 2 changes any number of nodes, and its transition decides whether a joint
-//! configuration is used (raft section 6). Raft converts version 1 to version 2, which can express the same change.
+//! Version 1 changes one node. Version 2 changes any number of nodes, and its field `transition` determines whether a
+//! joint configuration is used (raft paper, section 6). Raft converts every change of version 1 to version 2.
 
 use crate::{
     ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, EntryType,
@@ -23,8 +23,8 @@ impl MembershipChange for ConfChange {
         ConfChangeV2 {
             transition: None,
             changes: vec![ConfChangeSingle {
-                // Unknown numbers are preserved, so that they are rejected when the change is
-                // applied.
+                // Copy the raw number of the type. The accessor would turn an unknown type into the default type, and
+                // the change would then not be rejected when it is applied.
                 r#type: Some(self.r#type.unwrap_or_default()),
                 node_id: Some(self.node_id()),
             }],
@@ -48,8 +48,8 @@ impl MembershipChange for ConfChangeV2 {
 }
 
 impl ConfChangeV2 {
-    /// Returns `None` if this change does not need a joint configuration. Otherwise, returns whether raft leaves the
-    /// joint configuration automatically after it has been applied.
+    /// Returns `None` if this change does not need a joint configuration. Otherwise, returns `Some(true)` if raft
+    /// leaves the joint configuration automatically, and `Some(false)` if the application must propose that step.
     ///
     /// With the automatic transition, a single change needs no joint configuration, because the majorities of two sets
     /// that differ by one node always overlap.
@@ -61,7 +61,7 @@ impl ConfChangeV2 {
         Some(transition != ConfChangeTransition::JointExplicit)
     }
 
-    /// Returns true if this is the empty change, which leaves a joint configuration.
+    /// Returns true if this change exits a joint configuration: it has the automatic transition, and changes no node.
     pub fn leave_joint(&self) -> bool {
         self.transition() == ConfChangeTransition::Auto && self.changes.is_empty()
     }
@@ -82,10 +82,11 @@ impl std::fmt::Display for ParseChangeError {
 
 impl std::error::Error for ParseChangeError {}
 
-/// Parses changes from a text such as `v1 l2 r3 u4`: voter, learner, remove, update.
+/// Parses changes from a text such as `v1 l2 r3 u4`. Each token is a letter and a node id: `v` adds a voter, `l` adds a
+/// learner, `r` removes the node, and `u` updates it.
 ///
 /// # Errors
-/// Contains the first invalid token.
+/// [`ParseChangeError`] with the first invalid token.
 pub fn parse_changes(text: &str) -> Result<Vec<ConfChangeSingle>, ParseChangeError> {
     text.split_whitespace().map(parse_change).collect()
 }
@@ -103,7 +104,7 @@ fn parse_change(token: &str) -> Result<ConfChangeSingle, ParseChangeError> {
     Ok(ConfChangeSingle { r#type: Some(kind.into()), node_id: Some(node_id) })
 }
 
-/// Formats changes in the syntax of [`parse_changes`].
+/// Formats changes in the syntax of [`parse_changes`]. An unknown type is written as `unknown`, which cannot be parsed.
 pub fn changes_to_string(changes: &[ConfChangeSingle]) -> String {
     let mut text = String::new();
     for (i, change) in changes.iter().enumerate() {

@@ -44,7 +44,8 @@ mod tests {
     use super::*;
     use std::fmt::Debug;
 
-    /// Checks the names of an enumeration's values, which logs and scripts contain.
+    /// Checks that the generated names and numbers of an enumeration's values are those in `raft.proto`. The names
+    /// matter because they appear in log lines and scripts.
     fn check_names<T: TryFrom<i32, Error: Debug> + Into<i32>>(
         enumeration: &str,
         parse: fn(&str) -> Option<T>,

@@ -1,5 +1,6 @@
-//! Planted bugs, which the simulator (`tests/sim`) must find. Each of them is a mistake that etcd, Quorate or a similar
-//! project has made, or almost made. Numbers in parentheses are issues of etcd.
+//! Planted bugs: deliberate mistakes that the simulator (`tests/sim`) enables one at a time, to prove that it detects
+//! them. Each is a mistake that etcd, Quorate or a similar project has made, or almost made. The comment of each
+//! variant describes the wrong behavior. Numbers in parentheses are issues of etcd.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
@@ -8,9 +9,9 @@ failpoint::planted_bugs! {
         SnapshotNotCommitted,
         /// A snapshot has the term of the last entry applied since the start, instead of the store's term.
         SnapshotTermSinceStart,
-        /// Raft receives the results of appends after a snapshot before the result of the snapshot.
+        /// While a snapshot is being installed, responses to later appends do not wait for the end of the installation.
         AppendsOvertakeSnapshot,
-        /// Responses do not wait for earlier writes of the log if they need no write of their own.
+        /// Raft's responses are released before the earlier writes of the log are complete.
         ResponsesBeforeLog,
         /// A deposed leader forwards revocations of expired leases to the new leader.
         RevocationsForwarded,
@@ -18,28 +19,31 @@ failpoint::planted_bugs! {
         RenewsWithoutConfirmation,
         /// As [`Bug::RenewsWithoutConfirmation`], but only by a leader that was removed from the cluster.
         RemovedLeaderRenews,
-        /// A renewal removes the recorded remaining time only on this member, instead of through the log.
+        /// A renewal removes the lease's checkpoint only on this member, instead of through the log.
         #[cfg_attr(not(feature = "stages"), allow(dead_code, reason = "only the simulator has it"))]
         CheckpointRemovedLocally,
         /// A removed member accepts requests until it stops.
         RemovedMemberServes,
-        /// A follower acknowledges entries before their delayed write.
+        /// A follower that delays the write of entries to its log acknowledges them before that write.
         DelayedEntriesAcknowledged,
         /// A follower never writes delayed entries, unless a vote or a snapshot follows.
         DelayedSyncForgotten,
         /// A learner is promoted even if it lacks most of the log.
         PromotedWithoutLog,
-        /// A single voter treats its applied state as current although there are learners.
+        /// A single voter serves linearizable reads without confirmation, although a learner may already have served
+        /// entries that the voter has not applied.
         LearnersIgnoredForReads,
         /// A promotion takes effect only on the leader, which knows whether the learner is ready.
         PromotedOnLeaderOnly,
         /// A snapshot lists learners as voters.
         LearnersVoteInSnapshot,
-        /// A confirmed read completes before its index is applied.
+        /// A linearizable read completes before its read index is applied.
         ReadsBeforeApply,
-        /// A watcher that has caught up misses the events published since.
+        /// A watcher that has caught up misses the events that the store has published, but that the watch stage has
+        /// not processed yet.
         EventsSkippedAfterCatchUp,
-        /// The first watch stream starts from the revision at which the last one has ended.
+        /// A watch stream that opens while no other one exists starts at the revision at which the previous stream
+        /// was closed, instead of the current revision.
         FirstStreamStartsInThePast,
         /// Watchers do not receive the events that an installed snapshot contains.
         SnapshotEventsSkipped,

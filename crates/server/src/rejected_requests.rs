@@ -1,5 +1,5 @@
 //! The queue of requests that were rejected because the store is full. `no_space.rs` activates the NOSPACE alarm, and
-//! then sends their responses.
+//! then sends the responses to these requests. So a client that receives the error normally finds the alarm active.
 
 use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,8 @@ struct State {
 }
 
 impl RejectedRequests {
-    /// Calls `respond` once the alarm is active, or after an attempt to activate it has failed.
+    /// Calls `respond` once the alarm is active, or after an attempt to activate it has failed. If the member is
+    /// stopping, calls `respond` at once.
     pub(crate) fn add(&self, respond: Responder) {
         let mut state = self.lock();
         if state.closed {
@@ -35,7 +36,7 @@ impl RejectedRequests {
         self.added.notify_one();
     }
 
-    /// Responds to all rejected requests now, and to later ones at once, because the member stops.
+    /// Responds to all waiting requests, and makes `add` respond at once from now on. Called when the member stops.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.respond_to_all();

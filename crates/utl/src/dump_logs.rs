@@ -19,7 +19,8 @@ use wal::snap::{self, Snapshotter};
 /// Returns true if an entry has a certain type. The second argument is the request in the entry, if there is one.
 type Filter = fn(&Entry, Option<&InternalRaftRequest>) -> bool;
 
-/// Entry types by their names in `--entry-type`.
+/// Entry types by their names in `--entry-type`. `IRR` stands for `InternalRaftRequest`. `Request` selects the normal
+/// entries that cannot be decoded as an `InternalRaftRequest`.
 const TYPES: [(&str, Filter); 12] = [
     ("ConfigChange", |entry, _| entry.r#type() != EntryType::EntryNormal),
     ("Normal", |entry, _| entry.r#type() == EntryType::EntryNormal),
@@ -95,12 +96,13 @@ fn read_log(call: &mut Call, data_dir: &Path) -> Result<Contents, Exit> {
                 wal_dir.display()
             ))
         }
-        // The log is intact, but does not contain the requested entries.
+        // In these two cases, the log is intact, but does not contain the requested entries.
         wal::Error::NoSegment { index, .. } if by_snapshot || by_index => Exit::error(format!(
             "the log in {} starts after entry {index}: earlier entries were removed after a snapshot",
             wal_dir.display()
         )),
         wal::Error::Superseded { .. } if by_snapshot || by_index => error_exit(&error),
+        // `with_remedy` adds a hint for the user to the error.
         error => with_remedy(data_dir, log_read_error(&error)),
     })
 }
@@ -147,7 +149,7 @@ fn filters(types: &str) -> Result<Vec<Filter>, Exit> {
 /// Returns the snapshot from which to start, and the text that describes it.
 fn start_snapshot(call: &Call, data_dir: &Path) -> Result<(Snapshot, String), Exit> {
     let snap_dir = data_dir.join("member").join("snap");
-    // `load` renames unreadable files. With the overlay, the files on disk stay unchanged.
+    // `load` renames unreadable files. The overlay keeps such changes in memory, so the files on disk stay unchanged.
     let overlay = Arc::new(OverlayFs::new(Arc::new(OsFs)));
     let found = match call.text("start-snap") {
         "" => Snapshotter::new(overlay, &snap_dir).load(),
@@ -183,7 +185,7 @@ fn request(entry: &Entry) -> Option<InternalRaftRequest> {
 fn line(entry: &Entry, request: Option<InternalRaftRequest>) -> Result<String, Exit> {
     let what = match (entry.r#type(), request) {
         (EntryType::EntryNormal, Some(mut request)) => {
-            // Remove passwords, because the output can be given to other people.
+            // Remove plain-text passwords, because the user may share the output. Password hashes are still printed.
             let hidden = "<value removed>";
             if let Some(change) = request.auth_user_change_password.as_mut() {
                 hide(&mut change.password, hidden);
@@ -219,14 +221,15 @@ fn line(entry: &Entry, request: Option<InternalRaftRequest>) -> Result<String, E
     Ok(format!("{:4}\t{:10}\t{what}", entry.term(), entry.index()))
 }
 
+/// Replaces `secret` with `shown`, unless `secret` is empty.
 fn hide(secret: &mut String, shown: &str) {
     if !secret.is_empty() {
         shown.clone_into(secret);
     }
 }
 
-/// A program that decodes entries. It receives each entry as a line of hex digits, and returns a line with a status and
-/// the decoded data, separated by `|`.
+/// The external program of `--stream-decoder`. It receives the data of each entry as a line of hex digits, and returns
+/// a line with a status and the decoded data, separated by `|`.
 struct Decoder {
     program: Child,
     input: ChildStdin,
@@ -234,6 +237,7 @@ struct Decoder {
 }
 
 impl Decoder {
+    /// Starts the program. `line` has its name and its arguments, separated by spaces.
     fn start(line: &str) -> Result<Decoder, Exit> {
         let mut words = line.split(' ');
         let program = Command::new(words.next().unwrap_or_default())
@@ -249,6 +253,7 @@ impl Decoder {
         Ok(Decoder { program, input, output })
     }
 
+    /// Passes `data` to the program, and returns the two additional columns of the output, each with a tab before it.
     fn decode(&mut self, data: &[u8]) -> Result<String, Exit> {
         let hex: String = data.iter().map(|byte| format!("{byte:02x}")).collect();
         let (input, output) = (&mut self.input, &mut self.output);

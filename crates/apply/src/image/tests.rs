@@ -1,4 +1,5 @@
-//! Databases that are imported in several parts.
+//! Tests the import of etcd's database files, and the images from which such files are written. An import writes the
+//! keys to the store in *parts* of a limited size.
 
 use super::*;
 use crate::testing::{SETTINGS, machine, open};
@@ -27,7 +28,7 @@ fn database(lengths: &[usize]) -> (Vec<u8>, u32) {
     (file, image.hash().expect("the store is readable"))
 }
 
-/// Returns the length of a record with a key of one byte and a value.
+/// Returns the number of bytes that an import counts for a put with a key of one byte and a value of `value` bytes.
 fn record_bytes(value: usize) -> usize {
     let (file, _) = database(&[value]);
     let database = Reader::open(&file[..]).expect("it is a database");
@@ -42,6 +43,7 @@ fn parts_are_written_when_they_have_enough_bytes() {
     let (first, second) = (record_bytes(5), record_bytes(30));
     let (file, _) = database(&[5, 30, 5, 30, 5]);
     let database = Reader::open(&file[..]).expect("it is a database");
+    // The size of a part in bytes, and the number of complete parts. `copy_database` does not write an incomplete part.
     for (part, expected) in [(1, 5), (first + second, 2), (first + second + 1, 1), (999, 0)] {
         let mut into = open(&Arc::new(MemFs::new()));
         let mut parts = 0;
@@ -49,6 +51,7 @@ fn parts_are_written_when_they_have_enough_bytes() {
             parts += 1;
             Ok(())
         };
+        // `(0, 0)`: the store gets the index and the term of the database.
         copy_database(&database, &mut into.store, (0, 0), (part, &mut write)).expect("it is valid");
         assert_eq!(parts, expected, "parts of {part} bytes");
     }
@@ -62,6 +65,7 @@ fn a_database_in_parts_is_imported_completely_and_durably() {
         let _limit = IMPORT_PART_BYTES.set(part);
         let disk = Arc::new(MemFs::new());
         import_at_start(&database, &mut open(&disk)).expect("it is valid");
+        // 7 is an arbitrary seed for the simulated power failure.
         let disk = Arc::new(disk.crash(7));
         let restored = crate::StateMachine::restore(open(&disk), SETTINGS).expect("it is valid");
         assert_eq!(
@@ -77,18 +81,19 @@ fn an_import_fails_if_the_disk_fails() {
     let (file, _) = database(&[5, 0, 3000, 1, 700]);
     let database = Reader::open(&file[..]).expect("it is a database");
     for seed in 0..40 {
-        // Some limits make the store write each part at once, so that the second part finds the error of the first.
+        // With some of the random limits, the store writes each part at once. The write of the first part then fails,
+        // and the import notices this error when it passes on the second part.
         let _limits = (limits::draw(seed), IMPORT_PART_BYTES.set(25));
         let operations = seed % 4;
         let disk = Arc::new(MemFs::new());
         let mut into = open(&disk);
-        // Later operations fail while further parts are read.
+        // All disk operations after the first 0 to 3 fail, while the import still reads further parts.
         disk.fail_power_after(operations);
         import_at_start(&database, &mut into).expect_err("the database is not durable");
     }
 }
 
-/// The source of a database with one bucket and one item.
+/// The source of a database with one item: the name of the bucket, the key, and the value.
 struct One(&'static [u8], &'static [u8], &'static [u8]);
 
 impl Source for One {
@@ -101,7 +106,7 @@ impl Source for One {
     }
 }
 
-/// Key of revision 2.
+/// The key of revision 2 in the bucket `key`: the main revision in 8 bytes, `_`, and the sub-revision in 8 bytes.
 const SECOND: &[u8] = b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0";
 
 #[test]
@@ -119,6 +124,8 @@ fn a_database_without_an_index_has_index_zero() {
     }
 }
 
+/// A record that is not a valid `mvccpb.KeyValue` makes the import of a database fail, and also the reading of an image
+/// of a store that contains the record.
 #[test]
 fn records_that_are_not_messages_are_neither_imported_nor_written() {
     let mut file = Vec::new();
@@ -142,7 +149,8 @@ fn the_progress_of_an_import_is_logged() {
     let (file, _) = database(&[5, 5, 5, 5]);
     let database = Reader::open(&file[..]).expect("it is a database");
     let record = record_bytes(5) as u64;
-    // Only complete parts are reported.
+    // The size of a part, the bytes between two log lines, and the number of copied records in each expected line. Only
+    // complete parts count as copied.
     for (part, report, copied) in [
         (1, 2 * record, vec![2, 4]),
         (1, 2 * record + 1, vec![3]),
@@ -180,6 +188,7 @@ fn a_database_contains_the_users_and_the_auth_revision() {
         .expect("it is valid");
     let restored = crate::StateMachine::restore(open(&disk), SETTINGS).expect("it is valid");
     let auth = restored.machine.auth();
+    // The auth revision starts at 1, and each new user increases it.
     assert_eq!((auth.revision(), auth.users().collect::<Vec<_>>()), (3, vec!["ann", "ben"]));
 }
 
@@ -204,11 +213,12 @@ fn the_storage_version_is_that_of_the_cluster() {
         machine.image().visit(b"meta", &mut visit).expect("it is readable");
         found.push(stored);
     }
+    // etcd 3.5 has no storage version, so the image of such a cluster omits the key.
     assert_eq!(found, [None, Some("3.6.0".to_owned()), Some("3.7.0".to_owned())]);
 }
 
-/// Returns the `remaining_ttl` of a lease with the checkpoint `remaining_ttl`, after the import of a database whose last
-/// entry has the given term.
+/// Writes a database in which a lease has the checkpoint `remaining_ttl`, and imports it with `term` as the term of its
+/// last entry. Returns the lease's checkpoint after the import, or 0 if the import has removed it.
 fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
     let mut machine = machine();
     let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 400 });
@@ -227,11 +237,13 @@ fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
     restored.machine.lessor().get(7).expect("it is in the database").remaining_ttl
 }
 
-/// Otherwise, a later leader of the restored cluster could take such a checkpoint for that of its predecessor, and the
-/// lease would expire although its client has renewed it.
+/// An import removes the lease checkpoints that another cluster has written: all of them if the database's term is 1,
+/// as after a restore, and otherwise those of later terms. If they remained, a leader of the restored cluster could
+/// mistake one for a checkpoint of its predecessor, and the lease would expire although its client has renewed it.
 #[test]
 fn a_restored_cluster_has_no_checkpoints_of_leases() {
-    // One millisecond remained in term 3 of the cluster with the backup.
+    // Quorate's checkpoints are negative, with the term above 40 bits for the remaining milliseconds. This one says
+    // that one millisecond remained in term 3. etcd's checkpoints are positive numbers of seconds, without a term.
     let by_term_3 = -((3 << 40) | 1);
     assert_eq!(
         [1, 2, 3, 4].map(|term| imported_checkpoint(by_term_3, term)),

@@ -40,11 +40,12 @@ struct Ranges {
     first: RangeRequest,
     flags: Range,
     rng: Rng,
-    /// The revision of the first page, by slot. 0 if a slot has not received a page.
+    /// For each slot (a client of the load), the revision of the first page of its current read. The following pages
+    /// are read at the same revision. 0 until the slot has received that page.
     page_revisions: Vec<i64>,
 }
 
-/// The page size of Kubernetes' watch cache.
+/// The number of keys in a page with `--paginate`. Kubernetes' watch cache uses the same size.
 const PAGE: i64 = 10_000;
 
 /// The seed for the choice of keys.
@@ -57,6 +58,7 @@ impl Ranges {
         if flags.prefix {
             range_end = prefix_end(&key);
             if key.is_empty() {
+                // An empty key is invalid, so a read of all keys starts at the lowest key.
                 key = Bytes::from_static(&[0]);
             }
         }
@@ -73,8 +75,8 @@ impl Ranges {
     }
 
     fn next_call(&self) -> Call {
-        // The responses to ranges can be large. Only pages must be parsed, for the start of the
-        // next one.
+        // The responses to ranges can be large, so they are only counted. Pages are an exception: they must be parsed,
+        // because the next page starts after their last key.
         let is_single_key = self.first.range_end.is_empty();
         Call {
             method: if self.flags.stream { Method::RangeStream } else { Method::Range },
@@ -131,6 +133,7 @@ impl Load for Ranges {
             return Step::Failed("a page has no keys");
         };
         let next = RangeRequest {
+            // The lowest key after `last`.
             key: [last, &[0]].concat().into(),
             revision: self.page_revisions[slot],
             ..self.first.clone()

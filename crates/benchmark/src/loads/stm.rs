@@ -1,4 +1,5 @@
-//! `stm`: transactions of several keys, which are retried after a conflict, or protected by a lock.
+//! `stm` (software transactional memory): transactions of several keys, which are retried after a conflict, or
+//! protected by a lock.
 //!
 //! Unlike the other loads, this one uses the client library. The measured CPU time of this program therefore includes
 //! the time of the library.
@@ -24,7 +25,8 @@ use tonic::transport::{Channel, Endpoint};
 /// The name of the lock.
 const LOCK: &str = "stm";
 
-/// The time to live of the lock in seconds, after which it is released if its client has failed.
+/// The time to live, in seconds, of the lease that holds the lock. If a client fails, its lock is released after this
+/// time.
 const LOCK_TTL: i64 = 60;
 
 /// Runs the sub-command.
@@ -72,12 +74,15 @@ pub(crate) fn run(mut bench: Bench, flags: &Stm) -> Result<()> {
 
 /// The lock that a client holds during its transactions.
 enum Lock {
+    /// No lock: a transaction is retried after a conflict.
     None,
+    /// The lock that the client library implements with keys.
     Client(Session),
+    /// The server's Lock service. The session provides the lease.
     Server(Session, LockClient<Channel>),
 }
 
-/// One client.
+/// A client of the load, which runs one transaction at a time.
 struct StmClient {
     client: Client,
     flags: Stm,
@@ -85,6 +90,7 @@ struct StmClient {
     rng: Rng,
     /// The number of the next transaction, shared by all clients.
     next_number: Rc<Cell<u64>>,
+    /// The end of a run with a time limit. With `None`, the run ends after `--total` transactions.
     ends_at: Option<Instant>,
     recorders: Rc<RefCell<[Recorder; 1]>>,
 }
@@ -117,6 +123,8 @@ impl StmClient {
             if is_complete {
                 break;
             }
+            // With `--rate`, each transaction is due at a fixed time. Its latency counts from that time, even if it
+            // starts later.
             let mut due = Instant::now();
             if self.flags.rate > 0.0 {
                 due = started_at + Duration::from_secs_f64(number as f64 / self.flags.rate);

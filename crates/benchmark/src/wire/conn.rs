@@ -3,9 +3,11 @@
 //! [`Conn`] supports only the features that gRPC calls need: flow control, the server's settings and limits, and pings.
 //! It never blocks; [`super::Pool`] owns all connections, and waits for them.
 //!
-//! Invariants: a stream is in [`Conn::streams`] from its first frame until its end is reported, and each end is
-//! reported once; every header block is decoded in order, even those of ended streams, because they all change the
-//! HPACK table.
+//! The caller identifies each call by a number, its `token`, which all events of the call contain.
+//!
+//! Invariants: a stream is in [`Conn::streams`] from its first frame until it ends; each end is reported once, unless
+//! the caller has canceled the call; every header block is decoded in order, even those of ended streams, because they
+//! all change the HPACK table.
 
 use super::event::{EventKind, Events, Failure};
 use super::hpack::{Decoder, Encoder};
@@ -30,6 +32,7 @@ pub(super) struct Conn {
     /// The stream, flags and start of a header block that continues in further frames.
     incomplete_block: Option<(u32, u8, Vec<u8>)>,
     streams: HashMap<u32, Stream>,
+    /// The id of the next stream. Streams that a client starts have odd ids.
     next_stream: u32,
     peer: PeerSettings,
     /// Bytes received since the last window update for the connection.
@@ -50,7 +53,7 @@ pub(super) struct Conn {
 /// The limits that the server sets for this client.
 #[derive(Debug)]
 struct PeerSettings {
-    /// The bytes that can be sent on the connection.
+    /// The send window of the connection: the number of bytes of DATA frames that the client can still send.
     window: i64,
     /// The initial send window of a stream.
     stream_window: i64,
@@ -63,8 +66,10 @@ struct PeerSettings {
 #[derive(Debug)]
 struct BlockedMessage {
     stream: u32,
+    /// The message with its gRPC prefix. The first `sent` bytes are already in DATA frames.
     bytes: Vec<u8>,
     sent: usize,
+    /// Whether this is the last message of the request.
     end: bool,
 }
 
@@ -76,6 +81,7 @@ struct QueuedCall {
     count_only: bool,
 }
 
+// Frame types.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -86,23 +92,27 @@ const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 
+// Flags of frames.
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED: u8 = 8;
 const PRIORITY: u8 = 32;
 
+// Identifiers of settings.
 const HEADER_TABLE_SIZE: u16 = 1;
 const ENABLE_PUSH: u16 = 2;
 const MAX_CONCURRENT_STREAMS: u16 = 3;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const MAX_FRAME_SIZE: u16 = 5;
 
+// Error codes.
 const NO_ERROR: u32 = 0;
 const REFUSED_STREAM: u32 = 7;
 const CANCEL: u32 = 8;
 const ENHANCE_YOUR_CALM: u32 = 11;
 
+/// The size of a frame header in bytes.
 const FRAME_HEAD: usize = 9;
 /// The defaults of HTTP/2, in bytes.
 const DEFAULT_WINDOW: u32 = 65_535;
@@ -110,7 +120,7 @@ const DEFAULT_FRAME_MAX: usize = 16_384;
 
 /// The receive window of a stream. Clients that adapt the window to the bandwidth, such as Go's, reach this size.
 const RECEIVE_WINDOW: u32 = 16 << 20;
-/// The receive window of the connection, so that a slow stream does not block the others.
+/// The receive window of the connection. It is much larger than a stream's, so that one stream cannot use it up.
 const CONNECTION_RECEIVE_WINDOW: u32 = 256 << 20;
 
 impl Conn {
@@ -148,7 +158,8 @@ impl Conn {
         conn
     }
 
-    /// Starts a call with one message, or queues it if the server's limit of concurrent streams is reached.
+    /// Starts a call with one message, or queues it if the server's limit of concurrent streams is reached. With
+    /// `count_only`, only the lengths of the response messages are reported.
     pub(super) fn start(&mut self, token: u32, method: Method, message: &[u8], count_only: bool) {
         if self.streams.len() >= self.peer.streams_max {
             let message = message.to_vec();
@@ -165,6 +176,7 @@ impl Conn {
         is_permitted.then(|| self.start_stream(token, method, message, false, false))
     }
 
+    /// Sends the headers and the first message, and returns the stream's id. With `end`, no further message follows.
     fn start_stream(
         &mut self,
         token: u32,
@@ -175,6 +187,7 @@ impl Conn {
     ) -> u32 {
         let id = self.next_stream;
         self.next_stream += 2;
+        // The length is not known yet: `patch_length` replaces the 0.
         let head = self.frame(0, HEADERS, END_HEADERS, id);
         self.encoder.block(method as usize, method.path(), &mut self.out);
         self.patch_length(head);
@@ -205,6 +218,7 @@ impl Conn {
 
     /// Sends a message with its gRPC prefix, in a single DATA frame if possible.
     fn send_message(&mut self, id: u32, message: &[u8], end: bool) {
+        // The prefix has 5 bytes: a 0 for "not compressed", and the length of the message.
         let length = message.len() + 5;
         let prefix =
             u32::try_from(message.len()).expect("a message has less than 4 GiB").to_be_bytes();
@@ -326,6 +340,7 @@ impl Conn {
             HEADERS => {
                 let mut payload = remove_padding(flags, payload)?;
                 if flags & PRIORITY != 0 {
+                    // Skip the stream dependency (4 bytes) and the weight (1 byte).
                     payload = payload.get(5..).ok_or(ProtocolError("a frame that is too short"))?;
                 }
                 if flags & END_HEADERS == 0 {
@@ -445,6 +460,7 @@ impl Conn {
     }
 
     fn handle_settings(&mut self, payload: &[u8]) -> Result<(), ProtocolError> {
+        // Each setting has an identifier of 2 bytes and a value of 4 bytes.
         for setting in payload.chunks_exact(6) {
             let value = read_u32(&setting[2..])?;
             match u16::from_be_bytes([setting[0], setting[1]]) {
@@ -475,6 +491,7 @@ impl Conn {
         self.end_streams(events, |_| true);
     }
 
+    /// Ends the streams whose id `is_affected` accepts, and all queued calls, with the error in `lost`.
     fn end_streams(&mut self, events: &mut Events, is_affected: impl Fn(u32) -> bool) {
         let at = Instant::now();
         let failure = self.lost.clone().expect("the error is set");
@@ -510,7 +527,8 @@ impl Conn {
         self.out.extend(bytes.to_be_bytes());
     }
 
-    /// Writes the header of a frame, and returns its position.
+    /// Appends a frame header to `out`, and returns its position. The caller then appends `length` bytes of payload.
+    /// `id` is the stream, or 0 for the connection.
     fn frame(&mut self, length: usize, kind: u8, flags: u8, id: u32) -> usize {
         frame(&mut self.out, length, kind, flags, id)
     }

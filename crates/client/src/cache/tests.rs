@@ -9,7 +9,8 @@ use fake_server::{FakeServer, Outcome};
 use testkit::Rng;
 use tokio::time::{Instant, timeout};
 
-/// Waits until a cache has all changes up to a revision, and repeats this while its updates are interrupted.
+/// Waits until a cache has all changes up to a revision. `Cache::wait_for` fails while the cache's updates are
+/// interrupted, so the call is retried.
 async fn wait_for(cache: &Cache, revision: i64) {
     let reached = async {
         while cache.wait_for(revision).await.is_err() {
@@ -84,11 +85,13 @@ async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
     }
 }
 
-/// Each connection leads to the next member. The last one lags behind.
+/// After its first member has stopped, the cache connects to a member that lags behind. The lower revision in the
+/// progress responses of that member must not replace the revision of the cache.
 #[tokio::test(start_paused = true)]
 async fn the_revision_of_a_cache_does_not_decrease() {
     let (server, lagging) = (FakeServer::default(), FakeServer::default());
     let revision = server.put("k/a", "1");
+    // The first connection goes to `server`, and all later ones to `lagging`.
     let members = std::sync::Mutex::new(vec![lagging, server.clone()]);
     let client = Config::in_process(move || {
         let mut members = members.lock().expect("no panic");
@@ -145,6 +148,7 @@ async fn a_failed_copy_is_repeated_after_a_pause() {
     }
     wait_for(&cache, revision).await;
     let first = server.times("Range")[before];
+    // The times in milliseconds of the three failed attempts and of the successful one.
     assert_eq!(times(&server, "Range", first)[before..][..4], [0, 70, 140, 210]);
 }
 
@@ -185,6 +189,8 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
 async fn a_copy_starts_again_if_its_revision_is_compacted_and_ends_after_other_errors() {
     let server = FakeServer::default();
     server.put("k/a", "1");
+    // A copy first sends a range request for the current revision. `read` lets that request succeed, so that the error
+    // affects the request for the first page.
     let read = || Outcome::Delay(Duration::ZERO);
     for outcome in [read(), Outcome::Fail(EtcdError::Compacted)] {
         server.set_next_outcome("Range", outcome);
@@ -205,6 +211,7 @@ async fn keys_that_are_deleted_during_an_interrupted_copy_are_not_in_the_cache()
     // The first page has a key that does not exist any more when the copy starts again.
     let kvs = vec![KeyValue { key: "k/a".into(), ..KeyValue::default() }];
     let page = RangeResponse { kvs, more: true, ..RangeResponse::default() };
+    // The outcomes of the request for the current revision, of the first page, and of the second page.
     let read = Outcome::Delay(Duration::ZERO);
     for outcome in [read, Outcome::message(&page), Outcome::Fail(EtcdError::Compacted)] {
         server.set_next_outcome("Range", outcome);

@@ -1,9 +1,14 @@
 //! The stream that all watches of a client share, and the background task that reads it.
 //!
+//! The task adds the responses of each watch to a queue. The *reader* is the application's end of that queue
+//! (`queue.rs`). A watch has a *number*, which is local to the client and never changes, and an *id* at the server,
+//! which changes each time the watch is requested again.
+//!
 //! Invariants:
-//! - The request of a watch starts at the first revision that is not in the queue of its reader yet. The watch can
-//!   therefore continue at any member at any time ([`Entry::request`]).
-//! - A reader receives only complete revisions. The hub joins their fragments first.
+//! - The stored request of a watch ([`Entry::request`]) starts at the first revision that was not yet added to its
+//!   queue. The watch can therefore continue at any member at any time.
+//! - A reader receives only complete revisions. If the server splits the events of a revision into several responses
+//!   (*fragments*), the task joins them first.
 //! - Each watch in [`Watches::ids`] is in `entries`, and its `server_id` is its key in `ids`.
 //!
 //! The task runs while the client has watches.
@@ -79,10 +84,11 @@ struct Entry {
     queue: ResponseQueue,
     /// The id at the server, or `None` if the server does not have the watch.
     server_id: Option<i64>,
-    /// The events of the latest revision in the received fragments, and the encoded bytes that the queue has not counted
-    /// yet. The next fragment can contain more events of this revision.
+    /// The events of the last revision in the fragments received so far. They are kept here, because the next fragment
+    /// can contain more events of that revision. The number is the encoded size, in bytes, of the fragments that do not
+    /// count toward the queue's size limit yet.
     fragments: Option<(WatchResponse, usize)>,
-    /// The watch is canceled at the server, because the reader is slow.
+    /// Whether the watch was canceled at the server because its queue is full. `Command::Resume` requests it again.
     paused: bool,
     /// Determines which progress responses are valid for this watch.
     progress_filter: ProgressFilter,
@@ -97,6 +103,7 @@ impl Entry {
 
 #[derive(Debug, Default)]
 struct Watches {
+    /// The watches by their numbers.
     entries: BTreeMap<u64, Entry>,
     /// The numbers of the watches by their ids at the server.
     ids: HashMap<i64, u64>,
@@ -166,8 +173,8 @@ async fn open(caller: &Caller, commands: &Commands, watches: &mut Watches) -> Op
     }
 }
 
-/// Distributes the responses until the stream fails or the last watch is dropped. The flag with the error is true if
-/// the stream has delivered a response.
+/// Distributes the responses until the stream fails or the last watch is dropped. An error comes with a flag that is
+/// true if the stream has delivered a response; the caller then resets the pause between retries.
 async fn serve(
     commands: &Commands,
     watches: &mut Watches,
@@ -250,7 +257,7 @@ impl Watches {
         }
     }
 
-    /// Requests a watch that the server does not have.
+    /// Requests a watch from the server, with a new id. Does nothing if the watch is paused or was already requested.
     fn create(&mut self, number: u64, call: &mut Call) {
         let entry = self.entries.get_mut(&number).expect("callers pass existing watches");
         if entry.paused || entry.server_id.is_some() {
@@ -292,7 +299,7 @@ impl Watches {
         self.reset_stream();
     }
 
-    /// Processes a response. An error concerns the whole stream.
+    /// Processes a response whose encoding has `bytes` bytes. After an error, the caller must close the whole stream.
     fn handle_response(
         &mut self,
         response: WatchResponse,
@@ -302,6 +309,7 @@ impl Watches {
         let number = if response.created {
             self.find_created(&response, call)
         } else if response.watch_id == -1 {
+            // The id -1 marks the response to a progress request, which applies to all watches of the stream.
             self.handle_progress(&response, call);
             return Ok(());
         } else {
@@ -311,7 +319,8 @@ impl Watches {
         let Some(number) = number else { return Ok(()) };
         if response.canceled || response.compact_revision != 0 {
             if response.compact_revision != 0 {
-                // The server keeps this watch, and sends no progress responses on the stream while it exists.
+                // The server keeps a watch whose revision is compacted, and sends no progress responses on the stream
+                // while that watch exists. So cancel it explicitly.
                 let watch_id = response.watch_id;
                 send(call, RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
             }
@@ -331,14 +340,15 @@ impl Watches {
             total_bytes += bytes_before;
         }
         if complete.fragment {
-            // Earlier revisions are complete. If they waited for the last fragment, a watch could start at the same
-            // revision again and again, because no connection lasts until then.
+            // More fragments follow, but only the last revision can be incomplete, so deliver the earlier ones now.
+            // If they had to wait for the last fragment, and each connection failed before it, the watch would restart
+            // at the same revision forever.
             let rest = take_last_revision(&mut complete);
             if complete.events.is_empty() {
                 entry.fragments = Some((rest, total_bytes));
                 return Ok(());
             }
-            // The encoded length is counted with the events that are complete.
+            // All bytes so far are counted with the events that are delivered below, so none remain for `rest`.
             entry.fragments = Some((rest, 0));
         }
         let revision = complete.header.unwrap_or_default().revision;
@@ -366,7 +376,7 @@ impl Watches {
             // `allows` counts the responses, and must also be called before the watch has started.
             if entry.progress_filter.allows(revision) && has_started {
                 entry.advance(revision);
-                // A response without events is much larger in memory than its encoding.
+                // Count the size in memory: for a response without events, it is much larger than the encoded size.
                 if entry.queue.push(response.clone(), size_of::<WatchResponse>()) == Push::Full {
                     entry.paused = true;
                     slow.push(*number);
@@ -378,7 +388,8 @@ impl Watches {
         }
     }
 
-    /// Returns the watch that the server has started or rejected with this response.
+    /// Returns the number of the watch that the server has started or rejected with this response, and records the
+    /// server's id and the start revision. `None` if the client no longer waits for this response.
     fn find_created(&mut self, response: &WatchResponse, call: &mut Call) -> Option<u64> {
         let response_id = response.watch_id;
         // Rejected watches have no id, and proxies assign their own ids. Such responses arrive in the order of the
@@ -392,8 +403,8 @@ impl Watches {
         let entry =
             self.entries.get_mut(&number).filter(|entry| entry.server_id == Some(requested_id));
         let Some(entry) = entry else {
-            // The reader has dropped the watch since the request. The watch was canceled with the client's id, which a
-            // server that assigns its own ids does not know.
+            // Since the request, the watch was dropped or paused, and so canceled with the id that the client chose. A
+            // server that assigns its own ids does not know that id, so cancel the watch again with the server's id.
             if !is_client_id && !response.canceled {
                 let watch_id = response_id;
                 send(call, RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
@@ -406,18 +417,20 @@ impl Watches {
             self.ids.insert(response_id, number);
         }
         if entry.request.start_revision == 0 {
-            // From now on, the watch can continue after this revision, even if the stream fails before the first event.
+            // 0 means "from now on". Replace it with the actual revision, so that the watch misses nothing if the
+            // stream fails before the first event.
             entry.request.start_revision = response.header.unwrap_or_default().revision + 1;
         }
         Some(number)
     }
 
-    /// Ends a watch that the server has canceled.
+    /// Ends a watch that the server has canceled. If the reason is an invalid token that the client can renew, keeps
+    /// the watch and returns the error instead.
     fn end_canceled(&mut self, number: u64, response: &WatchResponse) -> Result<()> {
         let error = if response.compact_revision != 0 {
             Error::Compacted(response.compact_revision)
         } else {
-            // The reason can be a complete gRPC status, as Go formats it.
+            // The reason can be a complete gRPC status, as Go formats it: `rpc error: code = ... desc = <text>`.
             let reason = &response.cancel_reason;
             let text = reason.split_once(" desc = ").map_or(&**reason, |(_, text)| text);
             let text = if text.is_empty() { "the server ended the watch" } else { text };
@@ -434,7 +447,8 @@ impl Watches {
     }
 }
 
-/// Moves the events of the last revision from a fragment to the returned one.
+/// Removes the events of the last revision from `fragment`, and returns them in a new response. Clears the field
+/// `fragment` in both responses.
 fn take_last_revision(fragment: &mut WatchResponse) -> WatchResponse {
     let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
     let last = fragment.events.last().and_then(revision);

@@ -35,6 +35,7 @@ fn defaults_configure_a_single_member() {
 
 #[test]
 fn limits_of_connections() {
+    // Returns the limit of streams, and the three keepalive times in milliseconds.
     let of = |line: &str| {
         let limits = checked(line).unwrap_or_else(|error| panic!("{line}: {error}")).http2;
         let times =
@@ -45,9 +46,12 @@ fn limits_of_connections() {
     let line = "--max-concurrent-streams=7 --grpc-keepalive-min-time=1ms \
                 --grpc-keepalive-interval=3s --grpc-keepalive-timeout=4ms";
     assert_eq!(of(line), (7, [1, 3_000, 4]));
+    // 0 streams means no limit. A time that is not positive selects grpc-go's default. The interval and the timeout
+    // are replaced together, so the interval of 3 s is ignored.
     let none = "--max-concurrent-streams=0 --grpc-keepalive-min-time=0 \
                 --grpc-keepalive-interval=3s --grpc-keepalive-timeout=-1s";
     assert_eq!(of(none), (u32::MAX, [300_000, 7_200_000, 20_000]));
+    // The interval is at least one second.
     assert_eq!(of("--grpc-keepalive-interval=1ms").1[1], 1_000);
 }
 
@@ -110,11 +114,13 @@ fn timeouts_between_members_are_never_below_the_default() {
     assert_eq!(config.raft_write_timeout, Duration::from_secs(7));
 }
 
+/// Each row has a command line, and the flag that the error must name.
 #[test]
 fn invalid_values_are_rejected() {
     let check = |line: &str, want: &str| {
         assert_eq!(checked(line).map_err(|error| error.flag.name()), Err(want), "{line}");
     };
+    // The election timeout must be between five heartbeat intervals (500 ms by default) and 50,000 ms.
     check("--election-timeout=400", "election-timeout");
     check("--election-timeout=50001", "election-timeout");
     check("--heartbeat-interval=0", "heartbeat-interval");
@@ -155,6 +161,8 @@ fn invalid_values_are_rejected() {
     assert_eq!(error.text, format!("error parsing CompactionRetention: {reason}"));
 }
 
+/// Each row has a command line, and the change that it makes to the default configuration. `|_| {}` means that the
+/// flags are accepted and change nothing.
 #[test]
 fn all_flags_are_applied() {
     let default = Config::default();
@@ -198,6 +206,7 @@ fn all_flags_are_applied() {
     check("--compaction-batch-limit=5", &|c| c.compaction_batch = 5);
     check("--compaction-sleep-interval=5ms", &|c| c.compaction_pause = millis(5));
     check("--watch-progress-notify-interval=1s", &|c| c.watch_progress_interval = millis(1000));
+    // The interval is at least 100 ms.
     check("--watch-progress-notify-interval=1ms", &|c| c.watch_progress_interval = millis(100));
     check("--bootstrap-defrag-threshold-megabytes=2", &|c| {
         c.defragment_at_start = Some(2 << 20);
@@ -242,9 +251,12 @@ fn all_flags_are_applied() {
     check("--feature-gates=SetMemberLocalAddr=true", &|_| {});
 }
 
+/// The retention counts time or revisions, depending on the mode. A value that seems to be meant for the other mode is
+/// accepted with a warning.
 #[test]
 fn probable_mistakes_in_the_retention_are_logged() {
     let logs = Logs::record("quorate_config");
+    // In the default mode, a number without a unit counts hours.
     config("--auto-compaction-retention=4392");
     assert_eq!(logs.take(Level::WARN), [""; 0], "half a year is plausible");
     let hours = config("--auto-compaction-retention=5000").auto_compaction;
@@ -254,6 +266,7 @@ fn probable_mistakes_in_the_retention_are_logged() {
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=0s";
     assert_eq!(config(line).auto_compaction, None);
     assert_eq!(logs.take(Level::WARN), [""; 0], "no time is no revision");
+    // In this mode, the nanoseconds of a duration are used as the number of revisions.
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=1us";
     assert_eq!(config(line).auto_compaction, Some(AutoCompaction::Revision(1000)));
     let lines = logs.take(Level::WARN);
@@ -286,6 +299,8 @@ fn the_validity_of_generated_certificates_is_at_least_a_year_in_a_file() {
     assert_eq!(check(&raw).expect("valid settings").tls.self_signed_years, 1);
 }
 
+/// On the command line, `--listen-client-urls` without `--advertise-client-urls` is an error. In a configuration file,
+/// the same settings are accepted, and the member advertises the default URL.
 #[test]
 fn only_flags_require_advertised_client_urls() {
     let raw = crate::file::parse("listen-client-urls: http://127.0.0.1:1", "c.yml");
@@ -339,7 +354,8 @@ fn the_initial_cluster_of_a_single_member() {
     assert_eq!(urls(""), of("default", "http://localhost:2380"));
     let line = "--name=m --initial-advertise-peer-urls=http://a:1";
     assert_eq!(urls(line), of("m", "http://a:1"));
-    // Compat: the default name keeps the default list.
+    // Compat: as in etcd, a member with the default name keeps the default `--initial-cluster`, even if it advertises
+    // another peer URL.
     let line = "--initial-advertise-peer-urls=http://a:1";
     assert_eq!(urls(line), of("default", "http://localhost:2380"));
     assert_eq!(urls("--name=m --initial-cluster=x=http://b:2"), of("x", "http://b:2"));

@@ -42,6 +42,8 @@ fn json_equals_etcds() {
     assert_eq!(parse_members(b"null\n"), Ok(vec![]));
 }
 
+/// Parsing follows Go's `encoding/json`: field names are case-insensitive, unknown fields are ignored, the last of two
+/// equal fields wins, `null` leaves a number unchanged, and invalid UTF-8 is replaced. Wrong types are errors.
 #[test]
 fn json_accepted_by_go_is_accepted() {
     let member = |json: &[u8]| Member::from_json(json).expect("readable");

@@ -3,8 +3,8 @@
 //! Invariant: a line contains no line break, however a client has chosen its keys and names. Text that is not valid
 //! UTF-8 is written in base64, in a field whose name ends with `_base64`.
 //!
-//! The lines of puts are formatted on the thread that applies them. So no function for keys allocates memory, except for
-//! the buffer, and text without special characters is copied.
+//! The lines of puts are formatted on the thread that applies entries, so formatting must be fast. The functions that
+//! format keys allocate no memory except to grow the buffer, and copy text without special characters in one piece.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -41,7 +41,7 @@ impl<'a> Fields<'a> {
         self
     }
 
-    /// Adds a field with an id as `etcdctl` prints it.
+    /// Adds a field with an id as a string of hexadecimal digits, as `etcdctl` prints it.
     pub(super) fn id(&mut self, name: &str, id: u64) -> &mut Self {
         self.text(name, &format!("{id:x}"))
     }
@@ -53,7 +53,7 @@ impl<'a> Fields<'a> {
         self
     }
 
-    /// Adds a field without a value.
+    /// Adds a field with the value `null`.
     pub(super) fn null(&mut self, name: &str) -> &mut Self {
         self.name(name);
         self.0.extend_from_slice(b"null");
@@ -89,7 +89,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Adds a comma, unless an object or a list has just started.
+/// Adds a comma, unless the buffer is empty, or an object or a list has just started.
 pub(super) fn push_comma(out: &mut Vec<u8>) {
     if !matches!(out.last(), None | Some(b'{' | b'[')) {
         out.push(b',');
@@ -103,7 +103,8 @@ fn push_name(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(b"\":");
 }
 
-/// Adds a field with bytes, without a comma.
+/// Adds a field with bytes, without a comma before it. Bytes that are not UTF-8 are written in base64, and the field's
+/// name gets the suffix `_base64`.
 pub(super) fn push_bytes(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     if is_plain(bytes) {
         push_name(out, name);
@@ -125,7 +126,7 @@ pub(super) fn push_bytes(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     }
 }
 
-/// Returns true if all bytes represent themselves in a JSON string.
+/// Returns true if `text` is *plain*: it has only printable ASCII characters that need no escape in a JSON string.
 fn is_plain(text: &[u8]) -> bool {
     /// The number of bytes that are compared at a time.
     const BLOCK: usize = 16;
@@ -136,7 +137,7 @@ fn is_plain(text: &[u8]) -> bool {
         })
     };
     match text.last_chunk::<BLOCK>() {
-        // The last block can overlap the one before.
+        // `as_chunks` omits an incomplete block at the end. `last` covers those bytes, and can overlap another block.
         Some(last) => {
             text.as_chunks::<BLOCK>().0.iter().all(|block| is_plain_block(block))
                 && is_plain_block(last)
@@ -180,7 +181,8 @@ pub(super) fn push_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// Adds the name of a user as a JSON string. `name` has the form that entries of the raft log contain.
+/// Adds the name of a user as a JSON string. `name` has the raw bytes, as in entries of the raft log, and need not be
+/// UTF-8. `auth::name_from_bytes` maps each invalid byte to a character of a private use area.
 pub(super) fn push_user(out: &mut Vec<u8>, name: &[u8]) {
     // `name_from_bytes` does not change a plain name, so its conversion is skipped.
     if is_plain(name) {
@@ -190,7 +192,7 @@ pub(super) fn push_user(out: &mut Vec<u8>, name: &[u8]) {
     }
 }
 
-/// Adds a character of up to 16 bits as `\u` and its number.
+/// Adds a character of up to 16 bits as `\u` and four hexadecimal digits.
 fn push_escape(out: &mut Vec<u8>, character: char) {
     let number = u32::from(character);
     let digit = |shift: u32| b"0123456789abcdef"[(number >> shift & 15) as usize];
@@ -210,6 +212,7 @@ pub(super) fn push_number(out: &mut Vec<u8>, number: i64) {
     if number < 0 {
         out.push(b'-');
     }
+    // A `u64` has at most 20 digits. They are produced from the last to the first.
     let (mut digits, mut start) = ([0; 20], 20);
     let mut rest = number.unsigned_abs();
     loop {
@@ -228,18 +231,19 @@ fn digit(number: u64) -> u8 {
     b'0' + number.to_le_bytes()[0]
 }
 
-/// The start of all lines: the time in UTC, and the name of the member. The date and the seconds are formatted once a
-/// second.
+/// The start of each line: the time in UTC, and the name of the member. The text is reused: its microseconds are
+/// updated for each line, and the rest of its time only when the second changes.
 #[derive(Debug)]
 pub(super) struct LineStart {
     text: Vec<u8>,
-    /// The formatted second, since 1970.
+    /// The time that `text` contains, in whole seconds since 1970.
     second: u64,
 }
 
 impl LineStart {
-    /// The date and the time up to the second, as a part of the text.
+    /// The position in `text` of the date and the time up to the second (`1970-01-01T00:00:00`).
     const SECOND: Range<usize> = 9..28;
+    /// The position in `text` of the six digits after the decimal point.
     const MICROSECONDS: Range<usize> = 29..35;
 
     pub(super) fn new(member: &str) -> Self {
@@ -272,14 +276,16 @@ impl LineStart {
 /// Formats a time in seconds since 1970 as date and time.
 fn second_text(seconds: u64) -> String {
     let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // The Gregorian calendar repeats after 400 years, which have 146,097 days. With years that start in March, the leap
-    // day is the last day of a year. 1970-01-01 is the day 719,468 after 0000-03-01.
+    // This is Howard Hinnant's algorithm `civil_from_days`. The Gregorian calendar repeats after an era of 400 years,
+    // which has 146,097 days. Years start in March here (month 0), so that the leap day is the last day of a year.
+    // 1970-01-01 is the day 719,468 after 0000-03-01.
     let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
+    let (era, era_day) = (days / 146_097, days % 146_097);
+    let year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
+    let year_day = era_day - (365 * year + year / 4 - year / 100);
+    // From March on, the lengths of the months repeat after five months, which have 153 days.
+    let month = (5 * year_day + 2) / 153;
+    let day = year_day - (153 * month + 2) / 5 + 1;
     let (month, next_year) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
     let year = 400 * era + year + next_year;
     let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
@@ -318,7 +324,7 @@ mod tests {
         }
     }
 
-    /// Another program must find the exact key in the line, and one line for each request.
+    /// A program that parses the log must recover the exact bytes of each key. No key may split its line in two.
     #[test]
     fn any_key_can_be_read_from_its_line() {
         let special = "\"\\\n\r\t\0\u{7f}\u{85}\u{2028}\u{2029}\u{e9}\u{1f600}";

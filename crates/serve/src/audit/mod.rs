@@ -1,11 +1,13 @@
 //! The audit log: a file with one JSON line for each change, login and denied request, and for the reads that rules
 //! select. [The manual](../../../../docs/audit-log.md) describes the lines.
 //!
-//! `write.rs` and `put.rs` create the lines of puts, deletions and transactions, `read.rs` those of reads, and `call.rs`
-//! those of all other calls. `rules.rs` selects them, `buffer.rs` collects them, and `writer.rs` writes them.
+//! `write.rs` and `put.rs` create the lines of puts, deletions and transactions, `read.rs` those of reads, and
+//! `call.rs` those of all other calls. `rules.rs` decides which requests are logged, `buffer.rs` collects the lines,
+//! and `writer.rs` writes them to the file.
 //!
 //! Invariants:
-//! - the member that receives a request writes its line, exactly once, after the request is complete;
+//! - only the member that receives a request logs it, with one line, after the request is complete. The line can be
+//!   lost if the buffer is full (see `buffer.rs`), or if the process crashes before it has written the line;
 //! - no line contains a value or a password;
 //! - no request waits for the disk.
 
@@ -62,7 +64,7 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditLog {
-    /// Opens the file, and starts the thread that writes it.
+    /// Opens the file, and starts the thread that writes it. `member` is the name of this member, for each line.
     pub(crate) fn open(settings: AuditSettings, member: &str) -> Result<Arc<Self>, AuditError> {
         let AuditSettings { path, rules, rejects_on_error, rotation } = settings;
         let rules = Rules::parse(&rules)?;
@@ -76,7 +78,7 @@ impl AuditLog {
 
     /// Sets the member, and logs its expired leases from then on.
     pub(crate) fn observe(self: &Arc<Self>, server: &Server) {
-        // The member must not own the log, because the log owns the member.
+        // The log has a strong reference to the server, so the server's callback needs a weak one to avoid a cycle.
         let log = Arc::downgrade(self);
         server.observe_expired_leases(move |lease| {
             if let Some(log) = log.upgrade() {
@@ -98,7 +100,7 @@ impl AuditLog {
         certificate: Option<&str>,
     ) -> Arc<AuditedClient> {
         let mut fields = b",\"client\":".to_vec();
-        // As in the server's log, `@` is a client on this machine.
+        // A client on this machine can have no address. It is written as `@`, as in the server's log.
         let address = address.map_or_else(|| "@".to_owned(), |address| address.to_string());
         push_string(&mut fields, &address);
         if let Some(name) = certificate {
@@ -107,7 +109,8 @@ impl AuditLog {
         Arc::new(AuditedClient { log: Arc::clone(self), fields })
     }
 
-    /// Adds the line of a lease that has expired. No client has requested the deletion of its keys.
+    /// Adds the line of an expired lease, if the rules select it. No client has requested the deletion of the lease's
+    /// keys, so the line names the user who created the lease.
     fn lease_expired(&self, lease: &ExpiredLease) {
         let user = lease.creator.as_deref();
         let subject = Subject {
@@ -121,7 +124,8 @@ impl AuditLog {
         if !decision.is_logged() {
             return;
         }
-        // Leases also expire while changes are rejected, so without a limit their lines could fill the memory.
+        // `Importance::Low`: the line is dropped if the buffer is full. `--audit-log-on-error=reject` stops the changes
+        // of clients, but not the expiry of leases, so these lines could otherwise fill the memory.
         self.buffer.add(Importance::Low, |fields| {
             match user {
                 Some(user) => fields.text("user", user),
@@ -135,12 +139,12 @@ impl AuditLog {
         });
     }
 
-    /// Returns the number of lines that were lost since the start, because the file could not be written.
+    /// Returns the number of lines that were dropped since the start, because the file could not be written in time.
     pub(crate) fn lost_lines(&self) -> u64 {
         self.buffer.lost()
     }
 
-    /// Writes the remaining lines and the one of the stop. Later lines are ignored.
+    /// Writes the remaining lines and the final `stop` line. Lines that are added later are ignored.
     pub(crate) fn close(&self) {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner).stop();
     }
@@ -162,7 +166,8 @@ pub(crate) struct Requester {
 }
 
 impl Requester {
-    /// Returns the user. `None` if this member does not know the token yet.
+    /// Returns the user, or an identity without a user if the token is invalid. `None` if the member has not started,
+    /// or has not yet applied the login that issued the token.
     fn identity(&self) -> Option<Identity> {
         let identity = self.client.log.server()?.identify_now(&self.credentials)?;
         Some(identity.unwrap_or_default())
@@ -182,8 +187,8 @@ impl Drop for AuditLog {
     }
 }
 
-/// Opens an audit log, and returns a function that adds the line of a successful put. `tests/budget` counts its
-/// instructions. The arguments are the encoded `InternalRaftRequest` and the response.
+/// Opens an audit log, and returns a function that adds the line of a successful put. The arguments of that function
+/// are the encoded `InternalRaftRequest` and the response. `tests/budget` counts the instructions that it executes.
 ///
 /// # Errors
 /// If the log cannot be opened.
@@ -224,7 +229,8 @@ mod tests {
         RequestOp { request: Some(Request::RequestRange(range)) }
     }
 
-    /// Returns a transaction that puts and reads the first two keys, or only reads the last one.
+    /// Returns a transaction that compares the key `-`. If `succeeds`, it then puts `written` and reads `read`.
+    /// Otherwise, it reads `other`.
     fn txn(succeeds: bool, [written, read, other]: [&'static str; 3]) -> Vec<u8> {
         let put = RequestOp { request: Some(Request::RequestPut(put(written, 0))) };
         // The key does not exist, so its version is 0.
@@ -237,7 +243,7 @@ mod tests {
         txn.encode_to_vec()
     }
 
-    /// Returns a transaction that reads one of two keys.
+    /// Returns a transaction without comparisons, in which each of the two branches reads one key.
     fn read_only_txn([success, failure]: [&'static str; 2]) -> Vec<u8> {
         let (success, failure) = (vec![range(success)], vec![range(failure)]);
         TxnRequest { success, failure, ..TxnRequest::default() }.encode_to_vec()
@@ -275,21 +281,24 @@ mod tests {
         assert!(text.contains(r#","client":"@","method":"Put","#), "{text}");
     }
 
-    /// Other members grant leases while this one rejects changes.
+    /// Lines of expired leases are dropped when the buffer is full. Rejecting changes on this member does not limit
+    /// their number, because other members continue to grant leases.
     #[test]
     fn lines_of_expired_leases_need_limited_memory() {
         let _limit = buffer::AUDIT_BUFFER_BYTES_MAX.set(4096);
         let test = TestLog::open("");
         let mut log = Arc::into_inner(test.log).expect("no other owner");
-        // No thread writes the lines of this buffer.
+        // No thread writes the lines of this buffer. `true` stands for `--audit-log-on-error=reject`.
         log.buffer = Arc::new(Buffer::new("m", true));
         let keys = vec!["k".repeat(1000).into()];
         let lease = ExpiredLease { id: 7, creator: None, keys, revision: 2 };
         (0..10).for_each(|_| log.lease_expired(&lease));
+        // Four lines of a little more than 1,000 bytes fill the buffer, and the other six are dropped.
         assert_eq!((log.buffer.take_now().len() / 1000, log.lost_lines()), (4, 6));
     }
 
-    /// Otherwise, a client could hide a key by adding others to the same request.
+    /// A request is logged if any of its keys matches the rule. If only some keys counted, a client could hide its
+    /// access to a key by adding other keys to the same request.
     #[tokio::test]
     async fn rules_consider_all_keys_that_a_request_reads_or_changes() {
         let config = Config { audit_leases: true, ..Config::default() };

@@ -1,4 +1,6 @@
-//! A store in memory for tests, with the functions of etcd that the services use.
+//! An in-memory store for the tests of the services Lock and Election. It implements only what these services use:
+//! comparisons test the create revision for equality, deletions affect a single key, and each put in a transaction
+//! needs an existing lease.
 
 use super::{LeaseStore, events_or_error, to_status};
 use api::etcdserverpb::{
@@ -14,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 
-/// The id of the first created lease.
+/// The id of the first lease that `lease_grant` creates. Further leases get the following numbers.
 pub const FIRST_LEASE: i64 = 1000;
 
 #[derive(Clone, Debug)]
@@ -33,15 +35,19 @@ struct Inner {
 struct State {
     revision: i64,
     keys: BTreeMap<Bytes, KeyValue>,
+    /// All events so far, each with its revision.
     log: Vec<(i64, Event)>,
     leases: BTreeSet<i64>,
+    /// The requests of all successful calls of `lease_grant`.
     granted: Vec<LeaseGrantRequest>,
-    /// The last response of all watches, if they must end.
+    /// If set, each watch receives this response and then ends.
     end: Option<WatchResponse>,
+    /// If set, each request other than a watch fails with this error.
     failure: Option<Error>,
 }
 
 impl FakeStore {
+    /// Creates a store without keys, in which the leases with these ids exist.
     pub fn new(leases: &[i64]) -> Self {
         let state = State {
             revision: 1,
@@ -60,6 +66,7 @@ impl FakeStore {
         self.0.state.lock().unwrap()
     }
 
+    /// Calls `change` with the state, and then wakes all watches.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state());
         self.0.changed.send_modify(|count| *count += 1);
@@ -102,12 +109,12 @@ impl FakeStore {
         self.change(|state| state.end = Some(response));
     }
 
-    /// Makes all requests fail.
+    /// Makes all later requests fail with `error`, except for watches.
     pub fn fail_all(&self, error: Error) {
         self.change(|state| state.failure = Some(error));
     }
 
-    /// Waits until watches have found no new event `count` times.
+    /// Waits until watches have found no new event and blocked `count` times in total, since the store was created.
     pub async fn wait_for_idle_watches(&self, count: usize) {
         let mut waits = self.0.waits.subscribe();
         waits.wait_for(|waits| *waits >= count).await.unwrap();
@@ -115,7 +122,8 @@ impl FakeStore {
 }
 
 impl State {
-    fn working(&self) -> Result<()> {
+    /// Returns the error that `fail_all` has set, if there is one.
+    fn check_failure(&self) -> Result<()> {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
@@ -177,7 +185,7 @@ impl Store for FakeStore {
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse> {
         self.change(|state| {
-            state.working()?;
+            state.check_failure()?;
             let holds = |compare: &api::etcdserverpb::Compare| {
                 let created = state.keys.get(&compare.key).map_or(0, |kv| kv.create_revision);
                 compare.target_union == Some(compare::TargetUnion::CreateRevision(created))
@@ -194,6 +202,7 @@ impl Store for FakeStore {
                 let response = match request {
                     request_op::Request::RequestPut(put) => {
                         if !state.leases.contains(&put.lease) {
+                            // A failed transaction creates no revision, so undo the increment above.
                             state.revision -= 1;
                             return Err(api::Error::LeaseNotFound.into());
                         }
@@ -217,13 +226,13 @@ impl Store for FakeStore {
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let state = self.state();
-        state.working()?;
+        state.check_failure()?;
         Ok(state.range(&request))
     }
 
     async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         self.change(|state| {
-            state.working()?;
+            state.check_failure()?;
             if request.key.is_empty() {
                 return Err(api::Error::EmptyKey.into());
             }
@@ -247,7 +256,7 @@ impl Store for FakeStore {
 impl LeaseStore for FakeStore {
     async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse> {
         self.change(|state| {
-            state.working()?;
+            state.check_failure()?;
             let id = FIRST_LEASE + i64::try_from(state.granted.len()).unwrap();
             state.granted.push(request);
             state.leases.insert(id);
@@ -261,6 +270,7 @@ pub struct FakeWatch {
     store: FakeStore,
     key: Bytes,
     range_end: Bytes,
+    /// The first revision that this watch has not reported yet.
     next: i64,
     changed: watch::Receiver<u64>,
     ended: bool,
@@ -290,6 +300,7 @@ impl Events for FakeWatch {
             self.changed.mark_unchanged();
             match self.new_events().map(events_or_error) {
                 Some(Some(result)) => return result.map(Some),
+                // The response has neither events nor an error.
                 Some(None) => {}
                 None => {
                     self.store.0.waits.send_modify(|waits| *waits += 1);

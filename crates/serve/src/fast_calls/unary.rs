@@ -49,8 +49,9 @@ pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<
     });
 }
 
-/// Responds to a call. The connection's task encodes a small response, which `small` wraps. A large
-/// response is encoded here with `encode`, and keeps its share of the memory budget until it is sent.
+/// Responds to a call. A small response, which has no share of the memory budget for responses, is wrapped with `small`
+/// and encoded later by the connection's task. A large response is encoded here with `encode`. It then releases the
+/// part of its share that covered the unencoded response, and keeps the rest until it is sent.
 fn finish<T>(
     responder: Responder<CallResponse>,
     result: Result<BudgetedResponse<T>, Status>,

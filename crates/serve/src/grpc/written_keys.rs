@@ -1,8 +1,8 @@
 //! Rejects transactions whose operations write a key twice (etcd `v3rpc/key.go: checkIntervals`).
 //!
 //! `check.rs` calls this module before the user of the request is known, so any client can cause this work. With nested
-//! transactions, a request can have 100,000 operations. Invariants: for `n` operations, the checks take time in
-//! proportion to `n * log(n)^2`, because they visit only the smaller one of two sets, and memory in proportion to `n`.
+//! transactions, a request can have 100,000 operations. Invariant: for `n` operations, the checks need `O(n)` memory
+//! and `O(n * log(n)^2)` time. To achieve this, each comparison or merge of two sets iterates over the smaller set.
 
 use api::Error;
 use api::etcdserverpb::RequestOp;
@@ -21,7 +21,7 @@ pub(super) fn check(ops: &[RequestOp]) -> Result<(), Error> {
 /// operations can be executed. Returns the keys that the operations may write.
 ///
 /// Compat: like etcd, accepts a put in a nested transaction whose key a later nested transaction
-/// deletes.
+/// deletes. Also like etcd, ignores deletions with the range end `\0` (see `Deletions::insert`).
 fn written_keys(ops: &[RequestOp]) -> Result<Writes, Error> {
     let mut writes = Writes::default();
     for op in ops {
@@ -52,8 +52,8 @@ fn written_keys(ops: &[RequestOp]) -> Result<Writes, Error> {
 /// with all following keys (range end `\0`). [`written_keys`] accepts this combination, and etcd's
 /// members panic when they apply it.
 ///
-/// `deleted_from` is the smallest start of such deletions in the operations before `ops`, if there are
-/// any. Returns the smallest start, including the deletions in `ops`.
+/// `deleted_from` is the lowest first key of such deletions in the operations before `ops`, or `None` if there is no
+/// such deletion. Returns the same value, updated with the deletions in `ops`.
 fn check_ignored_fields(
     ops: &[RequestOp],
     mut deleted_from: Option<Bytes>,
@@ -89,7 +89,7 @@ struct Writes {
 }
 
 impl Writes {
-    /// Returns true if `self` contains one of the keys in `puts`.
+    /// Returns true if one of the keys in `puts` is also put or deleted by these writes.
     fn overlap(&self, puts: &BTreeSet<Bytes>) -> bool {
         let (fewer, more) =
             if self.puts.len() < puts.len() { (&self.puts, puts) } else { (puts, &self.puts) };
@@ -113,9 +113,9 @@ fn merge(set: &mut BTreeSet<Bytes>, mut other: BTreeSet<Bytes>) {
 /// The keys that a list of operations may delete.
 #[derive(Default)]
 struct Deletions {
-    /// Keys that are deleted alone.
+    /// The keys of the deletions that have no range end.
     keys: BTreeSet<Bytes>,
-    /// Maps the start of each deleted range to its end. No two ranges touch each other.
+    /// Maps the start of each deleted range to its exclusive end. Ranges that overlap or are adjacent are merged.
     ranges: BTreeMap<Bytes, Bytes>,
 }
 
@@ -127,7 +127,7 @@ impl Deletions {
             return;
         }
         // Compat: etcd compares the range end `\0`, which stands for the end of all keys, like any other
-        // key. It is smaller than each start, so such a deletion overlaps with nothing.
+        // key. `\0` is not greater than any start, so such a deletion counts as empty, and overlaps with nothing.
         if end <= start {
             return;
         }

@@ -9,8 +9,10 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use std::collections::BTreeSet;
 
-/// Rejects unknown host names. Otherwise, a malicious web page could make a browser send requests
-/// to this server, through a host name of the page's owner that resolves to the server's address.
+/// Returns an error response if `--host-whitelist` does not allow the host name of the request, and `None` if it does.
+///
+/// The check prevents DNS rebinding: a malicious web page makes a browser send requests to this server, through a host
+/// name that belongs to the page's owner and resolves to the server's address. The caller skips the check with TLS.
 pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Response> {
     if allows_all(&access.hosts) {
         return None;
@@ -22,7 +24,7 @@ pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Re
         return None;
     }
     tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-    // Compat: the text of etcd, including its name.
+    // Compat: this is etcd's text, so it names etcd instead of Quorate.
     let text = format!(
         "\netcd received your request, but the Host header was unrecognized.\n\n\
          To fix this, choose one of the following options:\n\
@@ -35,7 +37,8 @@ pub(super) fn reject_unknown_host(access: &Access, request: &Parts) -> Option<Re
     Some(error(StatusCode::MISDIRECTED_REQUEST, &text))
 }
 
-/// Returns the value of `access-control-allow-origin` for the origin of a request.
+/// Returns the value of `access-control-allow-origin` for a request: `*` if `--cors` allows all origins, and otherwise
+/// the request's origin if `--cors` lists it. `None` if the request has another origin, or none.
 pub(super) fn allowed_origin(access: &Access, request: &Parts) -> Option<HeaderValue> {
     if allows_all(&access.origins) {
         return Some(HeaderValue::from_static("*"));

@@ -1,5 +1,5 @@
-//! The inner span of a call, which describes its operation on keys. Names and attributes are those
-//! of etcd.
+//! The inner span of a traced call: a child of the call's span that describes the operation on keys. The names of the
+//! span and of its attributes are those of etcd.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `tracing.go`.
 
@@ -7,7 +7,8 @@ use super::messages::{KeyValue, flag, number, text};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-/// An operation on keys, with its request as attributes. They never contain the values of keys.
+/// The name of an operation on keys, and attributes that describe its request. The attributes never contain the values
+/// of keys.
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub(super) name: &'static str,
@@ -53,7 +54,7 @@ impl Traced for TxnRequest {
             key("compare_first_key", first_key(compared)),
             key("success_first_key", first_key(self.success.iter().map(key_of))),
             text("success_first_type", self.success.iter().find_map(kind_of).unwrap_or_default()),
-            // Compat: -1 without a put.
+            // Compat: as in etcd, the lease is -1 if the branch has no put.
             number("success_first_lease", self.success.iter().find_map(lease_of).unwrap_or(-1)),
             count("compare_len", self.compare.len()),
             count("success_len", self.success.len()),
@@ -119,7 +120,8 @@ mod tests {
         assert_eq!((name, attributes), ("delete_range", expected));
     }
 
-    /// Checks the first key, type and lease of the operations after a successful comparison.
+    /// Checks the attributes of a transaction whose success branch is `success`. `key`, `kind` and `lease` are the
+    /// expected values of the three attributes `success_first_*`.
     fn check_success(success: Vec<Request>, key: &str, kind: &str, lease: i64, is_read_only: bool) {
         let op = |request| RequestOp { request: Some(request) };
         let compare = ["", "c", "d"].map(|key| Compare { key: key.into(), ..Compare::default() });

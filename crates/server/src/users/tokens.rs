@@ -1,7 +1,8 @@
 //! Simple tokens: random letters that identify a user until they have not been used for a while.
 //!
-//! Every member keeps the tokens that were issued through the log, and measures their time with its own clock. They are
-//! only in memory, and lost when the member stops.
+//! Logins pass through the log, so every member knows each token. Each member measures the expiry with its own clock:
+//! `now` and all other points in time are readings of that clock. Tokens are only in memory, and are lost when the
+//! member stops.
 //!
 //! Invariants:
 //! - the cost to look up or remove a token does not depend on the number of tokens, and all tokens of a user are
@@ -20,8 +21,8 @@ const LETTERS: usize = 16;
 const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
 limits::limit! {
-    /// Tokens that may have expired and are checked with each lookup. More than one, so that expired tokens disappear
-    /// faster than clients create new ones.
+    /// Maximum number of tokens that are checked for expiry with each lookup and each new token. It is above 1, so that
+    /// expired tokens are removed faster than clients create new ones.
     const EXPIRED_TOKENS_BATCH: usize = 4, least 2;
 }
 
@@ -38,7 +39,8 @@ pub(crate) struct Tokens {
 #[derive(Debug, Default)]
 struct TokenShard {
     by_token: FxHashMap<Box<str>, Token>,
-    /// The time of the next expiry check for each token. New checks are added at the end.
+    /// Each token with the time of its next expiry check. New checks are added at the end, so the times are only
+    /// roughly sorted. A late check only delays the release of memory, because each lookup checks the validity itself.
     order: VecDeque<(Duration, Box<str>)>,
 }
 
@@ -77,14 +79,14 @@ impl Tokens {
         let mut shard = self.shard(token);
         shard.remove_expired(now, self.ttl);
         let until = now + self.ttl;
-        // Compat: etcd exits if the same letters occur twice. Here, the first user keeps the token.
+        // Compat: etcd exits if the same token is assigned twice. Quorate keeps the token for its first user.
         if !shard.by_token.contains_key(token) {
             shard.by_token.insert(token.into(), Token { user, until });
             shard.order.push_back((until, token.into()));
         }
     }
 
-    /// Returns the user of a token, and extends the token's validity.
+    /// Returns the user of a token, and extends the token's validity. `None` for an unknown, expired or revoked token.
     pub(crate) fn user(&self, token: &str, now: Duration) -> Option<Arc<str>> {
         let mut shard = self.shard(token);
         shard.remove_expired(now, self.ttl);
@@ -93,10 +95,11 @@ impl Tokens {
         Some(Arc::clone(&token.user.name))
     }
 
-    /// Returns the token that starts with these letters, if it was issued.
+    /// Returns the whole token, with its log index, for the random letters of a login that was just applied. Does not
+    /// check whether the token is valid.
     pub(crate) fn find_by_prefix(&self, letters: &str) -> Option<String> {
         let shard = self.shard(letters);
-        // Start with the latest tokens, because this one was just issued.
+        // Search from the end, because the token was just issued.
         let mut newest = shard.order.iter().rev().map(|(_, token)| &**token);
         newest.find(|token| token.starts_with(letters)).map(str::to_owned)
     }
@@ -113,7 +116,7 @@ impl Tokens {
         self.shards.all().for_each(|mut shard| *shard = TokenShard::default());
     }
 
-    /// Locks the part for tokens that start with these letters.
+    /// Locks the shard of a token. The first eight bytes of `letters` select the shard.
     fn shard(&self, letters: &str) -> MutexGuard<'_, TokenShard> {
         self.shards.lock(letters.as_bytes().first_chunk().copied())
     }
@@ -137,8 +140,8 @@ impl TokenShard {
                 return;
             };
             match self.by_token.get(&token) {
-                // The token was used since the last check. Check it again when it can expire, at
-                // the earliest after half of its time to live.
+                // The token was used since the last check. Check it again when it can expire, but wait at least half
+                // of the time to live.
                 Some(found) if found.is_valid(now) => {
                     self.order.push_back((found.until.max(now + ttl / 2), token));
                 }
@@ -195,7 +198,7 @@ mod tests {
     fn each_lookup_removes_a_few_expired_tokens() {
         let _limit = EXPIRED_TOKENS_BATCH.set(3);
         let tokens = Tokens::new(at(300));
-        // All are in the same part, which depends on the first eight letters.
+        // All tokens are in the same shard, because their first eight letters are equal.
         for number in 0..8 {
             tokens.assign(&format!("abcdefgh.{number}"), "ann", at(number));
         }
@@ -203,6 +206,7 @@ mod tests {
             assert_eq!(tokens.user("abcdefgh.9", at(now)), None);
             tokens.shard("abcdefgh").by_token.len()
         };
+        // The tokens expire at 300 to 307 s. Each lookup removes at most three of the expired ones.
         assert_eq!([299, 301, 400, 400, 400].map(left), [8, 6, 3, 0, 0]);
     }
 
@@ -211,8 +215,8 @@ mod tests {
         let tokens = Tokens::new(at(300));
         tokens.assign("abcdefgh.1", "ann", at(0));
         assert!(tokens.user("abcdefgh.1", at(1)).is_some());
-        // The first check is at 300 s, when the token is still valid for a second. The next one is
-        // not that soon.
+        // The first check is at 300 s, when the token is still valid for a second. The next check is half of the time
+        // to live later, at 450 s, so the expired token stays in memory until then.
         let left = [300, 449, 450].map(|now| {
             assert_eq!(tokens.user("abcdefgh.2", at(now)), None);
             tokens.shard("abcdefgh").by_token.len()
@@ -226,7 +230,7 @@ mod tests {
         for (token, user) in [("a.1", "ann"), ("c.2", "ann"), ("b.3", "bob")] {
             tokens.assign(token, user, at(0));
         }
-        // A token with the same letters does not change its user.
+        // Assigning a token again does not change its user.
         tokens.assign("b.3", "ann", at(0));
         tokens.revoke("ann");
         assert_eq!(tokens.user("c.2", at(1)), None);

@@ -1,4 +1,5 @@
-//! The synced watchers of ranges, grouped so that a changed key is compared with few ranges.
+//! An index of the watchers of key ranges, so that a changed key is compared with few ranges. It contains only the
+//! *synced* watchers, which have received all past events.
 //!
 //! Clients often watch all keys with some prefix. So ranges are grouped by the common prefix of their two ends, which
 //! is also a prefix of all keys in the range. A key is only compared with the ranges in the groups of its own prefixes.
@@ -17,11 +18,12 @@ pub(super) struct WatchedRanges {
     by_prefix: BTreeMap<usize, HashMap<Bytes, Watchers>>,
 }
 
+/// The first key of a range, and the first key after the range. An end of `\0` means that the range has no end.
 type Range = (Bytes, Bytes);
 type Watchers = BTreeMap<Range, BTreeSet<WatcherKey>>;
 
 impl WatchedRanges {
-    /// Adds a watcher. The ends of a range are those of [`super::WatchOptions`].
+    /// Adds a watcher. `range` is the `key` and the `range_end` of its [`super::WatchOptions`].
     pub(super) fn add(&mut self, range: Range, watcher: WatcherKey) {
         let prefix = common_prefix(&range);
         let prefixes = self.by_prefix.entry(prefix.len()).or_default();
@@ -46,7 +48,7 @@ impl WatchedRanges {
         }
     }
 
-    /// Returns the watchers of each range that contains a key.
+    /// Returns the watchers of each range that contains `key`.
     pub(super) fn matching(&self, key: &[u8]) -> impl Iterator<Item = &BTreeSet<WatcherKey>> {
         let contains = move |(from, end): &Range| *from <= *key && (end[..] == [0] || *key < **end);
         let matching = self.candidates(key).filter(move |(range, _)| contains(range));
@@ -94,6 +96,7 @@ mod tests {
         assert_eq!(watchers("user/42/b"), [101, 100, 42]);
         assert_eq!(watchers("user/420"), [101, 100]);
         assert_eq!(watchers("user"), [0; 0]);
+        // Of the 102 ranges, only those with the common prefixes "", "user" and "user/42" are compared.
         assert_eq!(ranges.candidates(b"user/42/a").count(), 3);
     }
 

@@ -2,9 +2,9 @@
 //! files are not delayed.
 //!
 //! When the last handle of a removed file is closed, the file system frees all its blocks at once. With ext4's
-//! `discard` option, it also notifies the disk of the free blocks, and every sync waits for this: 30 ms for a segment
-//! of the log, and half a second or more for a database. If the file is truncated in steps instead, other syncs are
-//! delayed by a few milliseconds only. If the disk is almost full, the file is freed at once.
+//! `discard` option, it also notifies the disk of the free blocks, and every sync waits for that notification: 30 ms
+//! for a segment of the log, and half a second or more for a database. If the file is truncated in steps instead, other
+//! syncs are delayed by a few milliseconds only. If the disk is almost full, the file is freed at once.
 //!
 //! Invariants:
 //! - A file that still has a name, such as a hard link in a backup, is not changed.
@@ -20,7 +20,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 limits::limit! {
-    /// Bytes of a removed file that are freed at once. With more, syncs of other files wait longer.
+    /// Bytes of a removed file that are freed in one step. A higher limit would delay the syncs of other files longer.
     const FREED_BYTES: u64 = 8 << 20, least 1;
     /// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
     const SHORT_DISK_BYTES: u64 = 1 << 30, least 1;
@@ -33,7 +33,7 @@ fn queue() -> MutexGuard<'static, Option<Vec<File>>> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees a file in the background if it is removed and large.
+/// Frees a file in the background if it is removed and larger than one step (`FREED_BYTES`). Otherwise, does nothing.
 pub(super) fn free(file: &File) {
     // Ignore errors, here and in the thread: the system frees the file when its last handle is
     // closed.
@@ -66,7 +66,7 @@ fn large_and_removed(file: &File) -> io::Result<Option<File>> {
         return Ok(None);
     }
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    // Some file systems always report zero links.
+    // Some file systems always report zero links, so also check that Linux marks the file's path as deleted.
     if !fs::read_link(&path)?.as_os_str().as_encoded_bytes().ends_with(b" (deleted)") {
         return Ok(None);
     }
@@ -92,7 +92,7 @@ fn truncate_in_steps(file: &File) -> io::Result<()> {
         len = next_len(len, free_bytes(file)?);
         file.set_len(len)?;
         file.sync_data()?;
-        // Leave half of the time to other users of the disk.
+        // Pause for as long as the step took, so that other users of the disk get half of the time.
         std::thread::park_timeout(began.elapsed());
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Tests of the flow control windows from the server's side, and of responses that are not gRPC.
+//! Tests the client's flow-control windows as a server sees them, responses that are not gRPC, and closed connections.
 
 use super::{CLIENT_CONNECTION_WINDOW_BYTES, CLIENT_STREAM_WINDOW_BYTES, Connection, PingSettings};
 use crate::testing::{download, millis};
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 /// Returns the bytes that a server can send before the client reads them.
 async fn window() -> usize {
     let (_unread, mut stream, _connection) = download().await;
+    // Request more than any window in the test, so that the smaller one of the two windows determines the capacity.
     stream.reserve_capacity(200_000);
     // The test clock is paused, so all messages have arrived after this pause.
     sleep(millis(1)).await;
@@ -58,7 +59,8 @@ async fn http_errors_have_a_grpc_code() {
     }
 }
 
-/// So the client can send the request again, even if it must not be processed twice.
+/// A request that fails because its connection was already closed is marked as `unprocessed`. The client can then
+/// retry the request, even if it is not idempotent.
 #[tokio::test]
 async fn a_request_on_a_closed_connection_is_unprocessed() {
     let server = FakeServer::default();

@@ -1,4 +1,5 @@
-//! The commands for a group of watches.
+//! The commands for the task of a group (`group.rs`). A *group* consists of the clients' watches of the same keys,
+//! which share one watch at a member. A *watcher* is one of these clients' watches.
 
 use super::client_watch::{ClientWatch, ProgressRequest};
 use std::collections::VecDeque;
@@ -8,16 +9,19 @@ use tokio::sync::Notify;
 /// A command for a group.
 #[derive(Debug)]
 pub(super) enum Command {
+    /// Adds a new watcher to the group.
     Join(ClientWatch),
-    /// A watcher returns after its separate watch has reported all events that are older than the group's history.
+    /// Moves a watcher back to the shared watch. The watcher needed events that are older than those that the group
+    /// keeps, and has received them from a separate watch at a member.
     Return(ClientWatch),
     /// Removes the watcher with this `ClientWatch::number`.
     Leave(u64),
+    /// Passes a client's progress request to the group.
     Progress(Arc<ProgressRequest>),
 }
 
-/// The queue of commands for a group. It has no size limit. A watch of a client has at most one `Join` or `Return` in
-/// it, and a `Leave` when it ends. Each progress request adds a `Progress` for each watch of the client.
+/// The queue of commands for a group. It has no size limit. Each watcher has at most one `Join` or `Return` in the
+/// queue, and adds a `Leave` when it ends. Each progress request adds a `Progress` for each watcher of the client.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Commands(Arc<Inner>);
 
@@ -39,7 +43,7 @@ impl Commands {
         self.0.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a command. Returns it if the group has ended.
+    /// Adds a command, and returns `None`. If the group has ended, returns the command instead of adding it.
     pub(super) fn push(&self, command: Command) -> Option<Command> {
         let mut queue = self.queue();
         if queue.is_closed {
@@ -61,14 +65,14 @@ impl Commands {
         }
     }
 
-    /// Ends the queue if it is empty. Returns false otherwise.
+    /// Closes the queue and returns true if it is empty. Otherwise, returns false, and the queue stays open.
     pub(super) fn try_close(&self) -> bool {
         let mut queue = self.queue();
         queue.is_closed = queue.commands.is_empty();
         queue.is_closed
     }
 
-    /// Ends the queue, and returns the remaining commands.
+    /// Closes the queue, and returns the remaining commands.
     pub(super) fn close(&self) -> VecDeque<Command> {
         let mut queue = self.queue();
         queue.is_closed = true;

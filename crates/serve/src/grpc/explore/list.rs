@@ -1,4 +1,5 @@
-//! Lists the keys and folders below a prefix.
+//! Lists the keys and folders below a prefix. A *folder* stands for all keys that are equal up to the next slash after
+//! the prefix.
 
 use super::{KEYS_PAGE_BYTES, KEYS_PAGE_ENTRIES, ReadResult, Reader, entries_max, key_entry};
 use crate::grpc::call::Call;
@@ -7,6 +8,7 @@ use api::quoratepb::{KeyEntry, ListRequest, ListResponse};
 use grpc::Status;
 use mvcc::{ListEntry, ListQuery, PageLimits, Read as _};
 
+/// Returns one page of the list. Keys that the user may not read are omitted.
 pub(crate) async fn list(
     call: Call<'_>,
     request: ListRequest,
@@ -26,6 +28,7 @@ pub(crate) async fn list(
     let entries = page.entries.into_iter().map(|entry| match entry {
         ListEntry::Key(entry) => key_entry(entry),
         ListEntry::Folder { prefix, keys } => {
+            // `keys` counts the live keys, so a folder with 0 contains only deleted keys.
             KeyEntry { key: prefix, folder: true, keys, deleted: keys == 0, ..KeyEntry::default() }
         }
     });

@@ -1,5 +1,8 @@
-//! The peer port of a member without data, until the member starts. It has one path, with which the other members find
-//! out that this member has no data.
+//! Serves the peer port of a member without data until the member starts (`--initial-cluster-state auto`).
+//!
+//! The only request is `GET /quorate/new-cluster`. From the response, the other members learn that this member has no
+//! data. The body is the id of the cluster that this member would create, or empty if `--initial-cluster` does not list
+//! this member.
 
 use crate::boot::bootstrap::is_empty;
 use crate::boot::dirs::Dirs;
@@ -24,7 +27,7 @@ use tokio::time::timeout;
 /// Time limit for a request to a member that has no data yet. The response is short, and needs no computation.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of connections that such a member serves at the same time.
+/// Maximum number of connections that a member without data serves at the same time.
 const CONNECTIONS_MAX: usize = 256;
 
 /// A member that has no data yet, and has not decided whether to create a cluster or to join one.
@@ -37,8 +40,10 @@ pub struct EmptyMember {
 }
 
 impl EmptyMember {
-    /// Returns `None` if the member has data, or must not decide between a new and an existing cluster: if
-    /// [`Config::auto_join`] or [`Config::new_cluster`] is off, or [`Config::force_new_cluster`] is on.
+    /// Checks the data directory, and returns an `EmptyMember` if the member has no data.
+    ///
+    /// Returns `None` if the member has data, or if the configuration leaves no choice between a new and an existing
+    /// cluster: [`Config::auto_join`] or [`Config::new_cluster`] is off, or [`Config::force_new_cluster`] is on.
     ///
     /// # Errors
     /// [`Fatal::Config`] if the flags do not describe a cluster; errors of the data directory.
@@ -75,7 +80,7 @@ impl EmptyMember {
                     .await
                     .map_err(io::Error::other)
             };
-            // Other members connect for the peer protocol, so errors are normal.
+            // Errors are normal: running members also connect to send raft messages, and those requests fail.
             let _ = timeout(REQUEST_TIMEOUT, served).await;
         })
     }
@@ -84,6 +89,7 @@ impl EmptyMember {
         if request.method() != Method::GET
             || Path::parse(request.uri().path()) != Some(Path::NewCluster)
         {
+            // After an error of the service, hyper closes the connection without a response.
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let id = self.new_cluster_id.map(member::format_id).unwrap_or_default();

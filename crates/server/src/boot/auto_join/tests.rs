@@ -1,4 +1,8 @@
-//! Tests with mocks of other members. `tests/process` has those with processes.
+//! Tests `--initial-cluster-state auto` with mocks of the other members. `tests/process` tests it with real processes.
+//!
+//! A mock belongs to the cluster `c1` unless the test names another one. The status 421 for `/quorate/join` means that
+//! the mock is not the leader; the body then has the leader's id, or is empty if there is no leader. In a list of
+//! members, an entry with client URLs belongs to a member that has been active.
 
 use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, Obstacle};
 use super::search::Search;
@@ -16,6 +20,7 @@ use std::time::Duration;
 use testkit::Logs;
 use tracing::Level;
 
+/// The peer URL of the member under test.
 const OWN_URL: &str = "http://h:1";
 
 /// Returns the configuration of a member `a` whose cluster also has `others` (`name=url,...`).
@@ -45,7 +50,8 @@ fn empty(id: u64) -> MockMember {
     other(&[("/quorate/new-cluster", member::format_id(id))])
 }
 
-/// Sends one request to each other member, as a member that would create the cluster `new_cluster_id`.
+/// Runs one round of the search, as a member that would create the cluster `new_cluster_id`. Returns the cluster that
+/// the member has joined, or `Ok(None)` if the member may start with the initial cluster from its flags.
 async fn search_as(
     new_cluster_id: Option<u64>,
     others: &str,
@@ -54,7 +60,7 @@ async fn search_as(
     Search { config: &config, dialer: &dialer, new_cluster_id }.run().await
 }
 
-/// Asks the other members once, as a member that would create the cluster 7. Returns the reason of a failure.
+/// Like [`search_as`], for a member that would create the cluster 7. Returns only the reason of a failure.
 async fn search(others: &str) -> Result<Option<JoinedCluster>, String> {
     search_as(Some(7), others).await.map_err(|obstacle| match obstacle {
         Obstacle::NoLeader { cluster } => format!("{cluster:x} has no leader"),
@@ -94,7 +100,7 @@ async fn a_cluster_is_created_if_all_members_would_create_the_same() {
     assert!(reason.contains("--initial-cluster does not list a, so it cannot create"), "{reason}");
     let unusable = details("b=http://user@h:1").await;
     assert!(unusable.contains("must not contain a user name"), "{unusable}");
-    // Names from DNS can differ from the configured ones.
+    // The member recognizes itself by its URL under another name (`0`), as with names from DNS discovery.
     assert_eq!(search(&format!("0={OWN_URL},b={}", same.url)).await, Ok(None));
 }
 
@@ -108,7 +114,7 @@ async fn a_silent_member_is_asked_again_after_the_limit() {
 
 #[tokio::test]
 async fn a_member_without_a_leader_prevents_a_new_cluster() {
-    // The cluster c1 has a member with the URL of this one, which has run.
+    // The cluster c1 lists a member with `OWN_URL` that has been active.
     let members = format!(
         r#"[{{"id":5,"peerURLs":["{OWN_URL}"],"name":"a","clientURLs":["http://h:2"]}},{{"id":6,"peerURLs":["http://h:3"]}}]"#
     );
@@ -141,12 +147,13 @@ async fn a_failed_admission_is_logged_with_its_reason() {
         r#"[{{"id":5,"peerURLs":["{OWN_URL}"]}},{{"id":6,"peerURLs":["http://user@h:3"]}}]"#
     );
     let newer = r#"{"etcdserver":"99.0.0","etcdcluster":"99.0.0"}"#;
+    // The status and body for `/quorate/join`, the body for `/version`, and a part of the expected details.
     for (status, reply, version, expected) in [
         (200, "{}", "", "expected a sequence"),
         (200, "[]", "", "the list of members does not contain this one"),
         (200, &*members, newer, "incompatible with current running cluster"),
         (421, "6", "", "http://user@h:3: "),
-        // This is not an HTTP response.
+        // The status 0 makes the response invalid HTTP.
         (0, "", "", "http://127.0.0.1:"),
     ] {
         let (members, reply) = (members.clone(), reply.to_owned());
@@ -161,6 +168,8 @@ async fn a_failed_admission_is_logged_with_its_reason() {
     }
 }
 
+/// The other members run etcd, and have already created the cluster that this member would create. This member has
+/// never been active in that cluster, so it starts as one of the initial members.
 #[tokio::test]
 async fn an_initial_member_starts_together_with_members_of_etcd() {
     let members =
@@ -172,7 +181,7 @@ async fn an_initial_member_starts_together_with_members_of_etcd() {
 #[tokio::test]
 async fn a_member_waits_until_a_cluster_of_etcd_has_an_entry_for_it() {
     let denied = MockMember::start(|_, _| (403, b"permission denied".to_vec()));
-    // This is not an HTTP response.
+    // The status 0 makes the response invalid HTTP.
     let broken = MockMember::start(|_, _| (0, Vec::new()));
     let client_urls = format!(r#""http://user@h:2","{}","{}""#, denied.url, broken.url);
     let etcd = format!(r#"[{{"id":1,"peerURLs":["http://h:3"],"clientURLs":[{client_urls}]}}]"#);
@@ -181,15 +190,18 @@ async fn a_member_waits_until_a_cluster_of_etcd_has_an_entry_for_it() {
     for text in ["`etcdctl member add` is necessary", "http://user@h:2: ", &denied, &broken.url] {
         assert!(failed.contains(text), "{failed}");
     }
-    // One member does not know the entry yet.
+    // `lagging` does not know the entry with `OWN_URL` yet.
     let [newest, lagging] = [OWN_URL, "http://h:3"]
         .map(|url| other(&[("/members", format!(r#"[{{"id":5,"peerURLs":["{url}"]}}]"#))]));
     let differ = details(&format!("b={},c={}", newest.url, lagging.url)).await;
     assert_eq!(differ, "some members do not know the newest list of members yet");
 }
 
+/// etcd has no `/quorate/join`. So a member that has lost its data uses etcd's client API to remove its old entry
+/// (id 5), and to add itself as a learner (id 9).
 #[tokio::test]
 async fn the_client_api_changes_the_members_of_a_cluster_of_etcd() {
+    // The id and name of the entry with `OWN_URL`, and the bodies of the requests that have changed the members.
     let members = Arc::new(Mutex::new((Some((5, "a")), Vec::<String>::new())));
     let state = Arc::clone(&members);
     let url = Arc::new(Mutex::new(String::new()));
@@ -242,7 +254,7 @@ async fn a_leader_admits_only_members_that_do_not_run() {
     let learner = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, server) = learner.start_leader().await;
     let member = |url: &str| Member { peer_urls: vec![url.to_owned()], ..Member::default() };
-    // The entry of the learner has never been active.
+    // The learner has an entry and has never been active, so it is admitted without a second entry.
     let admitted = server.admit_member(&member(&learner.url)).await.expect("it has an entry");
     assert_eq!(admitted.members().len(), 2);
     let second = server.admit_member(&member("http://h:9")).await;
@@ -280,7 +292,7 @@ async fn a_learner_repeats_the_request_for_its_promotion() {
     set_members(&server, server.cluster().members().map(as_learner).collect());
     promote_itself(server.clone()).await;
     assert_eq!(requests.load(Ordering::Relaxed), 2);
-    // The task of a leader that stops exits.
+    // `promote_itself` returns, instead of retrying, if the member is the leader and is stopping.
     server.shared.raft.leads.store(true, Ordering::Release);
     server.shared.waiters.close(server.shared.now());
     promote_itself(server.clone()).await;
@@ -323,6 +335,7 @@ async fn an_empty_member_replies_only_with_its_new_cluster() {
         }
     });
     let (dialer, timeout) = (Dialer::plain(), Duration::from_secs(20));
+    // The response body may have up to 100 bytes.
     let get = |path| peer::get(&dialer, &url, path, timeout, 100);
     let reply = get("/quorate/new-cluster").await.expect("the member replies");
     assert_eq!(reply.body, member::format_id(id));

@@ -1,9 +1,10 @@
-//! The options and ids of watchers, and the state that they leave.
+//! Tests the options and ids of watchers, the sharing of events, and the cleanup after watchers have ended. In calls of
+//! `Hub::command`, the first argument is the id of a stream; `Watching::start` opens the stream 1.
 
 use super::*;
 
 /// An event as a client receives it: the id of its watcher, the revision in the header, the revision of the change, the
-/// revision of the previous value, and whether the response may be divided.
+/// revision of the previous value, and whether the response may be split into fragments.
 type Received = (i64, i64, i64, Option<i64>, bool);
 
 fn received(items: Vec<WatchItem>) -> Vec<Received> {
@@ -44,7 +45,8 @@ fn watchers_of_the_same_key_receive_what_their_own_options_select() {
         (2, 4, 4, None, false),
     ];
     assert_eq!(received(watching.items()), expected);
-    // Past events are the same. Their header has the present revision.
+    // Four more watchers (ids 4 to 7) start at the past revision 3. They receive the same events, but with the current
+    // revision, 5, in the header.
     watching.put("other");
     for options in options {
         let past = WatchOptions { start_revision: 3, ..options };
@@ -56,7 +58,8 @@ fn watchers_of_the_same_key_receive_what_their_own_options_select() {
     assert_eq!(received(watching.items()), past);
 }
 
-/// Otherwise, a deletion of many keys with many watchers would exhaust the memory.
+/// Watchers with the same range and options get the same `Arc` of events. With a copy for each watcher, a deletion of
+/// many keys with many watchers would exhaust the memory.
 #[test]
 fn watchers_of_a_range_share_their_changes_and_events() {
     let mut watching = Watching::start();
@@ -66,6 +69,7 @@ fn watchers_of_a_range_share_their_changes_and_events() {
     watching.create(watch("b"));
     let changes = watching.write(&[("b", 1), ("c", 1), ("d", 1)]);
     let matches = watching.stage.hub.matches(&changes);
+    // One list of changes for the key `b`, and a single list for all four watchers of the range.
     assert_eq!(matches.lists, [vec![0], vec![0, 1, 2]]);
     watching.send(changes);
     let events = watching.items().into_iter().map(|item| match item {
@@ -80,7 +84,8 @@ fn watchers_of_a_range_share_their_changes_and_events() {
     assert!(Arc::ptr_eq(&events[0], &events[2]) && Arc::ptr_eq(&events[1], &events[3]));
 }
 
-/// Many clients resume their watches when they connect again.
+/// Past events are read from the store once for consecutive watchers with the same options. This matters because many
+/// clients resume their watches at the same revision when they reconnect.
 #[test]
 fn watchers_that_resume_at_the_same_revision_share_their_events() {
     let _limit = WATCH_CATCH_UP_CHANGES.set(2);
@@ -91,7 +96,7 @@ fn watchers_that_resume_at_the_same_revision_share_their_events() {
         let past = WatchOptions { prev_kv, start_revision, ..watch("key") };
         watching.stage.hub.command(1, Command::Create(past));
     }
-    // Before the first two watchers continue, there is another event.
+    // A new event occurs while the watchers are still catching up, in batches of two events.
     watching.stage.catch_up();
     watching.put("key");
     let mut events: BTreeMap<i64, Vec<Arc<WatchEvents>>> = BTreeMap::new();
@@ -134,11 +139,13 @@ fn automatic_ids_skip_those_that_the_client_uses() {
             _ => None,
         }
     };
+    // A requested id of 0 lets the hub choose the id. `None`: the second request for the id 1 is rejected.
     assert_eq!([1, 0, 0, 1, 0].map(&mut create), [Some(1), Some(0), Some(2), None, Some(3)]);
 }
 
 #[test]
 fn closed_streams_and_canceled_watchers_leave_nothing() {
+    // The store is at revision 5 and was never compacted, so the watchers that start at revision 2 lag.
     let mut hub = Hub::new(5, 0);
     for id in [7, 8] {
         hub.open(id, Client::default());
@@ -148,6 +155,7 @@ fn closed_streams_and_canceled_watchers_leave_nothing() {
             hub.command(id, Command::Create(options));
         }
     }
+    // The numbers of streams, watchers, and lagging watchers.
     assert_eq!(hub.counts(), [2, 8, 4]);
     hub.close(7);
     assert_eq!(hub.counts(), [1, 4, 2]);
@@ -158,7 +166,8 @@ fn closed_streams_and_canceled_watchers_leave_nothing() {
     assert!(hub.keys.is_empty() && hub.ranges.matching(b"key").next().is_none());
 }
 
-/// A client whose queue can be full although it had space just before.
+/// A client whose queue fills up between the check and the send: `has_room` always returns true, but `try_send` fails
+/// unless `accepts` is set.
 #[derive(Clone, Default)]
 struct FullClient {
     client: Client,
@@ -188,6 +197,7 @@ fn past_events_and_cancellations_are_sent_later_if_the_queue_is_full() {
         || std::mem::take(&mut *client.client.0.lock().expect("the lock is not poisoned"));
     watching.stage.hub.open(7, Box::new(client.clone()));
     let past = WatchOptions { start_revision: 2, ..watch("key") };
+    // Without a compaction, the watcher receives three events. After a compaction at revision 4, it is canceled.
     for compacted in [0, 4] {
         accept(true);
         watching.stage.hub.command(7, Command::Create(past.clone()));
