@@ -416,7 +416,8 @@ impl Watches {
             self.ids.remove(&requested_id);
             self.ids.insert(response_id, number);
         }
-        if entry.request.start_revision == 0 {
+        // A rejected watch may be requested again after a login. Its header is useless: the gRPC proxy sends revision 0.
+        if entry.request.start_revision == 0 && !response.canceled {
             // 0 means "from now on". Replace it with the actual revision, so that the watch misses nothing if the
             // stream fails before the first event.
             entry.request.start_revision = response.header.unwrap_or_default().revision + 1;

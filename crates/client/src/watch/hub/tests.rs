@@ -6,7 +6,7 @@ use super::super::queue::UNREAD_EVENTS_BYTES;
 use super::*;
 use crate::testing::connect;
 use crate::{Client, Config};
-use api::etcdserverpb::ResponseHeader;
+use api::etcdserverpb::{AuthenticateResponse, ResponseHeader};
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 use fake_server::{FakeServer, Outcome};
@@ -129,6 +129,50 @@ fn changed_at(watch_id: i64, changes: &[(&'static str, i64)], fragment: bool) ->
     };
     let events = changes.iter().map(event).collect();
     WatchResponse { header, watch_id, fragment, events, ..WatchResponse::default() }
+}
+
+/// Accepts all logins on a connection, and passes its watch streams to `calls`.
+async fn serve_logins(io: DuplexStream, calls: tokio::sync::mpsc::Sender<WatchStream>) {
+    let mut connection = h2::server::handshake(io).await.expect("it speaks HTTP/2");
+    while let Some(Ok((request, mut respond))) = connection.accept().await {
+        let mut responses =
+            respond.send_response(http::Response::new(()), false).expect("it listens");
+        if request.uri().path().ends_with("/Authenticate") {
+            let login = AuthenticateResponse { header: None, token: "token".to_owned() };
+            responses.send_data(encode(&login).expect("it is small"), false).expect("it listens");
+            let success = [("grpc-status".parse().expect("a name"), 0.into())];
+            responses.send_trailers(success.into_iter().collect()).expect("it listens");
+        } else {
+            let (requests, received) = (request.into_body(), Vec::new());
+            let stream = WatchStream { requests, received, responses, _tasks: JoinSet::new() };
+            assert!(calls.send(stream).await.is_ok(), "the test waits for the stream");
+        }
+    }
+}
+
+/// The gRPC proxy rejects an expired token with revision 0. A watch from revision 1 would repeat all old events.
+#[tokio::test(start_paused = true)]
+async fn a_watch_from_now_on_has_no_start_revision_after_a_rejected_token() {
+    let (calls_tx, mut calls) = channel(8);
+    let config = Config::in_process(move || {
+        let (near, far) = tokio::io::duplex(BUFFER);
+        tokio::spawn(serve_logins(far, calls_tx.clone()));
+        near
+    });
+    let client = config.user("ann", "secret").connect().expect("it is valid");
+    let _watching = tokio::spawn(async move { client.watch("key").await });
+    let mut proxy = calls.recv().await.expect("the client watches");
+    proxy.next_create().await;
+    proxy.send(&WatchResponse {
+        header: Some(ResponseHeader::default()),
+        watch_id: -1,
+        created: true,
+        canceled: true,
+        cancel_reason: api::Error::InvalidAuthToken.to_string(),
+        ..WatchResponse::default()
+    });
+    let mut proxy = calls.recv().await.expect("the client watches again");
+    assert_eq!(proxy.next_create().await.start_revision, 0);
 }
 
 #[tokio::test(start_paused = true)]
