@@ -6,62 +6,77 @@ use crate::command::{Call, Command, ParsedCommand, Word, accepted_flags};
 use crate::exit::Exit;
 use crate::flag::Kind;
 use crate::parse::{find_command, parse_arguments, subcommands};
+use client::{Client, prefix_end};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 limits::limit! {
-    /// Maximum number of keys that the completion of a shell reads for one suggestion. A longer list would not be
-    /// readable.
+    /// Maximum number of keys that the completion of a shell suggests, and reads with one request. A longer list would
+    /// not be readable.
     pub(super) const COMPLETION_KEYS_MAX: i64 = 200, least 1;
 
-    /// Time limit of the request that reads keys for a completion. An unreachable cluster would block the shell.
+    /// Time limit of all requests that read keys for a completion. An unreachable cluster would block the shell.
     const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(100);
 }
 
 /// The script for `bash`, which also splits words at colons and equals signs, and replaces only the text after the last
-/// of them. For `--order=D`, `last` is the whole word and `part` is `D`. So the loop removes the text before `part`,
-/// here `--order=`, from each suggestion.
+/// of them. For `--order=D`, `last` is the whole word and `$2` is `D`. So the loop removes `kept`, here `--order=`, from
+/// each suggestion.
+///
+/// Bash inserts suggestions unchanged, so the script escapes them. `read` without `-r` removes such escapes from the
+/// command line. A word with quotes is not completed, because backslashes have other meanings within quotes.
 const BASH: &str = r#"# Completes PROGRAM in bash.
 _PROGRAM() {
-    local line="${COMP_LINE:0:COMP_POINT}" words last part found
-    read -ra words <<<"$line"
-    [[ "$line" == *[[:space:]] ]] && words+=("")
-    last="${words[${#words[@]} - 1]}"
-    part="${COMP_WORDS[COMP_CWORD]}"
-    [[ "$part" == [:=] ]] && part=""
+    local line="${COMP_LINE:0:COMP_POINT}" words last kept found
     COMPREPLY=()
+    read -a words <<<"$line"
+    last="${line##*[[:space:]]}"
+    [[ -z "$last" ]] && words+=("")
+    [[ "${last//\\?/}" == *[\"\']* ]] && return
+    read kept <<<"${last%"$2"}"
     while IFS=$'\t' read -r found _; do
-        COMPREPLY+=("${found#"${last%"$part"}"}")
+        found="${found#"$kept"}"
+        [[ -n "$found" ]] && printf -v found %q "$found"
+        COMPREPLY+=("$found")
     done < <("${words[0]}" __complete "${words[@]:1}" 2>/dev/null)
     [[ "${COMPREPLY[0]}" == */ ]] && compopt -o nospace
 }
 complete -o default -F _PROGRAM PROGRAM
 "#;
 
+/// The script for `zsh`. `compadd` escapes the suggestions, and `(Q)` removes such escapes from the command line.
 const ZSH: &str = r#"#compdef PROGRAM
 # Completes PROGRAM in zsh.
 _PROGRAM() {
     local -a found
-    found=("${(@f)$("${words[1]}" __complete "${(@)words[2,CURRENT]}" 2>/dev/null)}")
+    found=("${(@f)$("${words[1]}" __complete "${(@Q)words[2,CURRENT]}" 2>/dev/null)}")
     found=("${(@)found%%$'\t'*}")
     compadd -S '' -- "${(@)found:#}" || _files
 }
 if [ "$funcstack[1]" = "_PROGRAM" ]; then _PROGRAM "$@"; else compdef _PROGRAM PROGRAM; fi
 "#;
 
+/// The script for `fish`, which escapes the suggestions itself.
 const FISH: &str = r#"# Completes PROGRAM in fish.
 complete -c PROGRAM -a '(set -l words (commandline -opc); PROGRAM __complete $words[2..] (commandline -ct) 2>/dev/null)'
 "#;
 
+/// The script for PowerShell, which inserts suggestions unchanged. So the script quotes those with special characters.
 const POWERSHELL: &str = r#"# Completes PROGRAM in PowerShell.
 Register-ArgumentCompleter -Native -CommandName PROGRAM -ScriptBlock {
     param($word, $line, $cursor)
-    $words = @($line.CommandElements | Select-Object -Skip 1 | ForEach-Object { "$_" })
+    $words = @($line.CommandElements | Select-Object -Skip 1 | ForEach-Object {
+        if ($_ -is [System.Management.Automation.Language.StringConstantExpressionAst]) { $_.Value } else { "$_" }
+    })
     if ($word -eq "") { $words += '""' }
     & PROGRAM __complete @words 2>$null | ForEach-Object {
         $name, $about = $_ -split "`t", 2
         if (-not $about) { $about = $name }
-        [System.Management.Automation.CompletionResult]::new($name, $name, 'ParameterValue', $about)
+        $text = $name
+        if ($name -cmatch '[^A-Za-z0-9_/=:.-]') {
+            $text = "'" + [System.Management.Automation.Language.CodeGeneration]::EscapeSingleQuotedStringContent($name) + "'"
+        }
+        [System.Management.Automation.CompletionResult]::new($text, $name, 'ParameterValue', $about)
     }
 }
 "#;
@@ -138,37 +153,69 @@ pub(crate) fn command_with_key(
 ) -> Option<ParsedCommand> {
     let (last, before) = words.split_last()?;
     let (path, rest) = find_command(program, root, before).ok()?;
-    // A command takes keys if the synopsis on its help page starts with `<key` or `[key`.
-    let takes_keys = path.last()?.synopsis.trim_start_matches(['<', '[']).starts_with("key");
+    let synopsis = path.last()?.synopsis;
     let found = parse_arguments(path, &rest).ok()??;
-    // `args` are the arguments before the last word. Only the first two arguments are completed: a key and the end of a
-    // range. The second one is also completed if it is something else, such as the value of `put`.
-    (takes_keys && !last.starts_with(b"-") && found.args.len() < 2).then_some(found)
+    // `args` are the arguments before the last word. So their number is the position of that word in the synopsis.
+    let argument = synopsis.split(' ').nth(found.args.len())?;
+    let is_key = matches!(argument.trim_matches(['<', '>', '[', ']']), "key" | "range_end");
+    let is_command = found.args_before_dash.is_some() && synopsis.contains("-- command");
+    (is_key && !is_command && !last.starts_with(b"-")).then_some(found)
 }
 
-/// Prints the keys that start with the text `typed`, each up to its next slash. Only the first `COMPLETION_KEYS_MAX`
-/// keys are read, even if they all result in the same suggestion.
+/// Prints the keys that start with the text `typed`, each up to its next slash. After an error or at the time limit,
+/// prints the suggestions that were found until then.
 pub(crate) async fn print_keys(call: &mut Call, typed: &[u8]) -> Result<(), Exit> {
     // A password prompt would appear within the command line, and the user's next keystrokes would be the password.
     call.can_prompt = false;
-    let client = call.prepare_config()?.timeout(COMPLETION_TIMEOUT.get()).connect()?;
-    let found = client
-        .get(typed)
-        .prefix()
-        .keys_only()
-        .serializable()
-        .limit(COMPLETION_KEYS_MAX.get())
-        .await?;
-    let next = |key: &[u8]| {
-        let rest = key.get(typed.len()..).unwrap_or_default();
-        let slash = rest.iter().position(|byte| *byte == b'/');
-        let end = slash.map_or(key.len(), |slash| typed.len() + slash + 1);
-        String::from_utf8(key[..end].to_vec()).ok()
-    };
-    let keys: BTreeSet<String> = found.kvs.iter().filter_map(|kv| next(&kv.key)).collect();
-    // White space would split a key into several words.
-    let keys = keys.iter().filter(|key| !key.contains(char::is_whitespace));
-    call.io.print(keys.map(|key| format!("{key}\n")).collect::<String>())
+    let timeout = COMPLETION_TIMEOUT.get();
+    let client = call.prepare_config()?.timeout(timeout).connect()?;
+    let mut lines = BTreeSet::new();
+    let result = tokio::time::timeout(timeout, find_keys(&client, typed, &mut lines)).await;
+    if lines.is_empty() {
+        return result.unwrap_or_else(|_| Err(Exit::error("context deadline exceeded")));
+    }
+    call.io.print(lines.into_iter().collect::<String>())
+}
+
+/// Adds a line for each suggestion to `lines`, up to `COMPLETION_KEYS_MAX`.
+async fn find_keys(
+    client: &Client,
+    typed: &[u8],
+    lines: &mut BTreeSet<String>,
+) -> Result<(), Exit> {
+    let limit = COMPLETION_KEYS_MAX.get();
+    let lines_max = usize::try_from(limit).unwrap_or(usize::MAX);
+    let (mut start, end) = (typed.to_vec(), prefix_end(typed));
+    loop {
+        let range = client.get(start.clone()).from_key().until(end.to_vec());
+        let page = range.keys_only().serializable().limit(limit).await?;
+        for kv in &page.kvs {
+            let key = &kv.key[..];
+            let slash = key.iter().skip(typed.len()).position(|byte| *byte == b'/');
+            let folder = slash.map(|slash| &key[..=typed.len() + slash]);
+            lines.extend(suggestion_line(folder.unwrap_or(key)));
+            if lines.len() >= lines_max {
+                return Ok(());
+            }
+            // The next request skips the other keys of a folder, because they result in the same suggestion.
+            start = match folder {
+                Some(folder) => prefix_end(folder).to_vec(),
+                None => [key, &b"\0"[..]].concat(),
+            };
+        }
+        if !page.more || page.kvs.is_empty() {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns the line that suggests `key`, or `None` if the key is unsafe on a command line. White space would split it
+/// into several words, a terminal would interpret control characters, and a leading hyphen would make it a flag.
+fn suggestion_line(key: &[u8]) -> Option<String> {
+    let key = std::str::from_utf8(key).ok()?;
+    let is_unsafe =
+        key.starts_with('-') || key.contains(|c: char| c.is_whitespace() || c.is_control());
+    (!is_unsafe).then(|| format!("{key}\n"))
 }
 
 #[cfg(test)]
@@ -214,6 +261,55 @@ mod tests {
         };
         assert!(wants("get a") && wants("--hex del --prefix a") && wants("watch a"));
         assert!(!wants("get --li") && !wants("lock a") && !wants("get a b c"));
+        assert!(wants("put k") && wants("get a b") && wants("del a b") && wants("watch a b"));
+        assert!(!wants("put k x") && !wants("edit k x"));
+    }
+
+    #[test]
+    fn bash_receives_escaped_suggestions() {
+        // The function `ctl` replaces the program. It prints the keys that start with its last argument.
+        let program = r#"ctl() {
+            for key in 'x;date' 'y$(date)' 'z:a&b'; do [[ "$key" == "$3"* ]] && echo "$key"; done
+        }
+        COMP_LINE="ctl get $1"
+        COMP_POINT=${#COMP_LINE}
+        _ctl ctl "$2"
+        printf %s "${COMPREPLY[*]}""#;
+        let script = BASH.replace("PROGRAM", "ctl") + program;
+        // `replaced` is the end of `word` that bash replaces with the suggestion.
+        for (word, replaced, want) in [
+            ("x", "x", r"x\;date"),
+            ("y", "y", r"y\$\(date\)"),
+            (r"x\;d", r"x\;d", r"x\;date"),
+            ("z:a", "a", r"a\&b"),
+            ("'x", "x", ""),
+        ] {
+            let mut bash = std::process::Command::new("bash");
+            let ended =
+                bash.args(["-c", &script, "bash", word, replaced]).output().expect("bash runs");
+            assert_eq!(String::from_utf8_lossy(&ended.stdout), want, "{word}: {ended:?}");
+        }
+    }
+
+    #[test]
+    fn unsafe_keys_are_not_suggested() {
+        let test_server = TestServer::start();
+        for key in ["--prefix", "a\u{1b}[2J", "b\u{7f}", "c\u{9b}", "d e", "f"] {
+            test_server.server.put(key, "");
+        }
+        assert_eq!(test_server.succeed(&["__complete", "get", ""], ""), "f\n");
+    }
+
+    #[test]
+    fn a_large_folder_does_not_hide_later_keys() {
+        let _limit = COMPLETION_KEYS_MAX.set(3);
+        let _timeout = COMPLETION_TIMEOUT.set(Duration::from_secs(60));
+        let test_server = TestServer::start();
+        for key in ["d/a/1", "d/a/2", "d/a/3", "d/a/4", "d/a/5", "d/a/6", "d/b/1", "e"] {
+            test_server.server.put(key, "");
+        }
+        assert_eq!(test_server.succeed(&["__complete", "get", "d/"], ""), "d/a/\nd/b/\n");
+        assert_eq!(test_server.server.requests::<RangeRequest>("Range").len(), 2);
     }
 
     /// A completion ignores a longer `--command-timeout`, because the shell is blocked until the completion ends.
