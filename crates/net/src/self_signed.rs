@@ -94,8 +94,9 @@ fn generate(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Err
 #[allow(clippy::disallowed_methods, reason = "the directory is synced after the rename")]
 fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("pem.tmp");
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
+    // An existing file can be a link to another file, or have another mode. If it cannot be removed, `open` fails.
+    drop(std::fs::remove_file(&temporary));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     std::fs::rename(&temporary, path)?;

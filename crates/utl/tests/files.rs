@@ -193,6 +193,20 @@ fn defrag_releases_and_reports_the_unused_space() {
     assert!(fs::read(member.join("db")).unwrap() == whole);
 }
 
+#[test]
+fn a_defrag_does_not_write_through_a_link() {
+    let folder = tempfile::tempdir().unwrap();
+    let (member, other) = (folder.path().join("data/member/snap"), folder.path().join("other"));
+    fs::create_dir_all(&member).unwrap();
+    fs::write(member.join("db"), image()).unwrap();
+    fs::write(&other, "unchanged").unwrap();
+    std::os::unix::fs::symlink(&other, member.join("db.tmp.new")).unwrap();
+    let mut program = Command::new(env!("CARGO_BIN_EXE_quorateutl"));
+    let ended = program.current_dir(folder.path()).args(["defrag", "--data-dir=data"]).output();
+    assert!(ended.unwrap().status.success());
+    assert_eq!(fs::read_to_string(&other).unwrap(), "unchanged");
+}
+
 /// The copy can take gigabytes.
 #[test]
 fn an_interrupted_defrag_removes_its_incomplete_copy() {

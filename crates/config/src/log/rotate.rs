@@ -252,7 +252,9 @@ fn compress(path: &Path) -> io::Result<()> {
 }
 
 fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(to)?;
+    // An existing file can be a link to another file. If it cannot be removed, `open` fails.
+    let _ = fs::remove_file(to);
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to)?;
     let mut encoder = GzEncoder::new(file, Compression::default());
     io::copy(&mut File::open(from)?, &mut encoder)?;
     encoder.finish()?.sync_all()
@@ -458,5 +460,16 @@ mod tests {
         flate2::read::GzDecoder::new(file).read_to_string(&mut text).expect("it is gzip");
         assert_eq!(text, "day 5");
         assert!(folder.path().join("e-other.log").exists());
+    }
+
+    #[test]
+    fn a_compressed_file_is_not_written_through_a_link() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [full, other] = ["full.log", "other"].map(|name| folder.path().join(name));
+        fs::write(&full, "a line").expect("a file");
+        fs::write(&other, "unchanged").expect("a file");
+        std::os::unix::fs::symlink(&other, compressed_name(&full)).expect("a link");
+        compress(&full).expect("it is compressed");
+        assert_eq!(fs::read(&other).expect("it stays"), b"unchanged");
     }
 }

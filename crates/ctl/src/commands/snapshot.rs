@@ -14,9 +14,10 @@ use crate::stop::Stop;
 use aws_lc_rs::digest::{Context, SHA256};
 use client::{Client, Error};
 use go::io_error_text;
-use std::fs::{File, OpenOptions, TryLockError};
+use rustix::fs::{Mode, OFlags};
+use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use vfs::Fs as _;
@@ -86,30 +87,39 @@ async fn elapsed(timeout: Option<Duration>) {
 ///
 /// Two commands can run at once, for example if a scheduled backup takes too long. Without the lock, the first command
 /// to finish would report a success, and the other command would then write into the saved image.
+///
+/// A link is rejected, because the command would overwrite another file through it.
 fn create(part: &Path) -> Result<File, Exit> {
     let name = part.display();
     let failed = |error: io::Error| {
         let why = io_error_text(&error);
         Exit::interrupted(format!("could not open {name} (open {name}: {why})"))
     };
-    let mut open = OpenOptions::new();
-    let open = open.write(true).create(true).truncate(false).mode(0o600);
-    let file = open.open(part).map_err(failed)?;
+    let not_regular =
+        || Exit::interrupted(format!("could not open {name} (it is a link or a special file)"));
+    // Without `NONBLOCK`, opening a named pipe would wait for a reader. The flag has no effect on a regular file.
+    let flags =
+        OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let file = match rustix::fs::open(part, flags, Mode::RUSR | Mode::WUSR) {
+        Ok(descriptor) => File::from(descriptor),
+        Err(_) if part.is_symlink() => return Err(not_regular()),
+        Err(error) => return Err(failed(error.into())),
+    };
     // Errors other than `WouldBlock` are ignored, because some file systems do not support locks.
     let is_locked_by_other = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
     let opened = file.metadata().map_err(failed)?;
+    if !opened.is_file() || opened.nlink() > 1 {
+        return Err(not_regular());
+    }
     // Another command may have finished between `open` and `try_lock`, and renamed the file. The opened file is then
     // that command's complete image, and must not be emptied. So check that `part` still names the opened file.
-    let is_current = std::fs::metadata(part)
+    let is_current = std::fs::symlink_metadata(part)
         .is_ok_and(|present| (present.dev(), present.ino()) == (opened.dev(), opened.ino()));
     if is_locked_by_other || !is_current {
         let why = "another command is saving a snapshot to this file";
         return Err(Exit::interrupted(format!("could not open {name} ({why})")));
     }
-    // Devices have no length, and cannot be emptied.
-    if opened.len() > 0 {
-        file.set_len(0).map_err(failed)?;
-    }
+    file.set_len(0).map_err(failed)?;
     Ok(file)
 }
 

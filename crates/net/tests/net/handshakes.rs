@@ -346,3 +346,13 @@ async fn self_signed_certificates() {
     let error = self_signed(&files.at("other"), &hosts, 1).expect_err("no ASCII").to_string();
     assert!(error.starts_with("cannot generate cert: "), "{error}");
 }
+
+#[test]
+fn a_self_signed_key_is_not_written_through_a_link() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let other = folder.path().join("other");
+    std::fs::write(&other, "unchanged").expect("there is space");
+    std::os::unix::fs::symlink(&other, folder.path().join("key.pem.tmp")).expect("a link");
+    self_signed(folder.path(), &["h:1".to_owned()], 1).expect("a certificate");
+    assert_eq!(std::fs::read_to_string(&other).expect("it stays"), "unchanged");
+}

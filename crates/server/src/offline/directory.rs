@@ -183,7 +183,7 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// Writes and syncs a bbolt file. Reads `source` twice: to compute the layout of the pages, and to write them.
+/// Writes and syncs a new bbolt file. Reads `source` twice: to compute the layout of the pages, and to write them.
 fn write_database(
     fs: &dyn Fs,
     path: &Path,
@@ -195,7 +195,7 @@ fn write_database(
         Counted { source, meter: Meter::new("reading the keys", bytes, &mut *report_progress) };
     let layout = bolt::measure(&mut counted, PageBytes::default()).map_err(Fatal::image(path))?;
     counted.meter.finish();
-    let file = fs.open(path, OpenMode::Truncate).map_err(Fatal::disk(path))?;
+    let file = fs.open(path, OpenMode::CreateNew).map_err(Fatal::disk(path))?;
     let meter = Meter::new("writing the database", layout.file_bytes(), report_progress);
     let mut out = Output { file, at: 0, synced: 0, meter };
     bolt::write_measured(source, &layout, &mut out).map_err(Fatal::image(path))?;
@@ -219,6 +219,8 @@ pub fn replace_database(
     let fs = OsFs;
     // After an interruption, the next start of etcd or quorate removes files with this prefix.
     let new = path.with_file_name("db.tmp.new");
+    // An existing file can be a link to another file. If it cannot be removed, `write_database` fails.
+    drop(fs.remove(&new));
     let _unfinished = Unfinished::new(vec![new.clone()]);
     let old = std::fs::OpenOptions::new().read(true).write(true).open(path);
     // `invalidate` overwrites the old file if its link count is zero. Some file systems always report zero, even for a

@@ -1,8 +1,8 @@
 //! Tests of `snapshot save`. The command downloads an image, which is a database followed by its SHA-256 hash, to the
 //! temporary file `<file>.part`, and then renames that file. In these tests, `part` is that temporary file.
 
-use super::save;
-use crate::testing::{TestServer, call};
+use super::{download, save};
+use crate::testing::{TestServer, call, connect};
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use aws_lc_rs::digest::{SHA256, digest};
 use client::EtcdError;
@@ -71,17 +71,44 @@ fn files_that_cannot_be_written_are_reported() {
         assert_eq!(result.code, INTERRUPTED, "{result:?}");
         result.errors.replace(&folder.path().display().to_string(), "DIR")
     };
-    // A disk without space.
-    let part = folder.path().join("full.part");
-    std::os::unix::fs::symlink("/dev/full", &part).expect("a link");
-    assert_eq!(save("full"), "Error: could not write snapshot: no space left on device\n");
-    assert!(!part.is_symlink(), "no part stays");
     // The target is a directory, so the temporary file cannot be renamed.
     fs::create_dir_all(folder.path().join("taken/file")).expect("a folder");
     let error = save("taken");
     let start = "Error: could not rename DIR/taken.part to DIR/taken (";
     assert!(error.starts_with(start), "{error}");
     assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no part stays");
+}
+
+#[tokio::test]
+async fn a_full_disk_is_reported() {
+    let server = FakeServer::default();
+    let blob = digest(&SHA256, b"").as_ref().to_vec().into();
+    let response = SnapshotResponse { blob, ..Default::default() };
+    server.set_next_outcome("Snapshot", Outcome::message(&response));
+    let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
+    let error = download(&connect(&server), &full).await.expect_err("there is no space");
+    let text = "could not write snapshot: no space left on device";
+    assert_eq!((error.code, &*error.text), (INTERRUPTED, text));
+}
+
+#[test]
+fn a_link_in_place_of_the_temporary_file_is_rejected() {
+    let test_server = TestServer::start();
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name);
+    fs::write(path("other"), "unchanged").expect("there is space");
+    std::os::unix::fs::symlink(path("other"), path("symbolic.part")).expect("a link");
+    std::os::unix::fs::symlink(path("missing"), path("dangling.part")).expect("a link");
+    fs::hard_link(path("other"), path("hard.part")).expect("a link");
+    for name in ["symbolic", "dangling", "hard"] {
+        set_snapshot(&test_server, digest(&SHA256, b"").as_ref(), 50);
+        let file = path(name).display().to_string();
+        let result = test_server.run(&["snapshot", "save", &file], "");
+        let error = format!("Error: could not open {file}.part (it is a link or a special file)\n");
+        assert_eq!((result.code, result.errors), (INTERRUPTED, error));
+    }
+    assert_eq!(fs::read_to_string(path("other")).expect("it stays"), "unchanged");
+    assert!(!path("missing").exists());
 }
 
 /// Servers before etcd 3.6 do not send their version.
