@@ -5,7 +5,7 @@
 
 use crate::lock::lock;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
@@ -29,6 +29,7 @@ pub(crate) struct ConnectionState {
     /// The key that the connection received when it last became idle. [`IdleOrder::idle`] no longer contains this key
     /// once the connection is busy or was selected for closing.
     key: AtomicU64,
+    is_busy: AtomicBool,
 }
 
 /// Marks a connection as busy, until the response is sent and this value is dropped.
@@ -49,8 +50,12 @@ impl IdleConnections {
 impl ConnectionState {
     /// Adds a new connection, which is idle.
     pub(crate) fn new(all: &Arc<IdleConnections>) -> Arc<ConnectionState> {
-        let state =
-            ConnectionState { all: Arc::clone(all), close: Arc::default(), key: AtomicU64::new(0) };
+        let state = ConnectionState {
+            all: Arc::clone(all),
+            close: Arc::default(),
+            key: AtomicU64::new(0),
+            is_busy: AtomicBool::new(false),
+        };
         state.set_idle();
         Arc::new(state)
     }
@@ -66,7 +71,13 @@ impl ConnectionState {
         self.close.notified().await;
     }
 
+    /// Returns true while a request is received or processed.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
+    }
+
     fn set_idle(&self) {
+        self.is_busy.store(false, Ordering::Relaxed);
         let mut ordered = lock(&self.all.0);
         let key = ordered.count;
         ordered.count += 1;
@@ -75,6 +86,7 @@ impl ConnectionState {
     }
 
     fn set_busy(&self) {
+        self.is_busy.store(true, Ordering::Relaxed);
         lock(&self.all.0).idle.remove(&self.key.load(Ordering::Relaxed));
     }
 }

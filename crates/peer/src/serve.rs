@@ -17,6 +17,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -36,6 +37,9 @@ limits::limit! {
     /// minutes, which lets slow senders occupy connections for that long.
     const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), least Duration::from_millis(100);
 }
+
+/// Time that an idle connection has to send the rest of its last response, after it was selected for closing.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the number of files that this process can open.
 #[must_use]
@@ -187,7 +191,9 @@ async fn serve_connection(
         () = state.wait_for_close() => return,
     };
     let Ok(stream) = opened else { return };
+    let has_request = AtomicBool::new(false);
     let service = service_fn(|request| {
+        has_request.store(true, Ordering::Relaxed);
         let (transport, handler) = (transport.clone(), handler.clone());
         let busy = state.start_request();
         async move {
@@ -220,8 +226,20 @@ async fn serve_connection(
         biased;
         ended = &mut serving => ended,
         () = state.wait_for_close() => {
+            // After `graceful_shutdown`, hyper would still wait for the rest of an incomplete first header.
+            if !has_request.load(Ordering::Relaxed) {
+                return;
+            }
             serving.as_mut().graceful_shutdown();
-            serving.await
+            loop {
+                let was_busy = state.is_busy();
+                match tokio::time::timeout(CLOSE_TIMEOUT, &mut serving).await {
+                    Ok(ended) => break ended,
+                    Err(_) if was_busy || state.is_busy() => {}
+                    // The peer does not read the last response.
+                    Err(_) => return,
+                }
+            }
         }
     };
     if let Err(error) = ended {
@@ -452,6 +470,41 @@ mod tests {
             serving.await.unwrap();
             assert!(!idle.close_oldest(), "the connection is closed");
         }
+    }
+
+    /// Sends `text` on a new connection, and never reads. Selects the connection for closing, and returns the time until
+    /// it is closed. The response to a request is larger than the buffers of the sockets. Needs a paused clock.
+    async fn time_to_close(text: &str) -> Duration {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap().0;
+        stream.write_all(text.as_bytes()).await.unwrap();
+        accepted.readable().await.unwrap();
+        let handler: HandlerFn = Arc::new(|_| {
+            Box::pin(async { Some(Response::new(body(Bytes::from(vec![0_u8; 64 << 20])))) })
+        });
+        let idle = Arc::<IdleConnections>::default();
+        let state = ConnectionState::new(&idle);
+        let serving = tokio::spawn(connection(transport(), handler, accepted.into(), state));
+        // The paused clock advances only after the task `serving` has processed the text.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert!(idle.close_oldest());
+        let start = tokio::time::Instant::now();
+        tokio::time::timeout(Duration::from_secs(60), serving).await.unwrap().unwrap();
+        start.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_an_incomplete_header_is_closed_at_once() {
+        let _limit = PEER_IDLE_TIMEOUT.set(Duration::from_secs(43));
+        assert_eq!(time_to_close("GET /version HTTP/1.1\r\n").await, Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_an_unread_response_is_closed() {
+        let _limit = PEER_IDLE_TIMEOUT.set(Duration::from_secs(43));
+        let time = time_to_close("GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        assert!(time <= 2 * CLOSE_TIMEOUT, "{time:?}");
     }
 
     #[test]
