@@ -31,6 +31,11 @@ const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 const BCRYPT_COST: u32 = 10;
 const AUTH_TOKEN_TTL: u64 = 300;
 
+/// The highest effective values of `--max-request-bytes` (1 TiB) and `--auth-token-ttl` (100 years). Higher values have
+/// the same effect in practice, but sums and products with them could overflow.
+const REQUEST_BYTES_MAX: u64 = 1 << 40;
+const AUTH_TOKEN_TTL_MAX: u64 = 100 * 365 * 24 * 60 * 60;
+
 /// Maximum plausible `--auto-compaction-retention` in hours: half a year. A higher value is accepted with a warning,
 /// because the user probably meant a number of revisions.
 const RETENTION_HOURS_MAX: i64 = 183 * 24;
@@ -78,7 +83,10 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         max_snapshots: files_to_keep(raw, Flag::MaxSnapshots)?,
         max_wals: files_to_keep(raw, Flag::MaxWals)?,
         quota_bytes: quota(raw),
-        max_request_bytes: convert(Flag::MaxRequestBytes, number(raw, Flag::MaxRequestBytes)?)?,
+        max_request_bytes: convert(
+            Flag::MaxRequestBytes,
+            number(raw, Flag::MaxRequestBytes)?.min(REQUEST_BYTES_MAX),
+        )?,
         max_txn_ops: convert(Flag::MaxTxnOps, number(raw, Flag::MaxTxnOps)?)?,
         max_learners: convert(Flag::MaxLearners, number(raw, Flag::MaxLearners)?)?,
         strict_reconfig_check: raw.is_on(Flag::StrictReconfigCheck),
@@ -103,7 +111,9 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         auth_token,
         bcrypt_cost: bcrypt_cost(raw)?,
         // Compat: a lifetime of 0 selects the default (etcd `server/auth/simple_token.go`).
-        auth_token_ttl: Duration::from_secs(number_or(raw, Flag::AuthTokenTtl, AUTH_TOKEN_TTL)?),
+        auth_token_ttl: Duration::from_secs(
+            number_or(raw, Flag::AuthTokenTtl, AUTH_TOKEN_TTL)?.min(AUTH_TOKEN_TTL_MAX),
+        ),
         watch_progress_interval: progress_interval(raw)?,
         warning_apply: duration(raw, Flag::WarningApplyDuration)?,
         warning_request: duration(raw, Flag::WarningUnaryRequestDuration)?,
@@ -399,4 +409,20 @@ fn bcrypt_cost(raw: &RawSettings) -> Result<u32, ConfigError> {
 fn number_or(raw: &RawSettings, flag: Flag, default: u64) -> Result<u64, ConfigError> {
     let number = number(raw, flag)?;
     Ok(if number == 0 { default } else { number })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Action, parse};
+
+    #[test]
+    fn values_that_could_overflow_are_reduced() {
+        let args =
+            ["max-request-bytes", "auth-token-ttl"].map(|flag| format!("--{flag}={}", u64::MAX));
+        let Ok(Action::Run(raw)) = parse(args, []) else { panic!("the flags are valid") };
+        let (config, _) = member_config(&raw).expect("the values are valid");
+        assert_eq!(config.max_request_bytes as u64, REQUEST_BYTES_MAX);
+        assert_eq!(config.auth_token_ttl.as_secs(), AUTH_TOKEN_TTL_MAX);
+    }
 }

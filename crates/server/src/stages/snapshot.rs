@@ -53,7 +53,7 @@ pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
     let last = index.load(Ordering::Relaxed).max(shared.installed.load(Ordering::Acquire));
     let bytes =
         shared.applied_bytes.load(Ordering::Relaxed) - applied_bytes.load(Ordering::Relaxed);
-    applied > last + shared.config.snapshot_count
+    applied > last.saturating_add(shared.config.snapshot_count)
         || (bytes > SNAPSHOT_LOG_BYTES.get() && applied > last)
 }
 
@@ -237,6 +237,16 @@ mod tests {
         // One entry above the byte limit causes a snapshot. A small entry after it does not.
         assert_snapshots_made(&mut single, "large", 1);
         assert_snapshots_made(&mut single, "", 0);
+    }
+
+    #[test]
+    fn the_highest_snapshot_count_is_never_reached() {
+        let single = SingleMember::start(Config { snapshot_count: u64::MAX, ..Config::default() });
+        let shared = single.member.shared();
+        shared.installed.store(100, Ordering::Release);
+        let bytes = shared.last_snapshot.applied_bytes.load(Ordering::Relaxed);
+        shared.applied_bytes.store(bytes, Ordering::Relaxed);
+        assert!(!is_due(shared, 100) && !is_due(shared, u64::MAX));
     }
 
     #[test]
