@@ -74,27 +74,29 @@ impl<'a> Changes<'a> {
         self.prefix = Some(self.prefix.map_or(other, |prefix| prefix::common(other, prefix)));
     }
 
-    fn add_all(&mut self, ops: &'a [RequestOp]) {
+    /// Adds the changes in `ops`. Returns true if there are any.
+    fn add_all(&mut self, ops: &'a [RequestOp]) -> bool {
+        let mut has_changes = false;
         for op in ops {
-            match &op.request {
-                Some(Request::RequestPut(put)) => self.add_put(put),
+            has_changes |= match &op.request {
+                Some(Request::RequestPut(put)) => {
+                    self.add_put(put);
+                    true
+                }
                 Some(Request::RequestDeleteRange(delete)) => {
                     self.add_prefix(prefix::of_range(&delete.key, &delete.range_end));
+                    true
                 }
                 Some(Request::RequestTxn(txn)) => self.add_txn(txn),
-                Some(Request::RequestRange(_)) | None => {}
-            }
+                Some(Request::RequestRange(_)) | None => false,
+            };
         }
+        has_changes
     }
 
-    fn add_txn(&mut self, txn: &'a TxnRequest) {
-        let before = *self;
-        self.add_all(&txn.success);
-        // Equal if `success` changes nothing. In a nested transaction, also equal if `success` only deletes keys within
-        // the prefix that earlier operations have set.
-        if *self == before {
-            self.add_all(&txn.failure);
-        }
+    /// Adds the changes in `success`, or those in `failure` if `success` has none. Returns true if there are any.
+    fn add_txn(&mut self, txn: &'a TxnRequest) -> bool {
+        self.add_all(&txn.success) || self.add_all(&txn.failure)
     }
 }
 

@@ -40,6 +40,17 @@ fn the_changes_of_a_transaction_are_those_of_one_branch() {
 }
 
 #[test]
+fn a_nested_deletion_within_the_prefix_counts_as_a_change() {
+    for deletion in [delete("a/y"), nested(vec![delete("a/y")])] {
+        let inner =
+            TxnRequest { success: vec![deletion], failure: vec![put("b/z", 1)], ..<_>::default() };
+        let inner = RequestOp { request: Some(Request::RequestTxn(inner)) };
+        let txn = TxnRequest { success: vec![put("a/x", 1), inner], ..<_>::default() };
+        assert_eq!(txn.changes(), Changes { prefix: Some(b"a/"), put_bytes: Some(4) });
+    }
+}
+
+#[test]
 fn a_read_only_transaction_has_the_prefix_of_all_its_keys() {
     let compare = |key: &'static str| Compare { key: key.into(), ..<_>::default() };
     let txn = TxnRequest {
