@@ -34,7 +34,7 @@ pub(crate) fn redact<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
             };
             value.split(',').enumerate().map(option).collect::<Vec<_>>().join(",").into()
         }
-        _ => without_user_info(value),
+        _ => hide_user_info(value, str::len),
     }
 }
 
@@ -54,7 +54,7 @@ pub fn redact_args(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
                 let before = arg.len() - value.len();
                 format!("{}{}", &arg[..before], redact(name, value))
             }
-            _ => without_user_info(&arg).into_owned(),
+            _ => hide_user_info(&arg, str::len).into_owned(),
         };
         if is_flag {
             flag = SECRET_FLAGS.into_iter().find(|secret| *secret == name);
@@ -74,9 +74,30 @@ const SECRET_FLAGS: [&str; 5] = [
 ];
 
 /// Replaces the names and passwords in the URLs of a text: `http://name:password@host` becomes `http://(hidden)@host`.
-/// A URL ends at white space, a comma, a double quote, `]` or `}`, so a password with such a character is not hidden.
+/// A URL ends at white space or at an unescaped double quote, so a password with such a character is not hidden.
+///
+/// `http://h:1/a@b` can have the path `/a@b` or the password `1/a`. Such an ambiguous URL is hidden up to its last `@`.
 #[must_use]
 pub fn without_user_info(text: &str) -> Cow<'_, str> {
+    hide_user_info(text, url_len_in_line)
+}
+
+/// Returns the length of the URL at the start of `text`, which is a part of a log line. The URL never extends beyond
+/// the end of a JSON string, so a line in JSON stays valid.
+fn url_len_in_line(text: &str) -> usize {
+    let mut is_escaped = false;
+    for (index, c) in text.char_indices() {
+        if c.is_whitespace() || (c == '"' && !is_escaped) {
+            return index;
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    text.len()
+}
+
+/// Replaces the user information in the URLs of a text. `url_len` receives the text between a `://` and the next one,
+/// and returns the number of bytes that can belong to the URL.
+fn hide_user_info(text: &str, url_len: fn(&str) -> usize) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
         return text.into();
     }
@@ -84,7 +105,7 @@ pub fn without_user_info(text: &str) -> Cow<'_, str> {
     let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         redacted.push_str("://");
-        match user_info(part) {
+        match user_info(&part[..url_len(part)]) {
             Some(len) => {
                 redacted.push_str(HIDDEN);
                 redacted.push_str(&part[len..]);
@@ -96,19 +117,10 @@ pub fn without_user_info(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns the length of the user information at the start of a text that follows `://`, without the `@`.
-fn user_info(text: &str) -> Option<usize> {
-    let ends_url = |c: char| c.is_whitespace() || matches!(c, ',' | '"' | ']' | '}');
-    let url = text.split(ends_url).next()?;
+fn user_info(url: &str) -> Option<usize> {
     let authority = url.split(['/', '?', '#']).next()?;
-    if let Some(at) = authority.rfind('@') {
-        return Some(at);
-    }
-    // A password may contain an unescaped slash, as in `u:p/q@h`, so the `@` can follow the first slash.
-    // But if only digits are between the colon and the slash, as in `h:1/a@b`, they are taken as a port,
-    // and the `@` as a part of the path.
-    let (_, port) = authority.rsplit_once(':')?;
-    let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
-    if is_port { None } else { url.rfind('@') }
+    // A colon can start a password, which may contain any character, even a slash or an `@`.
+    if authority.contains(':') { url.rfind('@') } else { authority.rfind('@') }
 }
 
 #[cfg(test)]
@@ -143,7 +155,19 @@ mod tests {
         check("dial http://u:p@h:1: refused", "dial http://(hidden)@h:1: refused");
         check("[https://token@h/x unix://a]", "[https://(hidden)@h/x unix://a]");
         check("http://u:p/q@h:1", "http://(hidden)@h:1");
-        check("http://h:1/a@b", "http://h:1/a@b");
+        check("http://h/a@b unix:///a@b", "http://h/a@b unix:///a@b");
         check("a@b c://d", "a@b c://d");
+    }
+
+    #[test]
+    fn passwords_with_delimiters_are_hidden() {
+        for password in ["p,q", "123/q", "/q", "1?q", "1#q", "p]q", "p}q", "p@q/r", r#"p\"q"#] {
+            let line = format!(r#"{{"a":"http://u:{password}@h:1,http://h:2","b":"c@d"}}"#);
+            let want = r#"{"a":"http://(hidden)@h:1,http://h:2","b":"c@d"}"#;
+            assert_eq!(without_user_info(&line), want, "{password}");
+        }
+        // The end of an argument is known, so its password can also contain white space and quotes.
+        let args = ["--a=http://u:p q@h:1", "http://u:p\"q@h:1"].map(OsString::from);
+        assert_eq!(redact_args(args), ["--a=http://(hidden)@h:1", "http://(hidden)@h:1"]);
     }
 }
