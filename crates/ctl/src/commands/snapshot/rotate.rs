@@ -53,12 +53,15 @@ fn delete_incomplete_backups(folder: &Path) {
 }
 
 /// Returns the backups to delete: all except `new` and the `keep - 1` newest others. `new` is never deleted, even if
-/// other backups have later times because the clock was set back.
+/// other backups have later times because the clock was set back. Such backups count as the oldest. Otherwise, they
+/// would stay until their time, and each run would delete the backup of the previous run instead.
 fn surplus_backups(folder: &Path, new: &str, keep: usize) -> io::Result<Vec<PathBuf>> {
     let names = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
     let mut others = names.collect::<io::Result<Vec<_>>>()?;
     others.retain(|name| name.to_str().is_some_and(|name| is_backup(name) && name != new));
     others.sort();
+    // The sort is stable, and `false` is first.
+    others.sort_by_key(|name| name.to_str().is_some_and(|name| name < new));
     let surplus = (others.len() + 1).saturating_sub(keep);
     Ok(others.iter().take(surplus).map(|name| folder.join(name)).collect())
 }
@@ -110,6 +113,20 @@ mod tests {
         let output = test_server.succeed(&["snapshot", "rotate", path, "--keep", "1"], "");
         assert!(output.ends_with(&format!("Deleted {}\n", later.display())), "{output}");
         assert_eq!(fs::read_dir(folder.path()).expect("the folder exists").count(), 1);
+    }
+
+    #[test]
+    fn backups_with_future_times_are_deleted_first() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let files = ["2098", "2099", "2024", "2025"]
+            .map(|year| folder.path().join(format!("{year}-01-01T000000Z.db")));
+        for file in &files {
+            fs::write(file, "").expect("the file is written");
+        }
+        for keep in 1..=5 {
+            let surplus = surplus_backups(folder.path(), "2026-01-01T000000Z.db", keep);
+            assert_eq!(surplus.expect("the folder exists"), files[..5 - keep], "{keep}");
+        }
     }
 
     /// An output that simulates a concurrent command, which finishes when the tested command reports its new backup.
