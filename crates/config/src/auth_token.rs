@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_types() {
+    fn token_types_and_their_options_are_parsed() {
         assert_eq!(parse("simple"), Ok(Parsed::Token(AuthToken::Simple)));
         // Compat: the options of simple tokens are ignored.
         assert_eq!(parse("simple,ttl=x"), Ok(Parsed::Token(AuthToken::Simple)));

@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn gates_can_be_set_by_name_or_stage() {
         let gates = Gates::parse("AllBeta=false,FastLeaseKeepAlive=true, InitialCorruptCheck = F,");
-        let gates = gates.expect("gates that there are");
+        let gates = gates.expect("all gates are known");
         assert_eq!(
             gates.to_string(),
             "AllBeta=false,FastLeaseKeepAlive=true,InitialCorruptCheck=false,\
@@ -199,7 +199,8 @@ mod tests {
                 assert_eq!(check(&format!("{}={is_on}", gate.name)), Ok(()), "{}", gate.name);
             }
         }
-        let refused = check("LeaseCheckpointPersist=true").expect_err("it needs the other one");
+        let refused =
+            check("LeaseCheckpointPersist=true").expect_err("the gate requires LeaseCheckpoint");
         assert!(refused.ends_with("requires enabling feature gate LeaseCheckpoint"));
         assert_eq!(check("AllAlpha=false,AllBeta=true"), Ok(()));
         assert_eq!(check("AllAlpha=true"), Ok(()));

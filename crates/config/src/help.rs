@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_flag_has_one_line() {
+    fn the_help_lists_each_flag_and_limits_the_line_width() {
         let help = help();
         for flag in FLAGS {
             assert!(help.contains(&format!("  --{} ", flag.name())), "{}", flag.name());

@@ -101,7 +101,7 @@ mod tests {
     use crate::{Action, parse};
 
     fn raw(line: &str) -> RawSettings {
-        match parse(line.split_whitespace().map(str::to_owned), []).expect("flags of the table") {
+        match parse(line.split_whitespace().map(str::to_owned), []).expect("all flags are known") {
             Action::Run(raw) => raw,
             other => panic!("{line}: {other:?}"),
         }
@@ -132,7 +132,10 @@ mod tests {
         );
         let rotated = of("--log-outputs=a --enable-log-rotation \
                           --log-rotation-config-json={\"maxsize\":2}");
-        let rotation = rotated.expect("a file to rotate").rotation.expect("it rotates");
+        let rotation = rotated
+            .expect("the outputs contain a file to rotate")
+            .rotation
+            .expect("rotation is enabled");
         assert_eq!(rotation.max_bytes, 2 << 20);
         let check = |line: &str, want: &str| assert_eq!(of(line), Err(want.to_owned()));
         check("--logger=x", "unknown logger option \"x\"");

@@ -99,14 +99,14 @@ mod tests {
 
     #[test]
     fn an_existing_path_is_used_as_it_is_typed() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let at = |name: &str| folder.path().join(name).display().to_string();
         assert_eq!(path_in_home("~/data", Some("/home/a")), "/home/a/data");
         assert_eq!(path_in_home("\"~\"", Some("/home/a")), "/home/a");
         assert_eq!(path_in_home("~bob/data", Some("/home/a")), "~bob/data");
         assert_eq!(path_in_home("~/data", None), "~/data");
         assert_eq!(path_in_home(&(at("a") + " "), None), at("a"));
-        std::fs::create_dir(at("a ")).expect("a folder");
+        std::fs::create_dir(at("a ")).expect("the folder is created");
         assert_eq!(path_in_home(&at("a "), None), at("a "));
         let note = note_path("data-dir", &at("a "), &at("a ")).expect("the name is unusual");
         assert_eq!(

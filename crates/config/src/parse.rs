@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn go_flags() {
+    fn flags_are_parsed_with_gos_syntax() {
         let check = |line: &str, flag: Flag, want: &str| match run(line, &[]) {
             Ok(Action::Run(raw)) => assert_eq!(raw.get(flag), want, "{line}"),
             other => panic!("{line}: {other:?}"),
@@ -324,10 +324,10 @@ mod tests {
 
     #[test]
     fn the_flag_of_the_configuration_file_takes_precedence_over_its_variable() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let file = |name: &str| {
             let path = folder.path().join(name).display().to_string();
-            std::fs::write(&path, format!("name: {name}\n")).expect("there is space");
+            std::fs::write(&path, format!("name: {name}\n")).expect("the file is written");
             path
         };
         let (one, two) = (file("one"), file("two"));
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_a_file_from_windows() {
+    fn a_trailing_carriage_return_is_removed_from_variables() {
         match run("", &[("ETCD_DATA_DIR", "d\r"), ("ETCD_PRE_VOTE", "false\r")]) {
             Ok(Action::Run(raw)) => {
                 assert_eq!((raw.get(Flag::DataDir), raw.is_on(Flag::PreVote)), ("d", false));
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_rejected() {
+    fn flags_and_known_variables_with_invalid_utf8_are_rejected() {
         use std::os::unix::ffi::OsStringExt as _;
         let latin = OsString::from_vec(b"--data-dir=Z\xfcrich".to_vec());
         let none: [(OsString, OsString); 0] = [];
@@ -395,7 +395,13 @@ mod tests {
         assert!(wrong.contains("ETCD_DATA_DIR=") && wrong.contains("UTF-8"), "{wrong}");
         let wrong = run("ETCD_DISCOVERY_PASSWORD").expect_err("invalid UTF-8").to_string();
         assert!(wrong.contains("ETCD_DISCOVERY_PASSWORD=(hidden)"), "{wrong}");
-        assert!(matches!(run("ETCD_ROOT_PASSWORD"), Ok(Action::Run(_))), "an unknown variable");
-        assert!(matches!(run("OTHER"), Ok(Action::Run(_))), "it is for another program");
+        assert!(
+            matches!(run("ETCD_ROOT_PASSWORD"), Ok(Action::Run(_))),
+            "an unknown variable is ignored"
+        );
+        assert!(
+            matches!(run("OTHER"), Ok(Action::Run(_))),
+            "a variable of another program is ignored"
+        );
     }
 }

@@ -116,9 +116,9 @@ mod tests {
     }
 
     #[test]
-    fn all_settings_of_the_sample_can_be_used_together() {
+    fn the_sample_parses_unchanged_and_with_all_settings_uncommented() {
         let text = sample(&[(Flag::DataDir, "/var/lib/quorate")]);
-        let raw = parse(&text, "quorate.yml").expect("it can be used as it is");
+        let raw = parse(&text, "quorate.yml").expect("the unchanged sample is valid");
         assert_eq!(
             flags_in_file().filter(|flag| raw.has(*flag)).collect::<Vec<_>>(),
             [Flag::DataDir]
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_given_values_are_set() {
+    fn the_sample_sets_exactly_the_given_values() {
         // Characters that YAML and JSON could treat differently, and characters that need escapes.
         let unusual = "/srv/\u{301}\u{7f}\u{a0}\u{2028} \"a\" \\ \t<b>";
         let set = [

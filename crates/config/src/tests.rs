@@ -113,7 +113,7 @@ fn other_value(kind: Kind, default: &str) -> &'static str {
 #[test]
 fn settings_without_effect_are_logged() {
     for name in names(IGNORED) {
-        let (kind, default) = raw_settings::AnyFlag::find(name).expect("a flag").kind();
+        let (kind, default) = raw_settings::AnyFlag::find(name).expect("the flag exists").kind();
         let notes_of =
             |value: &str| run(&[&format!("--{name}={value}")]).expect("the value is accepted");
         let notes = notes_of(other_value(kind, default)).notes().to_vec();
@@ -123,7 +123,7 @@ fn settings_without_effect_are_logged() {
     }
     // These values were defaults in earlier versions of etcd. They are accepted, each with a note.
     let earlier = ["--discovery-fallback=proxy", "--logger=capnslog", "--v2-deprecation=not-yet"];
-    let notes = run(&earlier).expect("they were defaults").notes().to_vec();
+    let notes = run(&earlier).expect("earlier defaults are accepted").notes().to_vec();
     assert!(notes.iter().map(|note| &*note.setting).eq(earlier), "{notes:?}");
     // An ignored flag needs no note if its value describes what the server does anyway: it always checks every 5 s.
     assert_eq!(run(&["--downgrade-check-time=5s"]).expect("the flags are accepted").notes(), []);
@@ -142,7 +142,7 @@ fn settings_without_effect_are_logged() {
 #[test]
 fn removed_features_are_rejected() {
     for name in names(REJECTED) {
-        let (kind, default) = raw_settings::AnyFlag::find(name).expect("a flag").kind();
+        let (kind, default) = raw_settings::AnyFlag::find(name).expect("the flag exists").kind();
         let parse_value = |value: &str| run(&[&format!("--{name}={value}")]);
         assert_eq!(parse_value(default).expect("the default is accepted").notes(), [], "{name}");
         let value = other_value(kind, default);
@@ -163,16 +163,17 @@ fn flags_of_earlier_versions_are_read_as_their_successors() {
         "--feature-gates=CompactHashCheck=false",
         "--max-learners=3",
     ]);
-    let raw = raw.expect("all are known");
+    let raw = raw.expect("all flags are known");
     assert_eq!(raw.get(Flag::WatchProgressNotifyInterval), "5s");
-    assert_eq!(raw.get(Flag::MaxLearners), "3", "today's name counts more");
+    assert_eq!(raw.get(Flag::MaxLearners), "3", "the current flag takes precedence");
     assert!(raw.is_on(Flag::MemoryMlock));
-    let gates = check(&raw).expect("it works").gates;
+    let gates = check(&raw).expect("the settings are valid").gates;
     assert!(gates.is_on("InitialCorruptCheck") && !gates.is_on("CompactHashCheck"));
     // One note for each `--experimental-` flag.
     assert_eq!(raw.notes().len(), 5);
     assert_eq!(raw.notes()[0].reason, "use --feature-gates=CompactHashCheck=true");
-    let wrong = run(&["--experimental-watch-progress-notify-interval=5"]).expect_err("no unit");
+    let wrong = run(&["--experimental-watch-progress-notify-interval=5"])
+        .expect_err("the duration has no unit");
     assert!(
         wrong.to_string().ends_with("-experimental-watch-progress-notify-interval: parse error")
     );

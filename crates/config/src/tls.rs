@@ -151,14 +151,14 @@ mod tests {
 
     fn checked(line: &str) -> Result<ServerSettings, ConfigError> {
         let args = line.split_whitespace().map(str::to_owned);
-        match parse(args, []).expect("flags of the table") {
+        match parse(args, []).expect("all flags are known") {
             Action::Run(raw) => check(&raw),
             other => panic!("{line}: {other:?}"),
         }
     }
 
     #[test]
-    fn valid_values() {
+    fn valid_tls_and_socket_flags_are_applied() {
         let files = "--cert-file=c --key-file k --peer-cert-file pc --peer-key-file pk \
                      --peer-client-cert-file=ic --peer-client-key-file=ik --trusted-ca-file=a \
                      --peer-trusted-ca-file=b --client-cert-auth --peer-client-cert-auth \
@@ -167,7 +167,7 @@ mod tests {
                      --socket-reuse-address --client-cert-allowed-hostname=h \
                      --cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 \
                      --tls-max-version=TLS1.3 --self-signed-cert-validity=3";
-        let tls = checked(&format!("{SECURE} {files}")).expect("good values").tls;
+        let tls = checked(&format!("{SECURE} {files}")).expect("the TLS flags are valid").tls;
         assert_eq!(tls.client.cert_file, Some("c".into()));
         assert_eq!(tls.client.allowed_hostnames, ["h"]);
         assert_eq!(tls.client.crl_file, Some("r".into()));
@@ -177,10 +177,11 @@ mod tests {
         assert!(tls.client.client_cert_auth && tls.peer.client_cert_auth);
         assert!(tls.peer.skip_client_san_verify && tls.sockets.reuse_port);
         assert_eq!(tls.self_signed_years, 3);
-        let auto = checked(&format!("{SECURE} --auto-tls --peer-auto-tls")).expect("no files");
+        let auto = checked(&format!("{SECURE} --auto-tls --peer-auto-tls"))
+            .expect("automatic TLS needs no files");
         assert!(auto.tls.client_auto && auto.tls.peer_auto);
         // Compat: if no client URL has TLS, the certificate flags of the client ports are not checked.
-        checked("--key-file=k").expect("a key alone, and no TLS");
+        checked("--key-file=k").expect("a key without a certificate is accepted without TLS");
     }
 
     #[test]

@@ -224,7 +224,7 @@ mod tests {
             let mut text = Vec::new();
             GzDecoder::new(&gzip.body()[..]).read_to_end(&mut text).expect("valid gzip");
             assert_eq!(text, file.text, "{path}");
-            let tag = whole.headers()[header::ETAG].to_str().expect("ASCII").to_owned();
+            let tag = whole.headers()[header::ETAG].to_str().expect("the ETag is ASCII").to_owned();
             let cached = get(&path, &[(header::IF_NONE_MATCH, &format!("W/{tag}"))]);
             assert_eq!((cached.status(), cached.body().len()), (StatusCode::NOT_MODIFIED, 0));
         }
@@ -253,9 +253,13 @@ mod tests {
     #[test]
     fn the_table_contains_all_files() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/static");
-        let names = std::fs::read_dir(folder)
-            .expect("a folder")
-            .map(|entry| entry.expect("a file").file_name().into_string().expect("an ASCII name"));
+        let names = std::fs::read_dir(folder).expect("the folder is readable").map(|entry| {
+            entry
+                .expect("the directory entry is readable")
+                .file_name()
+                .into_string()
+                .expect("an ASCII name")
+        });
         let mut names: Vec<String> = names.collect();
         names.sort();
         let mut table: Vec<&str> = FILES.iter().map(|file| file.name).collect();

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_is_only_added_by_proxies() {
+    fn a_plain_port_accepts_an_https_origin_but_a_tls_port_rejects_an_http_origin() {
         for (secure, scheme, is_accepted) in [
             (false, "http", true),
             (false, "https", true),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_use_post() {
+    fn calls_with_other_methods_than_post_are_rejected() {
         let fields =
             [("host", "localhost"), ("origin", "http://localhost"), ("x-quorate-console", "1")];
         for method in [Method::GET, Method::PUT, Method::OPTIONS] {

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_locks_have_their_own_text() {
+    fn lock_errors_are_converted_to_exit_messages() {
         use client::concurrency::Error;
         let canceled = Exit::error("context canceled");
         assert_eq!(Exit::from(Error::Gone(CancelReason::Canceled)), canceled);

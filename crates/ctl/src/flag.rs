@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_shown_as_they_are_typed() {
+    fn parsed_values_are_displayed_in_canonical_form() {
         for (kind, text, shown) in [
             (Kind::Text, "a b", "a b"),
             (Kind::Switch, "T", "true"),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn lists() {
+    fn lists_are_split_as_csv_with_gos_errors() {
         let check = |text, want: &[&str]| assert_eq!(split_list(text).expect(text), want);
         check("", &[]);
         check("a,b", &["a", "b"]);

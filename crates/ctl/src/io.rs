@@ -261,9 +261,9 @@ mod tests {
     }
 
     #[test]
-    fn the_input_ends_with_the_first_end_of_a_terminal() {
+    fn the_input_ends_at_the_first_eof_of_a_terminal() {
         let mut io = Io { input: Box::new(BufReader::new(Terminal(false))), ..Io::none() };
-        io.decode_input().expect("it can be read");
+        io.decode_input().expect("the input is readable");
         assert_eq!(io.read_line(), None);
     }
 
@@ -271,9 +271,9 @@ mod tests {
     fn input_without_a_byte_order_mark_is_unchanged() {
         for text in [&b""[..], b"a", b"\xef", b"\xef\xbba", b"\xffa\n", b"\xfe", b"a\xef\xbb\xbf"] {
             let mut io = Io { input: Box::new(Cursor::new(text)), ..Io::none() };
-            io.decode_input().expect("it can be read");
+            io.decode_input().expect("the input is readable");
             let mut read = Vec::new();
-            io.input.read_to_end(&mut read).expect("it can be read");
+            io.input.read_to_end(&mut read).expect("the input is readable");
             assert_eq!(read, text);
         }
     }

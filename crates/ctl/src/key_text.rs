@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn long_keys_are_cut() {
+    fn long_keys_are_truncated() {
         let text = key_text(&[b'a'; 1000]);
         assert_eq!(text, format!("\"{}\"...", "a".repeat(KEY_BYTES_MAX)));
     }
@@ -65,19 +65,19 @@ mod tests {
         let mut state = 7_u32;
         let mut random = |below: usize| {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            usize::try_from(state >> 16).expect("it fits") % below
+            usize::try_from(state >> 16).expect("16 bits fit into usize") % below
         };
         for _ in 0..20_000 {
             let key: Vec<u8> = (0..random(12))
                 .map(|_| match random(3) {
-                    0 => u8::try_from(random(256)).expect("a byte"),
+                    0 => u8::try_from(random(256)).expect("the number is below 256"),
                     _ => special[random(special.len())],
                 })
                 .collect();
             let text = key_text(&key);
             assert!(!text.contains(char::is_control), "{text:?}");
             let read = match text.starts_with('"') {
-                true => go::unquote(text.as_bytes()).expect("it is quoted").0,
+                true => go::unquote(text.as_bytes()).expect("the text is a valid quoted string").0,
                 false => text.clone().into_bytes(),
             };
             assert_eq!(read, key, "{text}");

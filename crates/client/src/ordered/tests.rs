@@ -67,7 +67,7 @@ async fn only_repeated_old_responses_make_a_read_linearizable() {
 }
 
 #[tokio::test]
-async fn an_error_ends_a_repeated_read() {
+async fn retries_of_stale_reads_stop_at_an_error_and_other_requests_pass_through() {
     let _limit = STALE_READS_MAX.set(1);
     let server = FakeServer::default();
     let store = Ordered::new(connect(&server));

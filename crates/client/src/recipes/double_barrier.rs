@@ -184,7 +184,7 @@ mod tests {
         timeout(millis(100), first.enter()).await.expect_err("the other program is missing");
         assert_eq!(waiters(&client).await, 1);
         let entered = timeout(millis(1000), async { tokio::join!(first.enter(), second.enter()) });
-        let (first, second) = entered.await.expect("both programs are there");
+        let (first, second) = entered.await.expect("both programs have entered");
         assert!(first.is_ok() && second.is_ok(), "{first:?}, {second:?}");
     }
 
@@ -194,7 +194,7 @@ mod tests {
         let client = connect(&server);
         let (mut first, mut second) = (barrier(&client).await, barrier(&client).await);
         timeout(millis(100), first.enter()).await.expect_err("the other program is missing");
-        first.leave().await.expect("it withdraws");
+        first.leave().await.expect("a waiting program can leave");
         assert_eq!(waiters(&client).await, 0);
         let (one, two) = tokio::join!(first.enter(), second.enter());
         assert!(one.is_ok() && two.is_ok(), "{one:?}, {two:?}");
@@ -215,9 +215,9 @@ mod tests {
         timeout(millis(100), first.enter()).await.expect_err("the other program is missing");
         // Simulate that both programs have chosen the same key, which is derived from the current time.
         second.own_key.clone_from(&first.own_key);
-        second.enter().await.expect("both programs are there");
+        second.enter().await.expect("both programs have entered");
         assert_eq!(waiters(&client).await, 2);
-        first.enter().await.expect("both programs are there");
+        first.enter().await.expect("both programs have entered");
         // After a failed read, the program still leaves.
         server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         first.leave().await.expect_err("the read is rejected");
@@ -273,7 +273,7 @@ mod tests {
         let mut third = barrier(&client).await;
         third.enter().await.expect_err("two programs have entered already");
         assert_eq!(waiters(&client).await, 2);
-        third.leave().await.expect("it has not entered");
+        third.leave().await.expect("leaving without entering succeeds");
         let mut leaving = Box::pin(first.leave());
         timeout(millis(100), &mut leaving).await.expect_err("the other program is still there");
         third.enter().await.expect_err("the other program has not left");

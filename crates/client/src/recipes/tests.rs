@@ -106,7 +106,7 @@ async fn waiting_clients_notice_a_change_whose_event_was_compacted() {
     let server = FakeServer::default();
     let barrier = Barrier::new(connect(&server), "b");
     assert!(barrier.hold().await.expect("the server responds"));
-    assert!(!barrier.hold().await.expect("the server responds"), "it is closed already");
+    assert!(!barrier.hold().await.expect("the server responds"), "the barrier is already held");
     after_compaction(&server, barrier.wait()).await.expect("the barrier is open");
     // Other errors end the wait.
     assert!(barrier.hold().await.expect("the server responds"));
@@ -141,7 +141,7 @@ async fn a_client_reads_further_items_if_others_have_removed_the_first_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_end_of_a_barrier_or_an_error_ends_the_wait() {
+async fn a_barrier_wait_ends_only_on_a_release_or_an_error() {
     let server = FakeServer::default();
     let barrier = Barrier::new(connect(&server), "b");
     assert!(barrier.hold().await.expect("the server responds"));

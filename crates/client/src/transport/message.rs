@@ -41,7 +41,8 @@ mod tests {
     fn a_request_that_is_too_long_for_its_prefix_is_an_error() {
         let short = with_prefix(7).expect("the length fits");
         assert_eq!((&short[..], short.capacity()), (&[0, 0, 0, 0, 7][..], PREFIX_LEN + 7));
-        let error = with_prefix(1 << 32).expect_err("the length has four bytes").to_string();
+        let error =
+            with_prefix(1 << 32).expect_err("the length does not fit into four bytes").to_string();
         assert!(error.contains("4294967296 bytes"), "{error}");
     }
 }

@@ -88,7 +88,7 @@ mod tests {
     use tokio::time::advance;
 
     #[tokio::test(start_paused = true)]
-    async fn old_requests_and_those_that_etcd_drops_get_no_response() {
+    async fn pending_progress_requests_are_capped_and_expire_after_the_timeout() {
         let _timeout = PROGRESS_RESPONSE_TIMEOUT.set(millis(2000));
         let mut requests = ProgressRequests::default();
         assert_eq!(requests.pending(), 0);
@@ -103,7 +103,7 @@ mod tests {
         advance(millis(1)).await;
         assert_eq!(requests.pending(), 0);
         requests.sent();
-        assert_eq!(requests.pending(), 1, "the dropped ones do not return");
+        assert_eq!(requests.pending(), 1, "expired requests are not counted again");
         requests.received();
         requests.received();
         assert_eq!(requests.pending(), 0);

@@ -182,13 +182,13 @@ mod tests {
         queue.end(Error::LeaseLost(1));
         let mut next = || match reader.poll(&cx) {
             Poll::Ready(result) => result.map(|response| response.compact_revision).ok(),
-            Poll::Pending => panic!("there is something to say"),
+            Poll::Pending => panic!("the queue has a response or an error"),
         };
         assert_eq!(next(), Some(1));
-        assert!(commands.drain().is_empty(), "one is left");
+        assert!(commands.drain().is_empty(), "the watch stays paused while a response is unread");
         assert_eq!(next(), Some(2));
         assert!(matches!(commands.drain()[..], [Command::Resume(7)]));
-        assert_eq!((next(), next()), (None, None), "the end is told for ever");
+        assert_eq!((next(), next()), (None, None), "every further poll returns the error");
         drop(reader);
         assert!(matches!(commands.drain()[..], [Command::Close(7)]));
     }

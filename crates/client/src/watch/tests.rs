@@ -27,9 +27,13 @@ type Change = (i64, String, Option<String>);
 
 fn change_of(event: &Event) -> Change {
     let kv: &KeyValue = event.kv.as_ref().expect("an event has a key");
-    let value = kv.value_str().expect("it is a text").to_owned();
+    let value = kv.value_str().expect("keys and values are UTF-8").to_owned();
     let is_put = event.r#type() == EventType::Put;
-    (kv.mod_revision, kv.key_str().expect("it is a text").to_owned(), is_put.then_some(value))
+    (
+        kv.mod_revision,
+        kv.key_str().expect("keys and values are UTF-8").to_owned(),
+        is_put.then_some(value),
+    )
 }
 
 /// The keys and the first revision that a watcher requests.
@@ -67,7 +71,7 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
         if events.is_empty() {
             // A response without events is a progress notification. It promises that the watcher has received all
             // events up to the revision in its header.
-            let revision = header.expect("it has a revision").revision;
+            let revision = header.expect("the response has a header").revision;
             let history = history.borrow();
             let all = history.iter().filter(|change| range.includes(change));
             let count = all.take_while(|change| change.0 <= revision).count();
@@ -145,7 +149,7 @@ async fn a_watch_without_a_start_revision_reports_the_changes_after_its_start() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn watches_are_requested_again_after_increasing_pauses() {
+async fn watches_are_retried_with_exponential_backoff() {
     let _jitter = RETRY_JITTER_PERCENT.set(0);
     let (_delay, _max) = (WATCH_RETRY_DELAY.set(millis(10)), WATCH_RETRY_DELAY_MAX.set(millis(35)));
     let server = FakeServer::default();
@@ -174,8 +178,8 @@ async fn a_stream_of_responses_ends_after_the_first_error() {
     let server = FakeServer::default();
     let first = server.put("a", "1");
     let last = server.put("a", "2");
-    let mut watcher = connect(&server).watch("a").revision(first).await.expect("it starts");
-    let events: Vec<_> = watcher.by_ref().take(2).try_collect().await.expect("it continues");
+    let mut watcher = connect(&server).watch("a").revision(first).await.expect("the watch starts");
+    let events: Vec<_> = watcher.by_ref().take(2).try_collect().await.expect("the watch continues");
     assert_eq!(events.len(), 2);
     server.stop();
     server.put("a", "3");

@@ -417,7 +417,7 @@ mod tests {
     use crate::{Action, parse};
 
     #[test]
-    fn values_that_could_overflow_are_reduced() {
+    fn values_that_could_overflow_are_clamped() {
         let args =
             ["max-request-bytes", "auth-token-ttl"].map(|flag| format!("--{flag}={}", u64::MAX));
         let Ok(Action::Run(raw)) = parse(args, []) else { panic!("the flags are valid") };

@@ -8,7 +8,7 @@ use testkit::Logs;
 use tracing::Level;
 
 fn raw(line: &str) -> RawSettings {
-    match parse(line.split_whitespace().map(str::to_owned), []).expect("flags of the table") {
+    match parse(line.split_whitespace().map(str::to_owned), []).expect("all flags are known") {
         Action::Run(raw) => raw,
         other => panic!("{line}: {other:?}"),
     }
@@ -30,11 +30,11 @@ fn defaults_configure_a_single_member() {
     assert!(!checked.lock_memory);
     assert_eq!((checked.http_urls.len(), checked.metrics_urls.len()), (0, 0));
     assert_eq!(checked.access, Access { hosts: set_of("*"), origins: set_of("*") });
-    assert!(check(&raw("--memory-mlock")).expect("it works").lock_memory);
+    assert!(check(&raw("--memory-mlock")).expect("the flags are valid").lock_memory);
 }
 
 #[test]
-fn limits_of_connections() {
+fn stream_limits_and_keepalive_times_are_applied_with_their_defaults() {
     // Returns the limit of streams, and the three keepalive times in milliseconds.
     let of = |line: &str| {
         let limits = checked(line).unwrap_or_else(|error| panic!("{line}: {error}")).http2;
@@ -56,7 +56,7 @@ fn limits_of_connections() {
 }
 
 #[test]
-fn http_addresses_and_access() {
+fn http_urls_access_lists_and_warning_durations_are_applied() {
     let line = "--listen-client-http-urls=http://127.0.0.1:1 --metrics=extensive \
                 --listen-metrics-urls=http://127.0.0.1:2,http://localhost:3 \
                 --host-whitelist=a.example,b.example --cors=http://a.example:80 \
@@ -75,21 +75,22 @@ fn http_addresses_and_access() {
 }
 
 #[test]
-fn the_console_is_off_by_default() {
-    assert_eq!(checked("").expect("valid").console, ConsoleSettings::default());
+fn the_console_is_off_by_default_and_configured_by_its_flags() {
+    assert_eq!(checked("").expect("the flags are valid").console, ConsoleSettings::default());
     let line = "--listen-console-urls=http://127.0.0.1:4,http://[::1]:4 \
                 --console-hosts=Console.example,b.example --console-allow-without-auth";
-    let console = checked(line).expect("valid").console;
+    let console = checked(line).expect("the flags are valid").console;
     assert_eq!((console.urls.len(), console.allows_without_auth), (2, true));
     assert_eq!(console.hosts, set_of("b.example,console.example"));
 }
 
 #[test]
-fn the_audit_log_is_off_by_default() {
-    assert_eq!(checked("").expect("valid").audit, None);
+fn the_audit_log_is_off_by_default_and_configured_by_its_flags() {
+    assert_eq!(checked("").expect("the flags are valid").audit, None);
     let line = "--audit-log=a.log --audit-log-on-error=reject \
                 --log-rotation-config-json={\"maxsize\":2}";
-    let audit = checked(line).expect("valid").audit.expect("it is on");
+    let audit =
+        checked(line).expect("the flags are valid").audit.expect("the audit log is enabled");
     assert_eq!((audit.path, audit.rejects_on_error), ("a.log".into(), true));
     assert_eq!(audit.rotation.max_bytes, 2 << 20);
 }
@@ -100,7 +101,7 @@ fn audit_log_on_error_is_checked_in_a_configuration_file() {
         let text = format!("audit-log: a.log\naudit-log-on-error: {value}\n");
         let settings = crate::file::parse(&text, "a.yaml").expect("valid YAML");
         let settings = check(&settings).map_err(|error| error.flag);
-        settings.map(|settings| settings.audit.expect("it is on").rejects_on_error)
+        settings.map(|settings| settings.audit.expect("the audit log is enabled").rejects_on_error)
     };
     assert_eq!(rejects_on_error("continue"), Ok(false));
     assert_eq!(rejects_on_error("Reject"), Ok(true));
@@ -109,7 +110,9 @@ fn audit_log_on_error_is_checked_in_a_configuration_file() {
 
 #[test]
 fn timeouts_between_members_are_never_below_the_default() {
-    let config = checked("--raft-read-timeout=-1s --raft-write-timeout=7s").expect("both").config;
+    let config = checked("--raft-read-timeout=-1s --raft-write-timeout=7s")
+        .expect("both timeouts are accepted")
+        .config;
     assert_eq!(config.raft_read_timeout, Duration::from_secs(5));
     assert_eq!(config.raft_write_timeout, Duration::from_secs(7));
 }
@@ -156,7 +159,7 @@ fn invalid_values_are_rejected() {
         "--discovery-endpoints=http://a:1,,http://b:1 --discovery-token=t",
         "discovery-endpoints",
     );
-    let error = checked("--auto-compaction-retention=5x").expect_err("no unit of time");
+    let error = checked("--auto-compaction-retention=5x").expect_err("x is not a unit of time");
     let reason = r#"time: unknown unit "x" in duration "5x""#;
     assert_eq!(error.text, format!("error parsing CompactionRetention: {reason}"));
 }
@@ -265,7 +268,7 @@ fn probable_mistakes_in_the_retention_are_logged() {
     assert!(lines[0].contains("set --auto-compaction-mode=revision"), "{lines:?}");
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=0s";
     assert_eq!(config(line).auto_compaction, None);
-    assert_eq!(logs.take(Level::WARN), [""; 0], "no time is no revision");
+    assert_eq!(logs.take(Level::WARN), [""; 0], "a retention of zero causes no warning");
     // In this mode, the nanoseconds of a duration are used as the number of revisions.
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=1us";
     assert_eq!(config(line).auto_compaction, Some(AutoCompaction::Revision(1000)));
@@ -288,8 +291,8 @@ fn an_unsupported_cost_of_password_hashes_is_replaced_and_logged() {
 }
 
 #[test]
-fn empty_lists_of_hosts_and_origins_permit_all() {
-    let access = checked("--cors= --host-whitelist=").expect("both are valid").access;
+fn empty_lists_of_hosts_and_origins_are_parsed_as_empty_sets() {
+    let access = checked("--cors= --host-whitelist=").expect("empty lists are valid").access;
     assert_eq!(access, Access { hosts: BTreeSet::new(), origins: BTreeSet::new() });
 }
 
@@ -310,8 +313,8 @@ fn only_flags_require_advertised_client_urls() {
 }
 
 #[test]
-fn tracing_settings() {
-    let tracing = |line: &str| checked(line).expect("it is valid").tracing;
+fn tracing_flags_are_checked_and_applied_only_if_tracing_is_enabled() {
+    let tracing = |line: &str| checked(line).expect("the flags are valid").tracing;
     assert_eq!(tracing("--distributed-tracing-sampling-rate=-1"), None);
     let line = "--enable-distributed-tracing --distributed-tracing-instance-id=m1 \
                 --distributed-tracing-sampling-rate=1000000";
@@ -327,7 +330,7 @@ fn tracing_settings() {
 }
 
 #[test]
-fn lists_may_have_blanks() {
+fn spaces_after_commas_in_lists_are_ignored() {
     let args = [
         "--name=m",
         "--initial-cluster=x=http://a:1, m=HTTP://b:1,",
@@ -340,7 +343,7 @@ fn lists_may_have_blanks() {
         Ok(Action::Run(raw)) => raw,
         other => panic!("{other:?}"),
     };
-    let checked = check(&raw).expect("it works");
+    let checked = check(&raw).expect("the flags are valid");
     assert!(checked.config.initial_cluster.urls.keys().eq(["m", "x"]));
     assert_eq!(checked.access.hosts, set_of("a,b"));
     assert_eq!(checked.tls.client.cipher_suites.len(), 2);
@@ -348,7 +351,7 @@ fn lists_may_have_blanks() {
 }
 
 #[test]
-fn the_initial_cluster_of_a_single_member() {
+fn the_default_initial_cluster_is_derived_from_a_custom_name_and_the_peer_urls() {
     let urls = |line: &str| config(line).initial_cluster.urls;
     let of = |name: &str, url: &str| [(name.to_owned(), vec![url.to_owned()])].into();
     assert_eq!(urls(""), of("default", "http://localhost:2380"));
@@ -362,7 +365,7 @@ fn the_initial_cluster_of_a_single_member() {
 }
 
 #[test]
-fn discovery_of_the_members() {
+fn discovery_flags_configure_the_discovery_service_or_the_srv_lookup() {
     let line = "--discovery-endpoints=http://a.example:1,http://b.example:2 --discovery-token=t \
                 --discovery-dial-timeout=1s --discovery-request-timeout=2s \
                 --discovery-keepalive-time=3s --discovery-keepalive-timeout=4s \

@@ -128,7 +128,9 @@ mod tests {
         let services_by_scheme =
             [("http", vec![service("127.0.0.1", 1), service("127.0.0.2.", 2)])];
         let local = ["http://127.0.0.2:2".to_owned()];
-        let cluster = members(&services_by_scheme, "m", &local, false).await.expect("it is there");
+        let cluster = members(&services_by_scheme, "m", &local, false)
+            .await
+            .expect("the records contain the local member");
         assert_eq!(
             cluster,
             InitialCluster::parse("0=http://127.0.0.1:1,m=http://127.0.0.2:2").unwrap()
@@ -141,12 +143,16 @@ mod tests {
             ("http", vec![service("127.0.0.2", 2)]),
             ("http", missing),
         ];
-        let cluster = members(&services_by_scheme, "m", &local, false).await.expect("it is there");
+        let cluster = members(&services_by_scheme, "m", &local, false)
+            .await
+            .expect("the records contain the local member");
         assert_eq!(
             cluster,
             InitialCluster::parse("m=http://127.0.0.2:2,0=http://127.0.0.3:3").unwrap()
         );
-        let all = members(&services_by_scheme, "m", &local, true).await.expect("it is there");
+        let all = members(&services_by_scheme, "m", &local, true)
+            .await
+            .expect("the records contain the local member");
         assert_eq!(all.urls["0"], ["http://a\0:1"]);
         let strange =
             members(&services_by_scheme, "m", &["http://127.0.0.9:2".to_owned()], false).await;
@@ -168,19 +174,24 @@ mod tests {
                     Service { host: "127.0.0.2".to_owned(), port: 2, priority: 0, weight: 0 };
                 if found { Ok(vec![service]) } else { Err(io::ErrorKind::NotFound.into()) }
             };
-            let cluster = srv.cluster(lookup, "m", &local).await.expect("it is there");
+            let cluster = srv
+                .cluster(lookup, "m", &local)
+                .await
+                .expect("the records contain the local member");
             assert_eq!(cluster, InitialCluster::parse("m=http://127.0.0.2:2").unwrap());
         }
     }
 
     #[tokio::test]
-    async fn the_members_of_each_scheme_are_numbered_alike() {
+    async fn a_member_has_the_same_generated_name_for_http_and_https() {
         let service =
             |last: u8| Service { host: format!("127.0.0.{last}"), port: 1, priority: 0, weight: 0 };
         let services_by_scheme =
             ["https", "http"].map(|scheme| (scheme, [1, 2, 3].map(service).into()));
         let local = ["https://127.0.0.2:1".to_owned(), "http://127.0.0.2:1".to_owned()];
-        let cluster = members(&services_by_scheme, "m", &local, false).await.expect("it is there");
+        let cluster = members(&services_by_scheme, "m", &local, false)
+            .await
+            .expect("the records contain the local member");
         let urls =
             |last: u8| ["https", "http"].map(|scheme| format!("{scheme}://127.0.0.{last}:1"));
         let expected = [("0", urls(1)), ("1", urls(3)), ("m", urls(2))];

@@ -8,7 +8,7 @@ fn read(text: &str) -> RawSettings {
 }
 
 #[test]
-fn yaml_and_json() {
+fn yaml_and_json_values_are_converted_to_flag_values() {
     let raw = read(
         "name: m\nsnapshot-count: 0x10\npre-vote: no\nlog-outputs: [a.log, stderr]\n\
          compaction-sleep-interval: 1000000\nwal-dir: &dir w\ndata-dir: *dir\n\
@@ -23,7 +23,7 @@ fn yaml_and_json() {
     check(Flag::DataDir, "w");
     check(Flag::PeerCertFile, "p.pem");
     check(Flag::PeerCertAllowedCn, "a,b");
-    assert!(!raw.has(Flag::MaxWals), "nothing is the default");
+    assert!(!raw.has(Flag::MaxWals), "a key without a value leaves the flag unset");
     let raw = read("{\"Name\": \"j\", \"max-wals\": 1e1, \"socket-options\": {}}");
     assert_eq!((raw.get(Flag::Name), raw.get(Flag::MaxWals)), ("j", "10"));
     // The last of two equal keys takes precedence, and only the first document is used.
@@ -70,14 +70,14 @@ fn merged_maps_have_the_precedence_of_gos_decoder() {
 
 /// A key that is a number, a boolean (`yes`) or null (`~`) is converted to text. The notes about unknown keys show it.
 #[test]
-fn keys_have_the_text_of_their_value() {
+fn keys_that_are_not_strings_are_converted_to_text() {
     let raw = read("1: a\nyes: a\n~: a\nx: a\n");
     let keys: Vec<_> = raw.notes().iter().map(|note| &*note.setting).collect();
     assert_eq!(keys, ["1", "null", "true", "x"]);
 }
 
 #[test]
-fn every_key_is_that_of_one_flag() {
+fn each_file_key_maps_back_to_its_flag() {
     for flag in FLAGS.iter().filter(|flag| !flag.row().key.is_empty()) {
         let found = flag_of_key(flag.row().key).map(AnyFlag::name);
         assert_eq!(found, Some(flag.name()), "{}", flag.row().key);
@@ -140,7 +140,8 @@ fn invalid_files_are_rejected() {
         assert!(error.starts_with(want), "{text}: {error}");
     };
     check("name: [a", "error converting YAML to JSON: yaml: c.yml: ");
-    let spaces = parse("name:\u{a0}a\nwal-dir: b\n", "c.yml").expect_err("invalid").to_string();
+    let spaces =
+        parse("name:\u{a0}a\nwal-dir: b\n", "c.yml").expect_err("the YAML is invalid").to_string();
     assert!(spaces.ends_with("line 1 has a no-break space after the colon"), "{spaces}");
     check("? [a]\n: b\n", "error converting YAML to JSON: yaml: invalid map key");
     check("name: &a [*a]", "error converting YAML to JSON: yaml: no value");
@@ -161,7 +162,7 @@ fn invalid_files_are_rejected() {
 }
 
 #[test]
-fn keys_without_flags() {
+fn keys_that_have_no_flag_are_read_and_type_checked() {
     let raw =
         read("client-transport-security: {allowed-cn: [a, b], skip-client-san-verification: true}");
     assert_eq!(
@@ -187,10 +188,10 @@ fn keys_without_flags() {
 
 #[test]
 fn byte_order_marks_select_the_encoding() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let path = folder.path().join("c.yml");
     let read = |bytes: Vec<u8>| {
-        std::fs::write(&path, bytes).expect("a file");
+        std::fs::write(&path, bytes).expect("the file is written");
         read_file(&path).map_err(|error| error.to_string())
     };
     let text = "data-dir: Z\u{fc}rich\r\nname: m\r\n";
@@ -199,7 +200,7 @@ fn byte_order_marks_select_the_encoding() {
         let raw = read(bytes).expect("the byte order mark selects the encoding");
         assert_eq!((raw.get(Flag::DataDir), raw.get(Flag::Name)), ("Z\u{fc}rich", "m"));
     }
-    let wrong = read(b"name: m\ndata-dir: Z\xfcrich\n".to_vec()).expect_err("it is Latin-1");
+    let wrong = read(b"name: m\ndata-dir: Z\xfcrich\n".to_vec()).expect_err("Latin-1 is rejected");
     assert!(wrong.contains("c.yml: line 2: byte 0xfc is not valid UTF-8"), "{wrong}");
 }
 
@@ -221,7 +222,7 @@ fn probable_mistakes_are_noted() {
 }
 
 #[test]
-fn keys_of_earlier_versions() {
+fn keys_of_earlier_versions_are_read_as_their_successors() {
     let raw = read(
         "experimental-watch-progress-notify-interval: 5000000000\n\
          experimental-initial-corrupt-check: true\nproxy: 'off'\nproxy-failure-wait: 5000\n\

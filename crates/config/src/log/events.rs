@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn events_have_their_fields_and_levels() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("log");
         let state = State { level: Severity::Info, outputs: Vec::new() };
         let log: &'static RwLock<State> = Box::leak(Box::new(RwLock::new(state)));
@@ -105,15 +105,15 @@ mod tests {
             let settings =
                 Settings { outputs: vec![Output::File(path.clone())], ..Settings::default() };
             let outputs = output::open(&settings).unwrap_or_else(|error| panic!("{error}"));
-            *log.write().expect("no panic") = State { level, outputs };
+            *log.write().expect("the lock is not poisoned") = State { level, outputs };
             with_default(&dispatch, || {
                 // This must run inside `with_default`: if the process has only one subscriber, `tracing` takes the
                 // levels from the default subscriber of the calling thread.
                 refresh_levels();
                 write();
             });
-            let text = fs::read_to_string(&path).expect("a log");
-            fs::remove_file(&path).expect("it is there");
+            let text = fs::read_to_string(&path).expect("the log file is readable");
+            fs::remove_file(&path).expect("the log file exists");
             text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
         };
         let written = lines(Severity::Info, || {

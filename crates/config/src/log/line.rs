@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn system_errors_are_not_repeated() {
+    fn an_error_text_contains_the_os_error_only_once() {
         let gone = std::io::Error::from(std::io::ErrorKind::NotFound);
         let disk = vfs::Error::new(vfs::Operation::Open, "/f".as_ref(), gone);
         let error = server::Fatal::Disk { path: "/f".into(), source: disk };
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn timestamps_have_the_local_time_zone() {
         let check = |text: &str, want| {
-            let time = DateTime::parse_from_rfc3339(text).expect("a moment");
+            let time = DateTime::parse_from_rfc3339(text).expect("the timestamp is valid");
             assert_eq!(timestamp(&time), want);
         };
         check("1970-01-01T00:00:00.001234Z", "1970-01-01T00:00:00.001234Z");
@@ -235,7 +235,10 @@ mod tests {
         check("2026-01-02T15:04:05-09:30", "2026-01-02T15:04:05.000000-0930");
         let day = std::time::Duration::from_secs(24 * 60 * 60);
         for (time, want) in [(UNIX_EPOCH + day, "1970-01-02"), (UNIX_EPOCH - day, "1969-12-31")] {
-            assert_eq!(moment(time).expect("it has a date").date_naive().to_string(), want);
+            assert_eq!(
+                moment(time).expect("the time can be converted to a date").date_naive().to_string(),
+                want
+            );
         }
     }
 }

@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_have_names() {
+    fn levels_are_parsed_from_their_names_and_mapped_to_filters() {
         for (level, name) in Severity::ALL {
             assert_eq!(Severity::parse(name), Some(level));
             assert_eq!(level.name(), name);

@@ -177,9 +177,9 @@ mod tests {
 
     #[test]
     fn the_journal_receives_lines_with_their_priority() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("socket");
-        let receiver = UnixDatagram::bind(&path).expect("a socket");
+        let receiver = UnixDatagram::bind(&path).expect("the socket can be bound");
         let line = Line {
             level: Severity::Warn,
             caller: "server/start.rs:9".to_owned(),
@@ -193,7 +193,7 @@ mod tests {
         );
         log(&[OpenOutput { sink: Sink::Journal(path), style: Style::Plain(Format::Json) }], &line);
         let mut entry = [0; 1000];
-        let length = receiver.recv(&mut entry).expect("an entry");
+        let length = receiver.recv(&mut entry).expect("the journal receives an entry");
         let entry = String::from_utf8_lossy(&entry[..length]);
         assert!(entry.starts_with("PRIORITY=4\nPACKAGE=server\n"), "{entry}");
         assert!(entry.contains("\nMESSAGE={\"level\":\"warn\","), "{entry}");
@@ -201,28 +201,28 @@ mod tests {
 
     #[test]
     fn lines_and_notices_below_the_level_are_omitted() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("log");
         for (level, expected) in [(Severity::Info, "notice info error"), (Severity::Warn, "error")]
         {
             let style = Style::Readable { is_verbose: true };
-            let sink = Sink::File(open_file(&path).expect("a file"));
+            let sink = Sink::File(open_file(&path).expect("the file can be opened"));
             let state = State { level, outputs: vec![OpenOutput { sink, style }] };
             state.write_notice("notice");
             for (level, message) in [(Severity::Info, "info"), (Severity::Error, "error")] {
                 let caller = "server/start.rs:9".to_owned();
                 state.write(&Line { level, caller, message, fields: Vec::new(), target: "" });
             }
-            let text = std::fs::read_to_string(&path).expect("a log");
+            let text = std::fs::read_to_string(&path).expect("the log file is readable");
             let last_words = text.lines().filter_map(|line| line.rsplit(' ').next());
             assert_eq!(last_words.collect::<Vec<_>>().join(" "), expected);
-            std::fs::remove_file(&path).expect("it exists");
+            std::fs::remove_file(&path).expect("the log file exists");
         }
     }
 
     #[test]
     fn all_outputs_have_the_same_order_of_lines() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let paths = ["a", "b"].map(|name| folder.path().join(name));
         let outputs = paths.iter().cloned().map(Output::File).collect();
         let outputs = open(&of(outputs)).unwrap_or_else(|error| panic!("{error}"));
@@ -234,7 +234,8 @@ mod tests {
                 threads.spawn(move || (0..1000).for_each(|_| log(outputs, &line)));
             }
         });
-        let [a, b] = paths.map(|path| std::fs::read_to_string(path).expect("a log"));
+        let [a, b] =
+            paths.map(|path| std::fs::read_to_string(path).expect("the log file is readable"));
         assert_eq!((a.lines().count(), a == b), (2000, true));
     }
 
@@ -243,18 +244,18 @@ mod tests {
     }
 
     #[test]
-    fn files_are_written_to_at_their_end() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn log_files_are_appended_to_and_open_errors_are_reported() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("log");
         for line in ["one\n", "two\n"] {
             let outputs = vec![Output::File(path.clone()), Output::File(path.clone())];
             let outputs = open(&of(outputs)).unwrap_or_else(|error| panic!("{error}"));
             outputs.iter().for_each(|output| output.sink.write(line.as_bytes()));
         }
-        assert_eq!(std::fs::read_to_string(&path).expect("a log"), "one\ntwo\n");
+        assert_eq!(std::fs::read_to_string(&path).expect("the log file is readable"), "one\ntwo\n");
         let outputs = vec![Output::Stderr, Output::File("/dev/null".into())];
         assert_eq!(open(&of(outputs)).map(|outputs| outputs.len()), Ok(1));
-        let rotation = Rotation::parse("{}").expect("the default");
+        let rotation = Rotation::parse("{}").expect("the empty rotation config is valid");
         let settings = Settings {
             outputs: vec![Output::File("/dev/null/a/log".into())],
             rotation: Some(rotation),

@@ -280,15 +280,15 @@ mod tests {
     }
 
     fn names(path: &Path) -> Vec<String> {
-        let full = rotated_files(path).expect("a folder");
+        let full = rotated_files(path).expect("the folder is readable");
         full.into_iter().map(|full| full.name).collect()
     }
 
     #[test]
-    fn the_flag_is_parsed() {
+    fn the_rotation_config_is_parsed_and_validated() {
         let default = "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \
                        \"compress\": false}";
-        let rotation = Rotation::parse(default).expect("etcd's default");
+        let rotation = Rotation::parse(default).expect("etcd's default config is valid");
         assert_eq!(rotation, Rotation { max_bytes: 100 << 20, ..rules() });
         let some = Rotation::parse("{\"maxbackups\": 3, \"compress\": true, \"x\": 1}");
         let want = Rotation { max_bytes: 100 << 20, max_backups: 3, compress: true, ..rules() };
@@ -306,47 +306,47 @@ mod tests {
 
     #[test]
     fn a_full_file_is_rotated() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("etcd.log");
-        let mut file = RotatingFile::open(&path, rules()).expect("a file");
+        let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
         for line in ["1234567\n", "ab\n", "a line of more than ten bytes\n", "c\n"] {
-            file.write(line.as_bytes()).expect("a line");
+            file.write(line.as_bytes()).expect("the line is written");
         }
-        assert_eq!(fs::read_to_string(&path).expect("a log"), "c\n");
-        assert_eq!(names(&path).len(), 3, "one for each full file");
+        assert_eq!(fs::read_to_string(&path).expect("the log file is readable"), "c\n");
+        assert_eq!(names(&path).len(), 3, "each rotation leaves one file");
         drop(file);
         // The size of an existing file counts after a restart.
-        fs::write(&path, "123456789\n").expect("a file");
-        let mut file = RotatingFile::open(&path, rules()).expect("a file");
-        file.write(b"d\n").expect("a line");
-        assert_eq!(fs::read_to_string(&path).expect("a log"), "d\n");
+        fs::write(&path, "123456789\n").expect("the file is written");
+        let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
+        file.write(b"d\n").expect("the line is written");
+        assert_eq!(fs::read_to_string(&path).expect("the log file is readable"), "d\n");
     }
 
     #[test]
-    fn lines_are_kept_if_there_can_be_no_new_file() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn lines_are_written_to_the_old_file_if_the_rotation_fails() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let logs = folder.path().join("logs");
         let path = logs.join("etcd.log");
-        let mut file = RotatingFile::open(&path, rules()).expect("a file");
-        file.write(b"12345678\n").expect("a line");
+        let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
+        file.write(b"12345678\n").expect("the line is written");
         let kept = folder.path().join("kept");
-        fs::hard_link(&path, &kept).expect("a second name");
-        fs::remove_dir_all(&logs).expect("it is there");
-        fs::write(&logs, "").expect("a file");
-        file.write(b"abc\n").expect_err("a file cannot contain another one");
-        assert_eq!(fs::read_to_string(&kept).expect("a log"), "12345678\nabc\n");
-        fs::remove_file(&logs).expect("it is there");
-        file.write(b"d\n").expect("a line");
-        assert_eq!(fs::read_to_string(&path).expect("a log"), "d\n");
+        fs::hard_link(&path, &kept).expect("the hard link is created");
+        fs::remove_dir_all(&logs).expect("the path exists");
+        fs::write(&logs, "").expect("the file is written");
+        file.write(b"abc\n").expect_err("the path of the log folder is a regular file");
+        assert_eq!(fs::read_to_string(&kept).expect("the log file is readable"), "12345678\nabc\n");
+        fs::remove_file(&logs).expect("the path exists");
+        file.write(b"d\n").expect("the line is written");
+        assert_eq!(fs::read_to_string(&path).expect("the log file is readable"), "d\n");
     }
 
     #[test]
     fn a_file_contains_as_many_lines_as_fit() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         for seed in 0..10 {
             let mut rng = Rng::new(seed);
             let path = folder.path().join(format!("{seed}.log"));
-            let mut file = RotatingFile::open(&path, rules()).expect("a file");
+            let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
             let mut expected = String::new();
             for nth in 0..30 {
                 let line = "x".repeat(rng.below(12)) + "\n";
@@ -354,8 +354,8 @@ mod tests {
                     expected.clear();
                 }
                 expected += &line;
-                file.write(line.as_bytes()).expect("a line");
-                let text = fs::read_to_string(&path).expect("a log");
+                file.write(line.as_bytes()).expect("the line is written");
+                let text = fs::read_to_string(&path).expect("the log file is readable");
                 assert_eq!(text, expected, "seed {seed}, line {nth}");
             }
         }
@@ -363,12 +363,12 @@ mod tests {
 
     #[test]
     fn surplus_files_are_removed_at_the_start_and_after_a_rotation() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("etcd.log");
         let fill = || {
             for day in 1..=5 {
                 let name = format!("etcd-2026-01-0{day}T00-00-00.000.log");
-                fs::write(folder.path().join(name), "full").expect("a file");
+                fs::write(folder.path().join(name), "full").expect("the file is written");
             }
         };
         let wait = || {
@@ -380,40 +380,40 @@ mod tests {
         };
         fill();
         let rules = Rotation { max_backups: 1, ..rules() };
-        let mut file = RotatingFile::open(&path, rules).expect("a file");
+        let mut file = RotatingFile::open(&path, rules).expect("the file can be opened");
         wait();
-        file.write(b"12345678\n").expect("a line");
+        file.write(b"12345678\n").expect("the line is written");
         fill();
-        file.write(b"12345678\n").expect("a line");
+        file.write(b"12345678\n").expect("the line is written");
         wait();
     }
 
     #[test]
     fn a_removed_file_is_created_again() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("logs/etcd.log");
-        let mut file = RotatingFile::open(&path, rules()).expect("a file");
-        file.write(b"12345678\n").expect("a line");
-        fs::remove_dir_all(folder.path().join("logs")).expect("it is there");
-        file.write(b"abc\n").expect("a line");
-        assert_eq!(fs::read_to_string(&path).expect("a log"), "abc\n");
+        let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
+        file.write(b"12345678\n").expect("the line is written");
+        fs::remove_dir_all(folder.path().join("logs")).expect("the path exists");
+        file.write(b"abc\n").expect("the line is written");
+        assert_eq!(fs::read_to_string(&path).expect("the log file is readable"), "abc\n");
     }
 
     #[test]
     fn a_file_can_be_exactly_full() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("etcd.log");
-        let mut file = RotatingFile::open(&path, rules()).expect("a file");
+        let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
         for line in ["12345\n", "abc\n", "d\n"] {
-            file.write(line.as_bytes()).expect("a line");
+            file.write(line.as_bytes()).expect("the line is written");
         }
         let full = folder.path().join(&names(&path)[0]);
-        assert_eq!(fs::read_to_string(full).expect("a log"), "12345\nabc\n");
+        assert_eq!(fs::read_to_string(full).expect("the log file is readable"), "12345\nabc\n");
     }
 
     #[test]
-    fn names_contain_the_time() {
-        let now = "2026-01-02T15:04:05.678+02:00".parse().expect("a moment");
+    fn rotated_file_names_contain_the_utc_or_local_time() {
+        let now = "2026-01-02T15:04:05.678+02:00".parse().expect("the timestamp is valid");
         let name = |local| rotated_name(Path::new("logs/etcd.log"), &now, local);
         assert_eq!(name(false), Path::new("logs/etcd-2026-01-02T13-04-05.678.log"));
         assert_eq!(name(true), Path::new("logs/etcd-2026-01-02T15-04-05.678.log"));
@@ -423,25 +423,28 @@ mod tests {
 
     #[test]
     fn surplus_and_old_files_are_removed() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("e.log");
-        let now: DateTime<Utc> = "2026-01-10T00:00:00Z".parse().expect("a moment");
+        let now: DateTime<Utc> = "2026-01-10T00:00:00Z".parse().expect("the timestamp is valid");
         let fill = || {
             for day in 1..=5 {
                 let name = format!("e-2026-01-0{day}T00-00-00.000.log");
-                fs::write(folder.path().join(name), format!("day {day}")).expect("a file");
+                fs::write(folder.path().join(name), format!("day {day}"))
+                    .expect("the file is written");
             }
-            fs::write(folder.path().join("e-other.log"), "another's").expect("a file");
-            fs::write(folder.path().join(OsStr::from_bytes(b"e-\xff.log")), "").expect("a file");
+            fs::write(folder.path().join("e-other.log"), "another's").expect("the file is written");
+            fs::write(folder.path().join(OsStr::from_bytes(b"e-\xff.log")), "")
+                .expect("the file is written");
         };
         fill();
-        clean_up(&path, &Rotation { max_age_days: 7, ..rules() }, now).expect("it is cleaned up");
+        clean_up(&path, &Rotation { max_age_days: 7, ..rules() }, now)
+            .expect("the cleanup succeeds");
         assert_eq!(names(&path), [3, 4, 5].map(|day| format!("e-2026-01-0{day}T00-00-00.000.log")));
         fill();
         let two = Rotation { max_backups: 2, compress: true, ..rules() };
         // A directory prevents the compression of the latest file.
         let directory = folder.path().join("e-2026-01-05T00-00-00.000.log.gz");
-        fs::create_dir(&directory).expect("a directory");
+        fs::create_dir(&directory).expect("the directory is created");
         clean_up(&path, &two, now).expect_err("a file cannot replace a directory");
         let kept = [
             "e-2026-01-04T00-00-00.000.log.gz",
@@ -449,27 +452,29 @@ mod tests {
             "e-2026-01-05T00-00-00.000.log.gz",
         ];
         assert_eq!(names(&path), kept);
-        fs::remove_dir(&directory).expect("it is empty");
+        fs::remove_dir(&directory).expect("the directory is empty");
         // The compression of the latest file was interrupted.
-        fs::write(&directory, "half").expect("a file");
-        clean_up(&path, &two, now).expect("it is cleaned up");
+        fs::write(&directory, "half").expect("the file is written");
+        clean_up(&path, &two, now).expect("the cleanup succeeds");
         let kept = ["e-2026-01-04T00-00-00.000.log.gz", "e-2026-01-05T00-00-00.000.log.gz"];
         assert_eq!(names(&path), kept);
         let mut text = String::new();
-        let file = File::open(folder.path().join(kept[1])).expect("a file");
-        flate2::read::GzDecoder::new(file).read_to_string(&mut text).expect("it is gzip");
+        let file = File::open(folder.path().join(kept[1])).expect("the file can be opened");
+        flate2::read::GzDecoder::new(file)
+            .read_to_string(&mut text)
+            .expect("the file is valid gzip");
         assert_eq!(text, "day 5");
         assert!(folder.path().join("e-other.log").exists());
     }
 
     #[test]
     fn a_compressed_file_is_not_written_through_a_link() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let [full, other] = ["full.log", "other"].map(|name| folder.path().join(name));
-        fs::write(&full, "a line").expect("a file");
-        fs::write(&other, "unchanged").expect("a file");
-        std::os::unix::fs::symlink(&other, compressed_name(&full)).expect("a link");
-        compress(&full).expect("it is compressed");
-        assert_eq!(fs::read(&other).expect("it stays"), b"unchanged");
+        fs::write(&full, "a line").expect("the file is written");
+        fs::write(&other, "unchanged").expect("the file is written");
+        std::os::unix::fs::symlink(&other, compressed_name(&full)).expect("the link is created");
+        compress(&full).expect("the compression succeeds");
+        assert_eq!(fs::read(&other).expect("the target of the link still exists"), b"unchanged");
     }
 }

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_of_two_lists() {
+    fn differences_list_removed_changed_and_added_keys() {
         let one = [kv("a", "1"), kv("b", "1"), kv("c", "1")];
         let two = [kv("b", "2"), kv("c", "1"), kv("d", "1")];
         let want = "- \"a\" \"1\"\n- \"b\" \"1\"\n+ \"b\" \"2\"\n+ \"d\" \"1\"\n";
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn levels() {
+    fn a_tree_is_drawn_down_to_the_requested_depth() {
         let mut root = Branch::default();
         for (key, size) in [("/a/b", 1), ("/a/c/d", 20), ("/a/c/e", 3), ("x", 4)] {
             root.insert(key.as_bytes(), size);

@@ -314,7 +314,7 @@ mod tests {
 
     /// A completion ignores a longer `--command-timeout`, because the shell is blocked until the completion ends.
     #[test]
-    fn a_completion_does_not_wait_for_a_cluster_without_a_response() {
+    fn a_completion_times_out_early_if_the_cluster_does_not_respond() {
         let _limit = COMPLETION_TIMEOUT.set(millis(100));
         let test_server = TestServer::start();
         test_server.server.put("key", "");

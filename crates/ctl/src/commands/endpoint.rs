@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_list_of_members_is_reported() {
+    fn a_failed_member_list_request_is_reported() {
         let test_server = TestServer::start();
         test_server
             .server

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_export_and_of_etcdctl() {
+    fn the_json_formats_of_export_and_etcdctl_are_parsed() {
         assert_eq!(read(r#"{"key":"a","value":"1"}"#), [is("a", "1")]);
         assert_eq!(read(r#"{"key64":"YQ==","value":""}"#), [is("a", "")]);
         let coded =
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_set_together_within_the_limits_of_servers() {
+    fn keys_are_batched_into_transactions_within_the_server_limits() {
         let test_server = TestServer::start();
         let sizes = || {
             let sent: Vec<TxnRequest> = test_server.server.requests("Txn");
@@ -268,14 +268,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_set_while_the_next_line_is_missing() {
+    fn a_key_is_set_without_waiting_for_the_next_line() {
         let test_server = TestServer::start();
-        let (reader, mut writer) = std::io::pipe().expect("a pipe");
+        let (reader, mut writer) = std::io::pipe().expect("the pipe is created");
         let server = test_server.server.clone();
         let writing = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.expect("threads start").block_on(async {
-                let mut watcher = connect(&server).watch("").prefix().await.expect("it responds");
+            runtime.expect("the runtime starts").block_on(async {
+                let mut watcher =
+                    connect(&server).watch("").prefix().await.expect("the server responds");
                 for key in ["a", "b"] {
                     writer.write_all(line(key, "1").as_bytes()).expect("the command reads");
                     let event = tokio::time::timeout(Duration::from_secs(20), watcher.next()).await;
@@ -292,7 +293,7 @@ mod tests {
     /// The loop in this test ends only when the pipe is closed.
     #[tokio::test]
     async fn the_input_is_closed_after_an_error() {
-        let (reader, mut writer) = std::io::pipe().expect("a pipe");
+        let (reader, mut writer) = std::io::pipe().expect("the pipe is created");
         // After an error, the command does not need the remaining keys.
         drop(parse(Box::new(BufReader::new(reader))));
         while writer.write_all(line("a", "1").as_bytes()).is_ok() {}

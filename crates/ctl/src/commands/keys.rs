@@ -287,7 +287,7 @@ mod tests {
     /// `--consistency s` must reach the server for both commands, because only serializable reads succeed without a
     /// quorum.
     #[test]
-    fn only_serializable_reads_are_served_by_one_member() {
+    fn the_consistency_flag_is_sent_by_get_and_member_list() {
         let test_server = TestServer::start();
         let server = &test_server.server;
         for consistency in ["l", "s"] {
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_sorted_by_the_requested_field() {
+    fn the_sort_flags_are_sent_in_the_range_request() {
         let test_server = TestServer::start();
         for (order, sort_by, expected) in [
             ("ascend", "version", (SortOrder::Ascend, SortTarget::Version)),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn rejected_reads_of_leases_have_the_code_for_connections() {
+    fn rejected_lease_reads_exit_with_the_code_of_a_connection_error() {
         let test_server = TestServer::start();
         for (words, method) in [
             (&["lease", "list"][..], "LeaseLeases"),
@@ -147,13 +147,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lease_is_renewed_after_a_third_of_its_time() {
+    async fn a_lease_is_renewed_after_a_third_of_its_ttl() {
         let server = FakeServer::default();
         let client = connect(&server);
         let lease = client.grant(60).await.expect("the server responds").id;
         let (mut call, _) = crate::testing::call("lease keep-alive 1");
         let renewing = timeout(MINUTE + MINUTE / 6, renew_until_expired(&mut call, &client, lease));
-        renewing.await.expect_err("it continues until the lease is revoked");
+        renewing.await.expect_err("renewals continue until the lease is revoked");
         let times = server.times("LeaseKeepAlive");
         let seconds = times.iter().map(|time| (*time - times[0]).as_secs());
         assert_eq!(seconds.collect::<Vec<_>>(), [0, 20, 40, 60]);
@@ -174,7 +174,7 @@ mod tests {
             let (mut call, _) = crate::testing::call("lease keep-alive 7");
             let client = connect(&server);
             let ended = timeout(2 * MINUTE, renew_until_expired(&mut call, &client, 7)).await;
-            let error = ended.expect("it ends").expect_err("the lease is lost");
+            let error = ended.expect("the renewals stop").expect_err("the lease is lost");
             assert_eq!(error.code, 2, "{error:?}");
             let sent: Vec<LeaseKeepAliveRequest> = server.requests("LeaseKeepAlive");
             assert_eq!(sent.len(), 2, "{outcome:?}");

@@ -158,10 +158,10 @@ mod tests {
     use tokio::time::{advance, sleep, timeout};
 
     #[tokio::test(start_paused = true)]
-    async fn a_command_continues_without_its_lock() {
-        let folder = tempfile::tempdir().expect("a folder");
+    async fn a_program_continues_with_a_note_after_its_lock_is_lost() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let pipe = folder.path().join("pipe");
-        nix::unistd::mkfifo(&pipe, Mode::S_IRWXU).expect("a pipe");
+        nix::unistd::mkfifo(&pipe, Mode::S_IRWXU).expect("the pipe is created");
         let (server, errors) = (FakeServer::default(), Output::default());
         let (mut call, _) = call("lock k --ttl 60");
         call.io.errors = Box::new(errors.clone());
@@ -171,7 +171,10 @@ mod tests {
         let locking = lock_with(&mut call, &client, b"k", &program);
         let losing = async {
             let opening = spawn_blocking(|| File::options().write(true).open(pipe));
-            let writer = opening.await.expect("no panic").expect("the command reads the pipe");
+            let writer = opening
+                .await
+                .expect("the task does not panic")
+                .expect("the command reads the pipe");
             // The session has lease 1. The client notices the loss at its next renewal, and then prints the note.
             server.expire(1);
             advance(Duration::from_secs(30)).await;
@@ -189,7 +192,7 @@ mod tests {
     /// `lock` without a program, and `elect`, must fail when their lease expires. Another client can then acquire the
     /// lock, so a command that continued to run would wrongly appear to hold it.
     #[tokio::test(start_paused = true)]
-    async fn a_command_that_only_keeps_a_lock_ends_when_it_is_lost() {
+    async fn lock_without_a_program_and_elect_fail_when_the_lease_expires() {
         for (words, error) in
             [("lock k", "session expired"), ("elect k me", "elect: session expired")]
         {
@@ -220,7 +223,8 @@ mod tests {
         let server = FakeServer::default();
         server.put("e/1", "one");
         server.put("e/2", "two");
-        let ((mut call, output), stop) = (call("elect -l e"), Stop::new().expect("signals exist"));
+        let ((mut call, output), stop) =
+            (call("elect -l e"), Stop::new().expect("the signal handlers are installed"));
         let client = connect(&server);
         let observing = timeout(Duration::from_secs(9), observe(&mut call, &client, b"e", &stop));
         let changes = async {
@@ -230,7 +234,7 @@ mod tests {
             server.delete("e/1");
         };
         let (observed, ()) = tokio::join!(observing, changes);
-        observed.expect_err("it continues until a signal arrives");
+        observed.expect_err("the observer runs until a signal arrives");
         assert_eq!(output.text(), "e/1\none\ne/1\nanother value\ne/2\ntwo\n");
     }
 

@@ -122,7 +122,7 @@ mod tests {
     use crate::testing::TestServer;
 
     #[test]
-    fn commands_without_a_server() {
+    fn version_options_and_completion_print_their_output() {
         let test_server = TestServer::start();
         let version = test_server.succeed(&["version"], "");
         let line =

@@ -250,9 +250,9 @@ mod tests {
 
     /// Returns the URL of a member whose port is closed. The socket reserves the port, but does not listen.
     fn closed_port() -> (TcpSocket, String) {
-        let socket = TcpSocket::new_v4().expect("a socket");
-        socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port is free");
-        let url = format!("http://{}", socket.local_addr().expect("it is bound"));
+        let socket = TcpSocket::new_v4().expect("the socket is created");
+        socket.bind("127.0.0.1:0".parse().expect("the address is valid")).expect("a port is free");
+        let url = format!("http://{}", socket.local_addr().expect("the socket is bound"));
         (socket, url)
     }
 
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_may_run_are_not_removed() {
+    fn members_that_may_still_be_running_are_not_removed() {
         let test_server = TestServer::start();
         let open = format!("http://{}", test_server.address);
         let (_socket, closed) = closed_port();
@@ -330,7 +330,7 @@ mod tests {
 
     fn runtime() -> Runtime {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        runtime.expect("threads start")
+        runtime.expect("the runtime starts")
     }
 
     #[test]
@@ -344,7 +344,7 @@ mod tests {
             // The command connects to db-0 (`other`) only after it has found the port of db-1 closed. Then db-1
             // restarts.
             let _first = other.accept().await;
-            let port = socket.listen(1024).expect("it is bound");
+            let port = socket.listen(1024).expect("the socket is bound");
             loop {
                 let _connection = tokio::join!(port.accept(), other.accept());
             }
@@ -369,7 +369,7 @@ mod tests {
         // The pod listens again before its port was closed for 2 s, and stops for good one second later.
         let restart = async {
             sleep(millis(1100)).await;
-            let address = socket.local_addr().expect("it is bound");
+            let address = socket.local_addr().expect("the socket is bound");
             let pod = TcpListener::bind(address).await.expect("the port is reserved");
             sleep(millis(1000)).await;
             drop(pod);
@@ -384,10 +384,10 @@ mod tests {
 
     /// Returns a listener that responds to no connection, and the connection that fills its queue.
     async fn unresponsive_port() -> (TcpListener, TcpStream) {
-        let socket = TcpSocket::new_v4().expect("a socket");
-        socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port is free");
+        let socket = TcpSocket::new_v4().expect("the socket is created");
+        socket.bind("127.0.0.1:0".parse().expect("the address is valid")).expect("a port is free");
         // With a backlog of 0, the system ignores further connections while one waits to be accepted.
-        let listener = socket.listen(0).expect("it is bound");
+        let listener = socket.listen(0).expect("the socket is bound");
         let address = listener.local_addr().expect("a listener has an address");
         (listener, TcpStream::connect(address).await.expect("the queue is empty"))
     }
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_without_a_quorum_has_the_remedy() {
+    fn only_a_timeout_suggests_restoring_the_number_of_replicas() {
         let test_server = TestServer::start();
         let words = ["member", "scale-down", "db", "1", "--command-timeout", "300ms"];
         for (outcome, has_remedy) in
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_counts_are_rejected() {
+    fn invalid_numbers_of_replicas_are_rejected() {
         let test_server = TestServer::start();
         for (words, text) in [
             (&["member", "scale-down", "db"][..], "expects two arguments"),

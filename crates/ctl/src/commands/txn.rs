@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_transaction_does_not_wait_for_the_end_of_its_input() {
         let test_server = TestServer::start();
-        let (reader, mut writer) = std::io::pipe().expect("a pipe");
+        let (reader, mut writer) = std::io::pipe().expect("the pipe is created");
         writer.write_all(b"\nput a 1\n\n\n").expect("the pipe has space");
         let result = test_server.run_with_input(&["txn"], Box::new(BufReader::new(reader)));
         assert_eq!((result.code, &*result.output), (0, "SUCCESS\n\nOK\n"));
@@ -309,7 +309,7 @@ mod tests {
             return;
         }
         let _limit = SURPLUS_INPUT_WAIT.set(millis(70));
-        let (reader, writer) = std::io::pipe().expect("a pipe");
+        let (reader, writer) = std::io::pipe().expect("the pipe is created");
         let (mut call, _) = call("txn");
         call.io.input = Box::new(BufReader::new(reader));
         let mut waiting = pin!(surplus_line(&mut call));

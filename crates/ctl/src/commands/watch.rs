@@ -289,7 +289,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[tokio::test]
-    async fn lines_are_read_up_to_the_limit_in_advance() {
+    async fn input_lines_are_read_in_order_through_a_bounded_channel() {
         let _limit = WATCH_LINES_MAX.set(3);
         let text: String = (0..10).map(|nth| format!("line {nth}\n")).collect();
         let io = Io { input: Box::new(Cursor::new(text)), ..Io::none() };
@@ -318,7 +318,9 @@ mod tests {
         };
         assert!(request.progress_notify, "{request:?}");
         let (_, response) = next_response(&mut watches, 0).await;
-        show(&mut call, &response.expect("a response"), &[]).await.expect("it is printed");
+        show(&mut call, &response.expect("the watch receives a response"), &[])
+            .await
+            .expect("the response is printed");
         assert_eq!(output.text(), "progress notify: 1\n");
     }
 
@@ -351,7 +353,7 @@ mod tests {
         ] {
             let ((mut call, _), errors) = (crate::testing::call("watch a"), Output::default());
             call.io.errors = Box::new(errors.clone());
-            print_cancellation(&mut call, &error).expect("it can be written");
+            print_cancellation(&mut call, &error).expect("the cancellation is printed");
             assert_eq!(errors.text(), format!("watch was canceled ({shown})\n"));
         }
     }
@@ -426,7 +428,7 @@ mod tests {
 
     /// After a watch is removed, the position at which `next_response` starts can be beyond the end of the list.
     #[tokio::test(start_paused = true)]
-    async fn a_watch_can_end_after_an_event_of_the_last_one() {
+    async fn next_response_wraps_around_after_a_watch_is_removed() {
         let server = FakeServer::default();
         let mut watches = watch_keys(&server, &["a", "b"]).await;
         server.put("b", "1");
@@ -440,7 +442,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn watches_with_events_take_turns() {
+    async fn watches_with_events_are_read_round_robin() {
         let server = FakeServer::default();
         let mut watches = watch_keys(&server, &["a", "b"]).await;
         for value in ["1", "2", "3"] {
@@ -464,7 +466,7 @@ mod tests {
         for key in ["a", "b"] {
             test_server.server.put(key, "1");
         }
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let file = folder.path().join("file");
         let output = Output::default();
         let lines = format!("watch a --rev 1\nwatch b --rev 1 -- touch {}\n", file.display());

@@ -68,15 +68,17 @@ fn variables_without_effect_are_reported() {
 
 #[tokio::test]
 async fn certificates_are_read_from_the_files_in_flags() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let host = ["127.0.0.1:1".to_owned()];
-    net::self_signed(&folder.path().join("other"), &host, 1).expect("another certificate");
+    net::self_signed(&folder.path().join("other"), &host, 1)
+        .expect("the second certificate is generated");
     let options = net::self_signed(folder.path(), &host, 1);
     let acceptor = options.and_then(|options| Acceptor::new(&options, PortKind::Client));
-    let security = Security::Tls(Arc::new(acceptor.expect("a certificate")));
+    let security =
+        Security::Tls(Arc::new(acceptor.expect("the certificate is generated and loaded")));
     let (endpoint, sockets) = (Endpoint::Tcp("127.0.0.1:0".to_owned()), SocketOptions::default());
     let listener = Listener::bind(&endpoint, sockets, security).await.expect("a port is free");
-    let address = listener.local_address().expect("it has one");
+    let address = listener.local_address().expect("the listener has an address");
     let server = FakeServer::default();
     server.put("a", "1");
     tokio::spawn(async move {

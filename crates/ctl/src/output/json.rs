@@ -315,11 +315,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts() {
+    fn strings_are_escaped_as_in_go() {
         let mut json = Json::new(false);
         "a\"\\\n\x01<&\u{e4}\u{2028}".write(&mut json);
         let want = "\"a\\\"\\\\\\n\\u0001\\u003c\\u0026\u{e4}\\u2028\"\n";
-        assert_eq!(String::from_utf8(json.line()).expect("it is text"), want);
+        assert_eq!(String::from_utf8(json.line()).expect("the JSON is UTF-8"), want);
     }
 
     #[test]
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_in_hexadecimal() {
+    fn ids_are_hexadecimal_strings_only_in_hex_mode() {
         let header = pb::ResponseHeader { cluster_id: 255, ..Default::default() };
         for (hex, want) in [
             (false, "{\"cluster_id\":255}\n"),

@@ -31,10 +31,11 @@ async fn servers_can_send_as_much_as_the_windows_permit() {
 
 /// Responds to all calls with this HTTP status, as a load balancer does whose members are unreachable.
 async fn serve_status(stream: DuplexStream, status: u16) {
-    let mut connection = h2::server::handshake(stream).await.expect("HTTP/2");
+    let mut connection =
+        h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     while let Some(Ok((_, mut respond))) = connection.accept().await {
         let response = http::Response::builder().status(status).body(()).expect("a valid status");
-        respond.send_response(response, true).expect("the client waits for it");
+        respond.send_response(response, true).expect("the client waits for the response");
     }
 }
 
@@ -54,7 +55,7 @@ async fn http_errors_have_a_grpc_code() {
             near
         });
         let client = client.connect().expect("valid settings");
-        let error = client.put("a", "1").await.expect_err("it is no response of a member");
+        let error = client.put("a", "1").await.expect_err("the HTTP status is an error");
         assert_eq!(error.code(), code, "{status}: {error}");
     }
 }
@@ -66,8 +67,9 @@ async fn a_request_on_a_closed_connection_is_unprocessed() {
     let server = FakeServer::default();
     let opened = server.clone();
     let dialer = Dialer::in_process(move || opened.open());
-    let address = Address::parse("http://a.test:1").expect("a URL");
-    let stream = dialer.connect(&address, millis(10_000)).await.expect("a connection");
+    let address = Address::parse("http://a.test:1").expect("the URL is valid");
+    let stream =
+        dialer.connect(&address, millis(10_000)).await.expect("the server accepts the connection");
     let keep_alive = PingSettings { interval: millis(10_000), timeout: millis(10_000) };
     let opened = Connection::open(stream, &address, &"http://a.test:1".into(), keep_alive).await;
     let (connection, work) = opened.expect("the server responds");

@@ -24,7 +24,7 @@ fn client_of(servers: &[FakeServer], change: impl FnOnce(Config) -> Config) -> (
     let (dials, all) = (Dials::default(), servers.to_vec());
     let opened = Arc::clone(&dials);
     let config = Config::in_process(move || {
-        let mut opened = opened.lock().expect("no panic");
+        let mut opened = opened.lock().expect("the mutex is not poisoned");
         opened.push(Instant::now());
         all.get(opened.len() - 1).unwrap_or(&all[0]).open()
     });
@@ -34,7 +34,7 @@ fn client_of(servers: &[FakeServer], change: impl FnOnce(Config) -> Config) -> (
 }
 
 fn count(dials: &Dials) -> usize {
-    dials.lock().expect("no panic").len()
+    dials.lock().expect("the mutex is not poisoned").len()
 }
 
 /// Sends reads, and returns how many of them each server has received.
@@ -49,7 +49,7 @@ async fn read(client: &Client, servers: &[FakeServer; 3], reads: usize) -> [usiz
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_use_all_reachable_members_in_turn() {
+async fn calls_are_sent_round_robin_to_the_reachable_members() {
     let servers = [(); 3].map(|()| FakeServer::default());
     let (client, _) = client_of(&servers, |config| config);
     read(&client, &servers, 1).await;
@@ -67,21 +67,21 @@ async fn calls_use_all_reachable_members_in_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_connects_again_after_increasing_pauses() {
+async fn a_client_reconnects_with_exponential_backoff() {
     let _delay = CONNECT_RETRY_DELAY.set(millis(10));
     let _max = CONNECT_RETRY_DELAY_MAX.set(millis(50));
     let server = FakeServer::default();
     let (client, dials) =
         client_of(std::slice::from_ref(&server), |config| config.timeout(millis(200)));
     for _ in 0..2 {
-        dials.lock().expect("no panic").clear();
+        dials.lock().expect("the mutex is not poisoned").clear();
         server.stop();
         // The client notices that its connection is closed.
         sleep(millis(1)).await;
         let start = Instant::now();
         let error = client.get("a").await.expect_err("the member is stopped").to_string();
         assert!(error.starts_with("no answer within 200ms: http://member-0:1: "), "{error}");
-        let times = dials.lock().expect("no panic").clone();
+        let times = dials.lock().expect("the mutex is not poisoned").clone();
         let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
         // The pause doubles from 10 ms, up to the limit of 50 ms.
         assert_eq!(times, [0, 10, 30, 70, 120, 170]);
@@ -92,7 +92,7 @@ async fn a_client_connects_again_after_increasing_pauses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_endpoint_does_not_wait_for_the_pause_of_another_one() {
+async fn each_endpoint_has_its_own_backoff() {
     let _delay = CONNECT_RETRY_DELAY.set(millis(10));
     let server = FakeServer::default();
     server.stop();
@@ -106,14 +106,14 @@ async fn a_new_endpoint_does_not_wait_for_the_pause_of_another_one() {
     };
     let (result, ()) = tokio::join!(client.get("a").into_future(), add_endpoint);
     result.expect_err("the members are stopped");
-    let times = dials.lock().expect("no panic").clone();
+    let times = dials.lock().expect("the mutex is not poisoned").clone();
     let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
     // The first endpoint is tried at 0, 10, 30, 70 and 150 ms, and the new one at 100, 110, 130 and 170 ms.
     assert_eq!(times, [0, 10, 30, 70, 100, 110, 130, 150, 170]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_active_calls_detect_a_member_that_does_not_respond() {
+async fn pings_detect_an_unresponsive_member_only_during_calls() {
     let servers = [(); 2].map(|()| FakeServer::default());
     let (client, dials) =
         client_of(&servers, |config| config.keep_alive(millis(1000), millis(500)));
@@ -132,7 +132,7 @@ async fn only_active_calls_detect_a_member_that_does_not_respond() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn endpoints_in_both_lists_keep_their_connections() {
+async fn set_endpoints_keeps_the_connections_of_unchanged_endpoints_and_open_streams() {
     let servers = [(); 2].map(|()| FakeServer::default());
     let (client, dials) = client_of(&servers, |config| config);
     client.set_endpoints(["http://a.test:1"]).expect("a valid endpoint");
@@ -167,7 +167,7 @@ async fn copy_slowly(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite +
 /// timeout. The client must accept any data as a sign of life. If it closed the connection instead, a watch would
 /// receive the start of the same large event again and again.
 #[tokio::test(start_paused = true)]
-async fn a_slow_connection_lasts_while_data_arrives() {
+async fn a_slow_connection_stays_open_while_data_arrives() {
     let server = FakeServer::default();
     let (dials, member) = (Arc::new(AtomicUsize::new(0)), server.clone());
     let count = Arc::clone(&dials);
@@ -203,13 +203,20 @@ async fn a_slow_connection_lasts_while_data_arrives() {
 
 /// Accepts a call, announces the end of the connection with GOAWAY, and responds to the call after `finish`.
 async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
-    let mut connection = h2::server::handshake(stream).await.expect("HTTP/2");
-    let (_, mut respond) = connection.accept().await.expect("a call").expect("it is valid");
+    let mut connection =
+        h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
+    let (_, mut respond) = connection
+        .accept()
+        .await
+        .expect("the client sends a request")
+        .expect("the request is valid");
     connection.graceful_shutdown();
     let responding = async {
         finish.await.expect("the test continues");
-        let mut stream = respond.send_response(http::Response::new(()), false).expect("it is open");
-        let part = encode(&SnapshotResponse::default()).expect("it is short");
+        let mut stream =
+            respond.send_response(http::Response::new(()), false).expect("the stream is open");
+        let part =
+            encode(&SnapshotResponse::default()).expect("the message fits its length prefix");
         stream.send_data(part, false).expect("the client reads");
         let status = [(http::HeaderName::from_static("grpc-status"), 0.into())];
         stream.send_trailers(status.into_iter().collect()).expect("the client reads");
@@ -219,14 +226,16 @@ async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
 
 /// Load balancers and members announce that they will close a connection, and let its calls finish.
 #[tokio::test(start_paused = true)]
-async fn new_calls_use_another_connection_after_the_end_of_one_was_announced() {
+async fn after_goaway_active_calls_finish_and_new_calls_use_a_new_connection() {
     let server = FakeServer::default();
     let (dials, member) = (Arc::new(AtomicUsize::new(0)), server.clone());
     let (count, (finish, finished)) = (Arc::clone(&dials), oneshot::channel());
     let first = Mutex::new(Some(finished));
     let config = Config::in_process(move || {
         count.fetch_add(1, Ordering::Relaxed);
-        let Some(finished) = first.lock().expect("no panic").take() else { return member.open() };
+        let Some(finished) = first.lock().expect("the mutex is not poisoned").take() else {
+            return member.open();
+        };
         let (near, far) = duplex(1 << 16);
         tokio::spawn(announce_end(far, finished));
         near
@@ -259,7 +268,8 @@ async fn the_log_contains_the_endpoints_of_failed_connections() {
         }
         let (near, far) = duplex(1 << 16);
         tokio::spawn(async move {
-            let mut connection = h2::server::handshake(far).await.expect("HTTP/2");
+            let mut connection =
+                h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
             let _call = connection.accept().await;
             connection.abrupt_shutdown(h2::Reason::ENHANCE_YOUR_CALM);
             while connection.accept().await.is_some() {}

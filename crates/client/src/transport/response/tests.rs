@@ -19,7 +19,9 @@ fn errors_of_etcd_are_recognized() {
     assert!(status(&headers).is_some_and(|status| status.is_ok()));
     headers.insert("grpc-status", HeaderValue::from_static("14"));
     headers.insert("grpc-message", HeaderValue::from_static("etcdserver: no leader"));
-    let refused = status(&headers).expect("there is one").expect_err("the status is an error");
+    let refused = status(&headers)
+        .expect("the headers contain a status")
+        .expect_err("the status is an error");
     assert!(matches!(refused, Error::Refused(api::Error::NoLeader)), "{refused:?}");
 }
 
@@ -46,7 +48,7 @@ async fn read(mut snapshot: Snapshot) -> (Vec<Bytes>, Option<Error>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_are_joined_from_any_parts() {
+async fn messages_are_reassembled_from_frames_of_any_size() {
     for seed in 0..200 {
         let _limits = limits::draw(seed);
         let mut random = Rng::new(seed);
@@ -55,7 +57,10 @@ async fn messages_are_joined_from_any_parts() {
             .collect();
         let mut bytes = Vec::new();
         for blob in blobs.clone() {
-            bytes.extend(encode(&SnapshotResponse { blob, ..Default::default() }).expect("short"));
+            bytes.extend(
+                encode(&SnapshotResponse { blob, ..Default::default() })
+                    .expect("the message fits its length prefix"),
+            );
         }
         let (snapshot, mut stream, _connection) = download().await;
         let mut rest = &bytes[..];
@@ -78,7 +83,8 @@ async fn messages_are_joined_from_any_parts() {
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_response_is_an_error() {
     let blob = Bytes::from_static(b"1234");
-    let message = encode(&SnapshotResponse { blob, ..Default::default() }).expect("it is short");
+    let message = encode(&SnapshotResponse { blob, ..Default::default() })
+        .expect("the message fits its length prefix");
     let two = [&message[..], &message].concat();
     // The columns are the body, whether trailers with a status follow, the number of messages read, and the error. A
     // message starts with five bytes: the compressed flag and the length.
@@ -118,18 +124,25 @@ async fn memory_for_an_announced_message_is_limited() {
     for (announced, reserved) in [(500_u32, 500), (501, 500), (1 << 30, 500), (95, 95)] {
         let (near, far) = tokio::io::duplex(1 << 16);
         let serving = tokio::spawn(async move {
-            let mut connection = h2::server::handshake(far).await.expect("HTTP/2");
-            let (_, mut respond) = connection.accept().await.expect("a call").expect("it is valid");
-            let mut stream = respond.send_response(Response::new(()), false).expect("it is open");
+            let mut connection =
+                h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+            let (_, mut respond) = connection
+                .accept()
+                .await
+                .expect("the client sends a request")
+                .expect("the request is valid");
+            let mut stream =
+                respond.send_response(Response::new(()), false).expect("the connection is open");
             send(&mut stream, &[&[0][..], &announced.to_be_bytes(), b"abc"].concat());
             while connection.accept().await.is_some() {}
         });
-        let (mut sender, connection) = h2::client::handshake(near).await.expect("HTTP/2");
+        let (mut sender, connection) =
+            h2::client::handshake(near).await.expect("the HTTP/2 handshake succeeds");
         let connecting = tokio::spawn(connection);
-        let request = Request::get("http://a.test/").body(()).expect("it is valid");
-        let response = sender.send_request(request, true).expect("it is open").0.await;
+        let request = Request::get("http://a.test/").body(()).expect("the request is valid");
+        let response = sender.send_request(request, true).expect("the connection is open").0.await;
         let reader = ResponseReader::new(response.expect("the server responds"));
-        let mut reader = reader.expect("no error");
+        let mut reader = reader.expect("the response headers report no error");
         let endpoint = "a".into();
         timeout(millis(1), reader.message(&endpoint)).await.expect_err("the message is incomplete");
         assert_eq!(reader.messages.capacity(), reserved, "{announced}");
@@ -139,7 +152,7 @@ async fn memory_for_an_announced_message_is_limited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_a_response_can_be_read_again() {
+async fn reads_after_the_end_of_a_response_repeat_its_result() {
     for is_complete in [true, false] {
         let (mut snapshot, mut stream, _connection) = download().await;
         if is_complete {
@@ -148,7 +161,8 @@ async fn the_end_of_a_response_can_be_read_again() {
             stream.send_data(Bytes::new(), true).expect("the client reads");
         }
         for _ in 0..3 {
-            let next = timeout(millis(1000), snapshot.next()).await.expect("it has ended");
+            let next =
+                timeout(millis(1000), snapshot.next()).await.expect("the response has ended");
             assert_eq!(next.is_ok_and(|part| part.is_none()), is_complete);
         }
     }
@@ -158,19 +172,27 @@ async fn the_end_of_a_response_can_be_read_again() {
 async fn a_connection_that_closes_before_the_status_is_an_error() {
     let (near, far) = tokio::io::duplex(1 << 16);
     let serving = tokio::spawn(async move {
-        let mut connection = h2::server::handshake(far).await.expect("HTTP/2");
-        let (_, mut respond) = connection.accept().await.expect("a call").expect("it is valid");
-        let _stream = respond.send_response(Response::new(()), false).expect("it is open");
+        let mut connection =
+            h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+        let (_, mut respond) = connection
+            .accept()
+            .await
+            .expect("the client sends a request")
+            .expect("the request is valid");
+        let _stream =
+            respond.send_response(Response::new(()), false).expect("the connection is open");
         // The connection sends the headers while it waits.
         timeout(millis(10), connection.accept()).await.expect_err("there is only one call");
         drop(connection);
     });
-    let (mut sender, connection) = h2::client::handshake(near).await.expect("HTTP/2");
+    let (mut sender, connection) =
+        h2::client::handshake(near).await.expect("the HTTP/2 handshake succeeds");
     let connecting = tokio::spawn(connection);
-    let request = Request::get("http://a.test/").body(()).expect("it is valid");
-    let response = sender.send_request(request, true).expect("it is open").0.await;
-    let mut reader = ResponseReader::new(response.expect("the server responds")).expect("no error");
-    serving.await.expect("no panic");
+    let request = Request::get("http://a.test/").body(()).expect("the request is valid");
+    let response = sender.send_request(request, true).expect("the connection is open").0.await;
+    let mut reader = ResponseReader::new(response.expect("the server responds"))
+        .expect("the response headers report no error");
+    serving.await.expect("the server task does not panic");
     let failure = reader.status(&"a".into()).await.expect_err("the connection is closed");
     assert!(matches!(failure.error, Error::Lost { .. }), "{failure:?}");
     connecting.abort();

@@ -34,12 +34,16 @@ impl WatchStream {
     /// Accepts the next connection of the client, and its first call.
     async fn accept(connections: &mut Receiver<DuplexStream>) -> WatchStream {
         let io = connections.recv().await.expect("the client dials");
-        let mut connection = h2::server::handshake(io).await.expect("it speaks HTTP/2");
-        let accepted = connection.accept().await.expect("it asks for something");
-        let (request, mut respond): (_, SendResponse<Bytes>) = accepted.expect("in good form");
+        let mut connection =
+            h2::server::handshake(io).await.expect("the HTTP/2 handshake succeeds");
+        let accepted = connection.accept().await.expect("the client sends a request");
+        let (request, mut respond): (_, SendResponse<Bytes>) =
+            accepted.expect("the request is valid");
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { while connection.accept().await.is_some() {} });
-        let responses = respond.send_response(http::Response::new(()), false).expect("it listens");
+        let responses = respond
+            .send_response(http::Response::new(()), false)
+            .expect("the client keeps the stream open");
         WatchStream {
             requests: request.into_body(),
             received: Vec::new(),
@@ -75,7 +79,7 @@ impl WatchStream {
                 let message: Vec<u8> = self.received.drain(..length).skip(5).collect();
                 let request: WatchRequest =
                     decode(message.into()).expect("the message is a request");
-                return request.request_union.expect("it is not empty");
+                return request.request_union.expect("the watch request is not empty");
             }
             let more = timeout(Duration::from_secs(10), self.requests.data()).await;
             let more = more.expect("the client sends a request").expect("the stream is open");
@@ -93,8 +97,8 @@ impl WatchStream {
 
     fn send(&mut self, response: &WatchResponse) {
         self.responses
-            .send_data(encode(response).expect("it is small"), false)
-            .expect("it listens");
+            .send_data(encode(response).expect("the message fits its length prefix"), false)
+            .expect("the client keeps the stream open");
     }
 }
 
@@ -107,10 +111,10 @@ fn client() -> (Client, Receiver<DuplexStream>) {
     let (dials, connections) = channel(8);
     let config = Config::in_process(move || {
         let (near, far) = tokio::io::duplex(BUFFER);
-        dials.try_send(far).expect("the test waits for it");
+        dials.try_send(far).expect("the channel of connections has capacity");
         near
     });
-    (config.connect().expect("it is valid"), connections)
+    (config.connect().expect("the settings are valid"), connections)
 }
 
 /// Returns a response with an event for each key, all at revision 6. `fragment` means that more fragments follow.
@@ -133,15 +137,20 @@ fn changed_at(watch_id: i64, changes: &[(&'static str, i64)], fragment: bool) ->
 
 /// Accepts all logins on a connection, and passes its watch streams to `calls`.
 async fn serve_logins(io: DuplexStream, calls: tokio::sync::mpsc::Sender<WatchStream>) {
-    let mut connection = h2::server::handshake(io).await.expect("it speaks HTTP/2");
+    let mut connection = h2::server::handshake(io).await.expect("the HTTP/2 handshake succeeds");
     while let Some(Ok((request, mut respond))) = connection.accept().await {
-        let mut responses =
-            respond.send_response(http::Response::new(()), false).expect("it listens");
+        let mut responses = respond
+            .send_response(http::Response::new(()), false)
+            .expect("the client keeps the stream open");
         if request.uri().path().ends_with("/Authenticate") {
             let login = AuthenticateResponse { header: None, token: "token".to_owned() };
-            responses.send_data(encode(&login).expect("it is small"), false).expect("it listens");
-            let success = [("grpc-status".parse().expect("a name"), 0.into())];
-            responses.send_trailers(success.into_iter().collect()).expect("it listens");
+            responses
+                .send_data(encode(&login).expect("the message fits its length prefix"), false)
+                .expect("the client keeps the stream open");
+            let success = [("grpc-status".parse().expect("the header name is valid"), 0.into())];
+            responses
+                .send_trailers(success.into_iter().collect())
+                .expect("the client keeps the stream open");
         } else {
             let (requests, received) = (request.into_body(), Vec::new());
             let stream = WatchStream { requests, received, responses, _tasks: JoinSet::new() };
@@ -159,7 +168,7 @@ async fn a_watch_from_now_on_has_no_start_revision_after_a_rejected_token() {
         tokio::spawn(serve_logins(far, calls_tx.clone()));
         near
     });
-    let client = config.user("ann", "secret").connect().expect("it is valid");
+    let client = config.user("ann", "secret").connect().expect("the settings are valid");
     let _watching = tokio::spawn(async move { client.watch("key").await });
     let mut proxy = calls.recv().await.expect("the client watches");
     proxy.next_create().await;
@@ -183,7 +192,8 @@ async fn fragments_of_a_revision_are_joined_after_a_lost_connection() {
     let mut member = WatchStream::accept(&mut connections).await;
     let id = member.next_create().await.watch_id;
     member.respond(id, true, 5);
-    let mut watcher = watching.await.expect("no panic").expect("the watch has started");
+    let mut watcher =
+        watching.await.expect("the task does not panic").expect("the watch has started");
     member.send(&changed(id, &["a", "b"], true));
     member.send(&changed(id, &["c"], true));
     sleep(Duration::from_millis(1)).await;
@@ -215,7 +225,7 @@ async fn a_watch_that_the_server_ends_reports_the_reason_and_the_others_continue
     let mut member = WatchStream::accept(&mut connections).await;
     let kept_id = member.next_create().await.watch_id;
     member.respond(kept_id, true, 5);
-    let mut kept = kept.await.expect("no panic").expect("the watch has started");
+    let mut kept = kept.await.expect("the task does not panic").expect("the watch has started");
     for (reason, expected) in [
         ("", "the server ended the watch"),
         ("etcdserver: permission denied", "etcdserver: permission denied"),
@@ -234,8 +244,10 @@ async fn a_watch_that_the_server_ends_reports_the_reason_and_the_others_continue
             }
             (response.canceled, response.cancel_reason) = (true, reason.to_owned());
             member.send(&response);
-            let error = match ended.await.expect("no panic") {
-                Ok(mut watcher) => watcher.next().await.expect_err("it has ended"),
+            let error = match ended.await.expect("the task does not panic") {
+                Ok(mut watcher) => {
+                    watcher.next().await.expect_err("the server has canceled the watch")
+                }
                 Err(error) => error,
             };
             assert_eq!(error.to_string(), expected);
@@ -248,7 +260,7 @@ async fn a_watch_that_the_server_ends_reports_the_reason_and_the_others_continue
 /// A proxy ignores the ids that the client requests, and assigns its own. The client then matches the confirmations to
 /// its watches by the order of the requests.
 #[tokio::test(start_paused = true)]
-async fn watches_can_have_ids_of_the_server() {
+async fn watches_use_the_ids_that_the_server_assigns() {
     let (client, mut connections) = client();
     let watch = |key: &'static str| {
         let client = client.clone();
@@ -262,8 +274,8 @@ async fn watches_can_have_ids_of_the_server() {
     for id in [0, 1] {
         member.respond(id, true, 5);
     }
-    let mut first = first.await.expect("no panic").expect("the watch has started");
-    let mut second = second.await.expect("no panic").expect("the watch has started");
+    let mut first = first.await.expect("the task does not panic").expect("the watch has started");
+    let mut second = second.await.expect("the task does not panic").expect("the watch has started");
     member.send(&changed(1, &["b"], false));
     member.send(&changed(0, &["a"], false));
     for (watcher, expected) in [(&mut first, "a"), (&mut second, "b")] {
@@ -273,7 +285,7 @@ async fn watches_can_have_ids_of_the_server() {
 }
 
 #[tokio::test]
-async fn progress_applies_to_started_watches_which_continue_after_it() {
+async fn progress_responses_reach_only_confirmed_watches_and_advance_their_resume_revision() {
     let (client, mut connections) = client();
     let watch = |key: &'static str| {
         let client = client.clone();
@@ -284,7 +296,7 @@ async fn progress_applies_to_started_watches_which_continue_after_it() {
     let mut member = WatchStream::accept(&mut connections).await;
     let first_id = member.next_create().await.watch_id;
     member.respond(first_id, true, 7);
-    let mut first = first.await.expect("no panic").expect("the watch has started");
+    let mut first = first.await.expect("the task does not panic").expect("the watch has started");
 
     let second = watch("second");
     let second_id = member.next_create().await.watch_id;
@@ -292,9 +304,13 @@ async fn progress_applies_to_started_watches_which_continue_after_it() {
     member.respond(-1, false, 9);
     member.respond(second_id, true, 9);
     member.respond(second_id, false, 12);
-    let mut second = second.await.expect("no panic").expect("the watch has started");
+    let mut second = second.await.expect("the task does not panic").expect("the watch has started");
     assert_eq!(revision(first.next().await), 9);
-    assert_eq!(revision(second.next().await), 12, "nothing is said of it before it begins");
+    assert_eq!(
+        revision(second.next().await),
+        12,
+        "a watch ignores progress responses before its confirmation"
+    );
 
     // As with etcd, the response to a progress request from before the third watch arrives after the confirmation of
     // that watch. The third watch must ignore this response, and receives only the next one.
@@ -303,7 +319,7 @@ async fn progress_applies_to_started_watches_which_continue_after_it() {
     let third_id = member.next_create().await.watch_id;
     member.respond(third_id, true, 12);
     member.respond(-1, false, 12);
-    let mut third = third.await.expect("no panic").expect("the watch has started");
+    let mut third = third.await.expect("the task does not panic").expect("the watch has started");
     third.request_progress();
     member.respond(-1, false, 12);
     member.respond(third_id, false, 14);
@@ -330,7 +346,7 @@ async fn a_watch_that_is_dropped_before_its_start_is_canceled_with_the_servers_i
     let mut member = WatchStream::accept(&mut connections).await;
     member.next_create().await;
     member.respond(0, true, 5);
-    let _kept = kept.await.expect("no panic").expect("the watch has started");
+    let _kept = kept.await.expect("the task does not panic").expect("the watch has started");
     let dropped = watch("dropped");
     let id = member.next_create().await.watch_id;
     dropped.abort();
@@ -353,14 +369,15 @@ async fn a_compacted_watch_does_not_prevent_progress_responses() {
     let error = compacted.next().await.expect_err("its first event was compacted");
     assert!(matches!(error, Error::Compacted(at) if at == revisions[2]), "{error}");
     watcher.request_progress();
-    let progress = timeout(Duration::from_secs(1), watcher.next()).await.expect("a response");
+    let progress =
+        timeout(Duration::from_secs(1), watcher.next()).await.expect("a progress response arrives");
     assert_eq!(revision(progress), revisions[2]);
 }
 
 /// A fragmented response can have thousands of revisions. The client must deliver the complete ones before the last
 /// fragment arrives. Otherwise, a watch would never advance if each connection failed after the first fragments.
 #[tokio::test(start_paused = true)]
-async fn each_connection_can_contribute_the_complete_revisions_of_a_fragment() {
+async fn complete_revisions_are_delivered_even_if_the_last_fragment_never_arrives() {
     let (client, mut connections) = client();
     let watching = client.clone();
     let watching = async move { watching.watch("").prefix().revision(6).fragment().await };
@@ -378,7 +395,8 @@ async fn each_connection_can_contribute_the_complete_revisions_of_a_fragment() {
         // The client receives both fragments before the connection is lost.
         sleep(Duration::from_millis(1)).await;
     }
-    let mut watcher = watching.await.expect("no panic").expect("the watch has started");
+    let mut watcher =
+        watching.await.expect("the task does not panic").expect("the watch has started");
     let mut received = Vec::new();
     while received.len() < expected.len() {
         let response = timeout(Duration::from_secs(1), watcher.next()).await;
@@ -386,7 +404,8 @@ async fn each_connection_can_contribute_the_complete_revisions_of_a_fragment() {
             response.expect("there are further events").expect("the watch continues").events;
         received.extend(events.into_iter().filter_map(|event| event.kv));
     }
-    let received = received.iter().map(|kv| (kv.key_str().expect("a text"), kv.mod_revision));
+    let received =
+        received.iter().map(|kv| (kv.key_str().expect("the key is UTF-8"), kv.mod_revision));
     assert_eq!(received.collect::<Vec<_>>(), expected);
 }
 
@@ -401,7 +420,7 @@ async fn a_slow_reader_receives_the_events_of_an_incomplete_revision_once() {
     let mut member = WatchStream::accept(&mut connections).await;
     let id = member.next_create().await.watch_id;
     member.respond(id, true, 5);
-    let mut watcher = watching.await.expect("no panic").expect("the watch starts");
+    let mut watcher = watching.await.expect("the task does not panic").expect("the watch starts");
     member.send(&changed_at(id, &[("a", 6), ("a", 7)], true));
     assert_eq!(member.next_cancel().await, id);
     let mut received = watcher.next().await.expect("the watch continues").events;
@@ -411,7 +430,7 @@ async fn a_slow_reader_receives_the_events_of_an_incomplete_revision_once() {
     member.send(&changed_at(resumed.watch_id, &[("a", 7), ("b", 7)], false));
     received.extend(watcher.next().await.expect("the watch continues").events);
     let received = received.iter().filter_map(|event| event.kv.as_ref());
-    let received = received.map(|kv| (kv.key_str().expect("a text"), kv.mod_revision));
+    let received = received.map(|kv| (kv.key_str().expect("the key is UTF-8"), kv.mod_revision));
     assert_eq!(received.collect::<Vec<_>>(), [("a", 6), ("a", 7), ("b", 7)]);
 }
 
@@ -448,7 +467,8 @@ async fn a_repeated_confirmation_has_no_effect() {
     for (id, revision) in [(id, 5), (id, 9), (7, 9)] {
         member.respond(id, true, revision);
     }
-    let mut watcher = watching.await.expect("no panic").expect("the watch has started");
+    let mut watcher =
+        watching.await.expect("the task does not panic").expect("the watch has started");
     member.send(&changed(id, &["a"], false));
     assert_eq!(watcher.next().await.expect("the watch continues").events.len(), 1);
     // The watch continues after its last event (revision 6), and not after the second confirmation (9).
@@ -468,7 +488,8 @@ async fn unread_progress_responses_pause_a_watch() {
     let mut member = WatchStream::accept(&mut connections).await;
     let id = member.next_create().await.watch_id;
     member.respond(id, true, 5);
-    let mut watcher = watching.await.expect("no panic").expect("the watch has started");
+    let mut watcher =
+        watching.await.expect("the task does not panic").expect("the watch has started");
     for revision in 6..10 {
         member.respond(-1, false, revision);
     }

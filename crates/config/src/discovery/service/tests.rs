@@ -113,7 +113,7 @@ async fn plain_text_is_used_only_if_it_is_permitted() {
     // The first byte shows the protocol: `P` starts the HTTP/2 preface in plain text, and 22 starts a TLS handshake.
     for (insecure_transport, expected) in [(true, b'P'), (false, 22)] {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let address = listener.local_addr().expect("it has one").to_string();
+        let address = listener.local_addr().expect("the listener has an address").to_string();
         let (_server, service) = start().await;
         let service = Service { endpoints: vec![address], insecure_transport, ..service };
         let first_byte = tokio::task::spawn_blocking(move || {
@@ -139,12 +139,12 @@ async fn tls_settings_are_checked_before_the_first_request() {
         assert!(error.starts_with("--discovery-endpoints: "), "{error}");
     }
     let service = Service { insecure_skip_verify: true, ..service };
-    service.connect().expect("it needs no file");
+    service.connect().expect("skipping verification needs no certificate file");
     assert!(!format!("{service:?}").contains("token"), "{service:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_failure_doubles_the_pause_up_to_the_longest_one() {
+async fn the_retry_delay_doubles_up_to_its_maximum() {
     let _delay = DISCOVERY_RETRY_DELAY.set(Duration::from_millis(70));
     let _delay_max = DISCOVERY_RETRY_DELAY_MAX.set(Duration::from_millis(150));
     let (server, mut service) = start().await;

@@ -151,31 +151,33 @@ mod tests {
     use testkit::Rng;
 
     fn rotation(max_bytes: u64) -> Rotation {
-        Rotation { max_bytes, ..Rotation::parse("{}").expect("the default") }
+        Rotation { max_bytes, ..Rotation::parse("{}").expect("the empty rotation config is valid") }
     }
 
     /// Returns the text of all files, oldest first.
     fn texts(path: &Path) -> Vec<String> {
-        let folder = path.parent().expect("a folder");
-        let full = rotated_files(path).expect("a folder").into_iter();
+        let folder = path.parent().expect("the path has a parent");
+        let full = rotated_files(path).expect("the folder is readable").into_iter();
         let paths = full.map(|full| folder.join(full.name)).chain([path.to_owned()]);
-        paths.map(|path: PathBuf| fs::read_to_string(path).expect("a log")).collect()
+        paths
+            .map(|path: PathBuf| fs::read_to_string(path).expect("the log file is readable"))
+            .collect()
     }
 
     #[test]
     fn all_lines_are_kept_in_order_and_files_contain_whole_lines() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         for seed in 0..20 {
             let mut rng = Rng::new(seed);
             let path = folder.path().join(format!("{seed}.log"));
             let mut expected = String::new();
-            let mut file = RotatingFile::open(&path, rotation(40)).expect("a file");
+            let mut file = RotatingFile::open(&path, rotation(40)).expect("the file can be opened");
             for batch in 0..20 {
                 let lines: String = (0..rng.below(6))
                     .map(|line| format!("{batch}.{line}{}\n", "x".repeat(rng.below(50))))
                     .collect();
                 let (written, result) = file.append(lines.as_bytes());
-                result.expect("free space");
+                result.expect("the write succeeds");
                 assert_eq!(written, lines.len());
                 expected += &lines;
             }
@@ -191,9 +193,9 @@ mod tests {
 
     #[test]
     fn an_interrupted_write_continues_within_its_line() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("a.log");
-        let mut file = RotatingFile::open(&path, rotation(10)).expect("a file");
+        let mut file = RotatingFile::open(&path, rotation(10)).expect("the file can be opened");
         // The calls start and end within lines, as they do after a full disk has accepted only a part of a write.
         let lines = b"12345678\nabcdefgh\nz\n";
         for (from, to) in [(0, 4), (4, 12), (12, 20)] {
@@ -204,9 +206,10 @@ mod tests {
 
     #[test]
     fn a_full_device_reports_the_error() {
-        let full = OpenOptions::new().append(true).open("/dev/full").expect("Linux has it");
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut file = RotatingFile::open(&folder.path().join("a"), rotation(9)).expect("a file");
+        let full = OpenOptions::new().append(true).open("/dev/full").expect("/dev/full exists");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
+        let mut file = RotatingFile::open(&folder.path().join("a"), rotation(9))
+            .expect("the file can be opened");
         let normal = std::mem::replace(&mut file.file, full);
         file.ends_with_line = false;
         let (written, result) = file.append(b"a\n");
@@ -221,76 +224,77 @@ mod tests {
     /// If the removed file stayed open, its space would never be freed, and the disk would stay full.
     #[test]
     fn a_removed_file_is_closed_if_its_last_line_cannot_be_completed() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("a.log");
-        let mut file = RotatingFile::open(&path, rotation(1000)).expect("a file");
-        file.append(b"1\n2").1.expect("free space");
+        let mut file = RotatingFile::open(&path, rotation(1000)).expect("the file can be opened");
+        file.append(b"1\n2").1.expect("the write succeeds");
         // All writes fail, as on a full disk.
-        file.file = File::open(&path).expect("it exists");
+        file.file = File::open(&path).expect("the log file exists");
         assert!(file.append(b"2\n3\n").1.is_err());
         assert!(file.append(b"2\n3\n").1.is_err(), "the file is still there");
-        fs::remove_file(&path).expect("it exists");
+        fs::remove_file(&path).expect("the log file exists");
         assert_eq!(file.append(b"2\n3\n").0, 0);
-        file.append(b"2\n3\n").1.expect("free space");
+        file.append(b"2\n3\n").1.expect("the write succeeds");
         assert_eq!(texts(&path), ["2\n3\n"]);
     }
 
     #[test]
     fn only_the_rest_of_an_incomplete_line_is_written_to_a_removed_file() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("a.log");
-        let mut file = RotatingFile::open(&path, rotation(1000)).expect("a file");
-        file.append(b"1\n2").1.expect("free space");
-        fs::remove_file(&path).expect("it exists");
-        file.append(b"2\n3\n4\n").1.expect("free space");
+        let mut file = RotatingFile::open(&path, rotation(1000)).expect("the file can be opened");
+        file.append(b"1\n2").1.expect("the write succeeds");
+        fs::remove_file(&path).expect("the log file exists");
+        file.append(b"2\n3\n4\n").1.expect("the write succeeds");
         assert_eq!(texts(&path), ["3\n4\n"]);
     }
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a test needs no durable files")]
     fn a_renamed_file_is_replaced_by_a_new_one() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let (path, old) = (folder.path().join("a.log"), folder.path().join("a.log.1"));
-        let mut file = RotatingFile::open(&path, rotation(1000)).expect("a file");
+        let mut file = RotatingFile::open(&path, rotation(1000)).expect("the file can be opened");
         let write = |file: &mut RotatingFile, text: &str| {
-            file.append(text.as_bytes()).1.expect("free space");
+            file.append(text.as_bytes()).1.expect("the write succeeds");
         };
         write(&mut file, "1\n");
-        fs::rename(&path, &old).expect("it exists");
+        fs::rename(&path, &old).expect("the log file exists");
         write(&mut file, "2\n");
-        fs::remove_file(&path).expect("it exists");
+        fs::remove_file(&path).expect("the log file exists");
         write(&mut file, "3\n");
-        let text = |path: &Path| fs::read_to_string(path).expect("a log");
+        let text = |path: &Path| fs::read_to_string(path).expect("the log file is readable");
         assert_eq!((&*text(&old), &*text(&path)), ("1\n", "3\n"));
     }
 
     #[test]
-    fn the_end_of_the_log_can_be_in_the_file_before() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn last_bytes_reads_the_rotated_file_if_the_current_one_is_empty() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("a.log");
-        let open = || RotatingFile::open(&path, rotation(4)).expect("a file");
-        let end = || open().last_bytes(2).expect("a readable file");
+        let open = || RotatingFile::open(&path, rotation(4)).expect("the file can be opened");
+        let end = || open().last_bytes(2).expect("the log is readable");
         assert_eq!(end(), None);
-        open().append(b"abc\ndef").1.expect("free space");
+        open().append(b"abc\ndef").1.expect("the write succeeds");
         assert_eq!(end().as_deref(), Some(&b"ef"[..]));
         assert!(!open().ends_with_line(), "the last line is incomplete");
-        fs::write(&path, "").expect("a file");
+        fs::write(&path, "").expect("the file is written");
         assert_eq!(end().as_deref(), Some(&b"c\n"[..]));
         assert!(open().ends_with_line());
     }
 
     #[test]
-    fn the_end_of_the_log_can_be_in_a_compressed_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = RotatingFile::open(&folder.path().join("a.log"), rotation(4)).expect("a file");
-        let end = || file.last_bytes(5).expect("a readable file").expect("a rotated file");
+    fn last_bytes_reads_a_compressed_rotated_file() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
+        let file = RotatingFile::open(&folder.path().join("a.log"), rotation(4))
+            .expect("the file can be opened");
+        let end = || file.last_bytes(5).expect("the log is readable").expect("a rotated file");
         let full = folder.path().join("a-2026-01-01T00-00-00.000.log");
-        fs::write(&full, "line\n".repeat(30_000) + "stop\n").expect("a file");
-        fs::write(compressed_name(&full), "half").expect("a file");
+        fs::write(&full, "line\n".repeat(30_000) + "stop\n").expect("the file is written");
+        fs::write(compressed_name(&full), "half").expect("the file is written");
         assert_eq!(end(), b"stop\n", "the compression is incomplete");
-        compress(&full).expect("free space");
+        compress(&full).expect("the write succeeds");
         assert_eq!(end(), b"stop\n");
-        fs::write(compressed_name(&full), "damaged").expect("a file");
+        fs::write(compressed_name(&full), "damaged").expect("the file is written");
         assert_eq!(end(), b"");
     }
 }

@@ -153,7 +153,7 @@ mod tests {
     use std::future::poll_fn;
 
     #[test]
-    fn figures() {
+    fn an_outcome_computes_the_rate_the_maximum_and_the_standard_deviation() {
         let durations = vec![0.1, 0.3];
         let outcome = Outcome { durations, total: Duration::from_secs(4), ..Outcome::default() };
         assert!((outcome.rate() - 0.5).abs() < 1e-9);
@@ -174,7 +174,7 @@ mod tests {
     async fn write_keys(server: &FakeServer, count: u64, pause: Option<Duration>) -> Outcome {
         let load = Load { prefix: "k".to_owned(), key_len: 16, value_len: 1, pause, count };
         let clients = (0..3).map(|_| connect(server)).collect();
-        put_all(load, clients, &Stop::new().expect("signal handlers")).await
+        put_all(load, clients, &Stop::new().expect("the signal handlers are installed")).await
     }
 
     #[tokio::test(start_paused = true)]

@@ -141,7 +141,7 @@ fn loads_have_short_and_long_names() {
 
 /// The exit code shows scripts whether the cluster is fast enough.
 #[tokio::test]
-async fn a_check_fails_if_its_report_does() {
+async fn the_exit_code_matches_the_verdict_of_the_report() {
     let server = FakeServer::default();
     let address = server.listen().await;
     for slow in [false, true] {
@@ -175,7 +175,7 @@ async fn a_failed_cleanup_is_reported() {
 }
 
 #[tokio::test]
-async fn errors_of_the_metrics_page() {
+async fn failures_to_fetch_the_metrics_are_reported_and_tls_flags_select_https() {
     let (_silent, address) = bind().await;
     for (flags, error) in [
         (format!("{address} --command-timeout 10ms"), "context deadline exceeded"),
@@ -197,11 +197,11 @@ async fn errors_of_the_metrics_page() {
         "check datascale --insecure-skip-tls-verify --insecure-transport=false --endpoints {address}"
     ));
     let (result, first_byte) = tokio::join!(metrics(&call), async {
-        let (mut stream, _) = listener.accept().await.expect("a connection");
+        let (mut stream, _) = listener.accept().await.expect("the client connects");
         let mut first_byte = [0];
         stream.read_exact(&mut first_byte).await.expect("the client sends data");
         first_byte[0]
     });
     result.expect_err("the handshake fails");
-    assert_eq!(first_byte, 22, "a TLS handshake");
+    assert_eq!(first_byte, 22, "the client starts a TLS handshake");
 }

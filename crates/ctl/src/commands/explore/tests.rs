@@ -113,7 +113,7 @@ fn an_empty_list_has_no_headings() {
 }
 
 #[test]
-fn all_words_are_searched() {
+fn a_search_joins_its_arguments_and_sends_its_flags() {
     let test_server = TestServer::start();
     let found = SearchResponse {
         entries: vec![key(b"/x/y", 3, 4)],
@@ -172,7 +172,7 @@ fn the_response_of_an_undo_is_printed_as_json() {
 
 /// An empty prefix must be sent as the range from `\0` to `\0`, which selects all keys, and not as an empty key.
 #[test]
-fn an_undo_with_an_empty_prefix_concerns_all_keys() {
+fn an_undo_with_an_empty_prefix_selects_all_keys() {
     let test_server = TestServer::start();
     test_server.server.set_next_outcome("Undo", Outcome::message(&UndoResponse::default()));
     test_server.succeed(&["undo", "", "--prefix", "--revision", "7"], "");
@@ -183,7 +183,7 @@ fn an_undo_with_an_empty_prefix_concerns_all_keys() {
 /// `undo` times out only if `--command-timeout` is set. With the default of five seconds, it could stop after restoring
 /// only a part of the keys.
 #[tokio::test(start_paused = true)]
-async fn an_undo_ends_early_only_with_a_time_limit() {
+async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
     for (flag, is_limited) in [("", false), (" --command-timeout 7s", true)] {
         let server = FakeServer::default();
         let address = server.listen().await;
@@ -228,7 +228,8 @@ fn members_without_the_service_are_skipped() {
 async fn members_that_do_not_respond_are_skipped() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let server = FakeServer::default();
-    let addresses = [silent.local_addr().expect("an address"), server.listen().await];
+    let addresses =
+        [silent.local_addr().expect("the listener has an address"), server.listen().await];
     let endpoints = addresses.map(|address| address.to_string());
     let client = Config::new(endpoints.to_vec()).connect().expect("the settings are valid");
     // The first attempt uses all endpoints, and fails as if it had reached a member that runs etcd. Later attempts use
@@ -244,14 +245,14 @@ async fn members_that_do_not_respond_are_skipped() {
 #[tokio::test(start_paused = true)]
 async fn an_undo_fails_if_no_member_responds() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = silent.local_addr().expect("an address");
+    let address = silent.local_addr().expect("the listener has an address");
     let (mut call, _) = call(&format!("undo a --revision 7 --endpoints {address}"));
     let undone = timeout(Duration::from_secs(9), undo(&mut call)).await.expect("the command ends");
     assert_eq!(undone.expect_err("no member responds").text, "context deadline exceeded");
 }
 
 #[test]
-fn the_server_explains_errors() {
+fn server_errors_and_invalid_arguments_are_reported() {
     let test_server = TestServer::start();
     let text = "another client has changed \"a\" at the same time: repeat the request";
     test_server.server.set_next_outcome("Undo", Outcome::FailWith(Code::Aborted, text));

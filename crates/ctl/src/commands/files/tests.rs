@@ -25,7 +25,8 @@ fn exported_keys_have_one_revision_and_can_be_imported() {
         // The first request reads the latest revision (0), and the others repeat the revision of its response. An empty
         // store has revision 1, and the put of "j" and of each other key adds one.
         let mut revisions = vec![0];
-        revisions.resize(requests, i64::try_from(keys).expect("a few") + 2);
+        revisions
+            .resize(requests, i64::try_from(keys).expect("the number of keys fits into i64") + 2);
         assert_eq!(sent.iter().map(|range| range.revision).collect::<Vec<_>>(), revisions);
 
         let other = TestServer::start();
@@ -68,7 +69,7 @@ fn a_completion_shows_keys_up_to_the_limit() {
     }
     let complete = |typed| test_server.succeed(&["__complete", "get", typed], "");
     assert_eq!(complete("k/"), "k/1\nk/2\nk/3\n");
-    assert_eq!(complete("k"), "k/\n", "one level at a time");
+    assert_eq!(complete("k"), "k/\n", "a completion stops at the next slash");
     assert_eq!(complete("x"), "x\nx/\n");
     assert_eq!(complete("y"), "");
 }
@@ -126,7 +127,7 @@ fn edit_error(result: &CommandResult) -> (String, Option<String>) {
     let (reason, file) = result.errors.split_once("; your text is in ").expect("the file is named");
     let file = file.trim_end();
     let text = fs::read_to_string(file).ok();
-    fs::remove_file(file).expect("it is there");
+    fs::remove_file(file).expect("the temporary file exists");
     (reason.to_owned(), text)
 }
 
@@ -134,9 +135,10 @@ fn edit_error(result: &CommandResult) -> (String, Option<String>) {
 fn a_failed_edit_keeps_the_text() {
     let mut test_server = TestServer::start();
     test_server.server.put("a", "old");
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let script = folder.path().join("editor");
-    fs::write(&script, "ln -s /no/such/file $1.new && mv -T $1.new $1").expect("there is room");
+    fs::write(&script, "ln -s /no/such/file $1.new && mv -T $1.new $1")
+        .expect("the file is written");
     let mut edit = |editor: &str, outcome: Option<Outcome>| {
         test_server.env = vec![("EDITOR".to_owned(), editor.to_owned())];
         if let Some(outcome) = outcome {
@@ -161,16 +163,17 @@ fn a_failed_edit_keeps_the_text() {
 
 #[test]
 fn temporary_files_have_different_names() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = |nth: u32| folder.path().join(format!("quoratectl-{}-{nth}", std::process::id()));
     for (nth, text) in [(0, "a"), (1, "b")] {
         assert_eq!(create_temporary_file(folder.path(), text.as_bytes()), Ok(file(nth)));
-        assert_eq!(fs::read_to_string(file(nth)).expect("a file"), text);
+        assert_eq!(fs::read_to_string(file(nth)).expect("the file is readable"), text);
     }
     for nth in 2..100 {
-        fs::write(file(nth), "").expect("there is room");
+        fs::write(file(nth), "").expect("the file is written");
     }
-    let error = create_temporary_file(folder.path(), b"").expect_err("there are too many");
+    let error =
+        create_temporary_file(folder.path(), b"").expect_err("all temporary file names are in use");
     assert_eq!(
         error.text,
         format!(
@@ -186,13 +189,13 @@ fn temporary_files_have_different_names() {
 /// `edit` removes one final newline from the edited text, unless the previous value also ended with a newline. It never
 /// adds a newline.
 #[test]
-fn an_edited_value_ends_as_before() {
+fn an_edit_removes_a_final_newline_unless_the_old_value_had_one() {
     let mut test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (script, text, names) = (path("editor"), path("text"), path("names"));
     let lines = format!("cat {text} >$1\necho $1 >>{names}\n");
-    fs::write(&script, lines).expect("there is space");
+    fs::write(&script, lines).expect("the file is written");
     test_server.env.push(("VISUAL".to_owned(), format!("sh {script}")));
     test_server.env.push(("EDITOR".to_owned(), "false".to_owned()));
     for (before, written, after) in [
@@ -208,7 +211,7 @@ fn an_edited_value_ends_as_before() {
             Some(value) => test_server.server.put("a", value),
             None => test_server.server.delete("a"),
         };
-        fs::write(&text, written).expect("there is space");
+        fs::write(&text, written).expect("the file is written");
         let message = if before == Some(after) { "The value has not changed\n" } else { "Saved\n" };
         assert_eq!(test_server.succeed(&["edit", "a"], ""), message, "{before:?} {written:?}");
         let found = test_server.succeed(&["get", "a", "--print-value-only"], "");

@@ -28,7 +28,7 @@ fn mirror(to: &FakeServer, ops_max: usize) -> Mirror {
 /// Returns all keys with their values.
 async fn keys(server: &FakeServer) -> Vec<(String, String)> {
     let found = connect(server).get("").prefix().await.expect("the server responds");
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("it is text");
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("keys and values are UTF-8");
     found.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect()
 }
 
@@ -69,14 +69,14 @@ async fn changes_are_copied_by_revision_and_up_to_the_limit_of_a_transaction() {
     let (mut call, output) = call("make-mirror other:2379");
     let mut mirror = mirror(&to, 2);
     let following = mirror.follow(&mut call, &client, 2);
-    timeout(millis(65_000), following).await.expect_err("it continues until it is interrupted");
+    timeout(millis(65_000), following).await.expect_err("the mirror runs until it is interrupted");
     let expected = [("copy/1", "2"), ("copy/2", "1"), ("copy/3", "1"), ("copy/4", "1")];
     let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
     assert_eq!(keys(&to).await, expected);
     let sent: Vec<TxnRequest> = to.requests("Txn");
     // With two operations per transaction, the five puts need three transactions, and the next revision needs a fourth.
     assert_eq!(sent.iter().map(|txn| txn.success.len()).collect::<Vec<_>>(), [2, 2, 1, 2]);
-    assert_eq!(output.text(), "7\n7\n", "it reports the number of changes every 30 seconds");
+    assert_eq!(output.text(), "7\n7\n", "the mirror reports its changes every 30 seconds");
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,7 +135,7 @@ async fn a_mirror_equals_a_source_that_changes_during_the_copy() {
             }
         };
         let (copied, ()) = tokio::join!(copying, changing);
-        copied.expect_err("it continues until it is interrupted");
+        copied.expect_err("the mirror runs until it is interrupted");
         let expected = keys(&from).await.into_iter().filter_map(|(key, value)| {
             let name = key.strip_prefix("k/")?;
             Some((format!("copy/{name}"), value))
@@ -171,7 +171,7 @@ async fn revisions_that_arrive_together_are_copied_separately() {
     let (mut call, _) = call("make-mirror other:2379");
     let (client, mut mirror) = (connect(&from), mirror(&to, 128));
     let following = timeout(millis(1000), mirror.follow(&mut call, &client, 2));
-    following.await.expect_err("it continues until it is interrupted");
+    following.await.expect_err("the mirror runs until it is interrupted");
     let sent: Vec<TxnRequest> = to.requests("Txn");
     assert_eq!(sent.iter().map(|txn| txn.success.len()).collect::<Vec<_>>(), [1, 2, 1]);
     assert_eq!(keys(&to).await, [("copy/b".to_owned(), "1".to_owned())]);

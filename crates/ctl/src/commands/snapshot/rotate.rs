@@ -88,14 +88,15 @@ mod tests {
 
     #[test]
     fn a_backup_that_cannot_be_deleted_is_an_error() {
-        let (test_server, folder) = (TestServer::start(), tempfile::tempdir().expect("a folder"));
+        let (test_server, folder) =
+            (TestServer::start(), tempfile::tempdir().expect("the temporary folder is created"));
         let oldest = folder.path().join("2025-01-01T000000Z.db");
         fs::write(&oldest, "").expect("the file is written");
         // A folder cannot be deleted as a file.
         let old = folder.path().join("2026-01-01T000000Z.db");
         fs::create_dir(&old).expect("the folder is created");
         test_server.server.set_next_outcome("Snapshot", snapshot());
-        let path = folder.path().to_str().expect("a path");
+        let path = folder.path().to_str().expect("the path is UTF-8");
         let ended = test_server.run(&["snapshot", "rotate", path, "--keep", "1"], "");
         let error = format!("Error: could not delete old backups in {path} (");
         assert!(ended.code == 1 && ended.errors.contains(&error), "{ended:?}");
@@ -105,11 +106,12 @@ mod tests {
 
     #[test]
     fn the_new_backup_is_kept_if_the_clock_was_set_back() {
-        let (test_server, folder) = (TestServer::start(), tempfile::tempdir().expect("a folder"));
+        let (test_server, folder) =
+            (TestServer::start(), tempfile::tempdir().expect("the temporary folder is created"));
         let later = folder.path().join("9999-01-01T000000Z.db");
         fs::write(&later, "").expect("the file is written");
         test_server.server.set_next_outcome("Snapshot", snapshot());
-        let path = folder.path().to_str().expect("a path");
+        let path = folder.path().to_str().expect("the path is UTF-8");
         let output = test_server.succeed(&["snapshot", "rotate", path, "--keep", "1"], "");
         assert!(output.ends_with(&format!("Deleted {}\n", later.display())), "{output}");
         assert_eq!(fs::read_dir(folder.path()).expect("the folder exists").count(), 1);
@@ -117,7 +119,7 @@ mod tests {
 
     #[test]
     fn backups_with_future_times_are_deleted_first() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let files = ["2098", "2099", "2024", "2025"]
             .map(|year| folder.path().join(format!("{year}-01-01T000000Z.db")));
         for file in &files {
@@ -151,12 +153,19 @@ mod tests {
 
     #[test]
     fn the_new_backup_of_a_concurrent_command_is_kept() {
-        let (test_server, folder) = (TestServer::start(), tempfile::tempdir().expect("a folder"));
+        let (test_server, folder) =
+            (TestServer::start(), tempfile::tempdir().expect("the temporary folder is created"));
         let [old, concurrent] =
             ["2025-01-01T000000Z.db", "2026-01-01T000000Z.db"].map(|name| folder.path().join(name));
         fs::write(&old, "").expect("the file is written");
         test_server.server.set_next_outcome("Snapshot", snapshot());
-        let words = ["snapshot", "rotate", folder.path().to_str().expect("a path"), "--keep", "1"];
+        let words = [
+            "snapshot",
+            "rotate",
+            folder.path().to_str().expect("the path is UTF-8"),
+            "--keep",
+            "1",
+        ];
         let endpoints = ("ETCDCTL_ENDPOINTS".to_owned(), test_server.address.to_string());
         let command_line = CommandLine {
             program: "quoratectl".to_owned(),
@@ -171,33 +180,38 @@ mod tests {
 
     #[test]
     fn incomplete_backups_of_killed_commands_are_deleted() {
-        let (test_server, folder) = (TestServer::start(), tempfile::tempdir().expect("a folder"));
+        let (test_server, folder) =
+            (TestServer::start(), tempfile::tempdir().expect("the temporary folder is created"));
         let [unused, used] = ["2026-01-01T000000Z.db.part", "2026-01-01T000001Z.db.part"]
             .map(|name| folder.path().join(name));
         fs::write(&unused, "incomplete").expect("the file is written");
         let running = File::create(&used).expect("the file is created");
         running.lock().expect("the file can be locked");
         test_server.server.set_next_outcome("Snapshot", snapshot());
-        test_server.succeed(&["snapshot", "rotate", folder.path().to_str().expect("a path")], "");
+        test_server.succeed(
+            &["snapshot", "rotate", folder.path().to_str().expect("the path is UTF-8")],
+            "",
+        );
         assert_eq!((unused.exists(), used.exists()), (false, true));
     }
 
     #[test]
     fn only_the_newest_backups_are_kept() {
         let test_server = TestServer::start();
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let old = ["2025-12-31T235959Z.db", "2026-01-01T000000Z.db", "2026-01-01T000001Z.db"];
         let others = ["notes.txt", "2025-01-01.db", "notes.part"];
         for name in old.iter().chain(&others) {
             fs::write(folder.path().join(name), "").expect("the file is written");
         }
         let rotate = |keep| {
-            let folder = folder.path().to_str().expect("a path");
+            let folder = folder.path().to_str().expect("the path is UTF-8");
             test_server.run(&["snapshot", "rotate", folder, "--keep", keep], "")
         };
         let left = || {
             let names = fs::read_dir(folder.path()).expect("the folder exists");
-            let names = names.map(|entry| entry.expect("an entry").file_name());
+            let names =
+                names.map(|entry| entry.expect("the directory entry is readable").file_name());
             let mut names: Vec<_> = names.filter_map(|name| name.into_string().ok()).collect();
             names.sort();
             names

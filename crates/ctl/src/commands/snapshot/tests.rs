@@ -30,9 +30,10 @@ fn set_snapshot(test_server: &TestServer, image: &[u8], chunk_bytes: usize) {
 #[test]
 fn only_complete_backups_are_saved() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db");
-    let save = || test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
+    let save =
+        || test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "");
     let data: Vec<u8> = (0..=255).collect();
     let image = [&data[..], digest(&SHA256, &data).as_ref()].concat();
     for chunk_bytes in [1, 31, 32, 33, 256, 1000] {
@@ -40,7 +41,10 @@ fn only_complete_backups_are_saved() {
         let result = save();
         assert_eq!(result.code, 0, "{result:?}");
         assert!(result.output.ends_with("Server version 3.7.4\n"), "{result:?}");
-        assert!(fs::read(&file).expect("it is saved") == image, "parts of {chunk_bytes} bytes");
+        assert!(
+            fs::read(&file).expect("the backup is saved") == image,
+            "parts of {chunk_bytes} bytes"
+        );
     }
     // A failed backup does not replace the previous one.
     let mut damaged = image.clone();
@@ -50,33 +54,42 @@ fn only_complete_backups_are_saved() {
         let result = save();
         assert_eq!(result.code, INTERRUPTED, "{result:?}");
         assert!(result.errors.contains("the snapshot is damaged"), "{result:?}");
-        assert!(fs::read(&file).expect("it was saved before") == image);
-        assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no other file stays");
+        assert!(fs::read(&file).expect("the previous backup exists") == image);
+        assert_eq!(
+            fs::read_dir(&folder).expect("the folder is readable").count(),
+            1,
+            "only the previous backup remains"
+        );
     }
     test_server.server.set_next_outcome("Snapshot", Outcome::LoseRequest);
     assert_eq!(save().code, INTERRUPTED);
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1);
+    assert_eq!(fs::read_dir(&folder).expect("the folder is readable").count(), 1);
 }
 
 #[test]
 fn files_that_cannot_be_written_are_reported() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let save = |name: &str| {
         // The smallest valid image: a database of 0 bytes, followed by its hash.
         let image = digest(&SHA256, b"");
         set_snapshot(&test_server, image.as_ref(), 50);
         let file = folder.path().join(name);
-        let result = test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
+        let result =
+            test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "");
         assert_eq!(result.code, INTERRUPTED, "{result:?}");
         result.errors.replace(&folder.path().display().to_string(), "DIR")
     };
     // The target is a directory, so the temporary file cannot be renamed.
-    fs::create_dir_all(folder.path().join("taken/file")).expect("a folder");
+    fs::create_dir_all(folder.path().join("taken/file")).expect("the folder is created");
     let error = save("taken");
     let start = "Error: could not rename DIR/taken.part to DIR/taken (";
     assert!(error.starts_with(start), "{error}");
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no part stays");
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        1,
+        "the temporary file is removed"
+    );
 }
 
 #[tokio::test]
@@ -85,7 +98,7 @@ async fn a_full_disk_is_reported() {
     let blob = digest(&SHA256, b"").as_ref().to_vec().into();
     let response = SnapshotResponse { blob, ..Default::default() };
     server.set_next_outcome("Snapshot", Outcome::message(&response));
-    let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
+    let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full exists");
     let error = download(&connect(&server), &full).await.expect_err("there is no space");
     let text = "could not write snapshot: no space left on device";
     assert_eq!((error.code, &*error.text), (INTERRUPTED, text));
@@ -94,12 +107,13 @@ async fn a_full_disk_is_reported() {
 #[test]
 fn a_link_in_place_of_the_temporary_file_is_rejected() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let path = |name: &str| folder.path().join(name);
-    fs::write(path("other"), "unchanged").expect("there is space");
-    std::os::unix::fs::symlink(path("other"), path("symbolic.part")).expect("a link");
-    std::os::unix::fs::symlink(path("missing"), path("dangling.part")).expect("a link");
-    fs::hard_link(path("other"), path("hard.part")).expect("a link");
+    fs::write(path("other"), "unchanged").expect("the file is written");
+    std::os::unix::fs::symlink(path("other"), path("symbolic.part")).expect("the link is created");
+    std::os::unix::fs::symlink(path("missing"), path("dangling.part"))
+        .expect("the link is created");
+    fs::hard_link(path("other"), path("hard.part")).expect("the link is created");
     for name in ["symbolic", "dangling", "hard"] {
         set_snapshot(&test_server, digest(&SHA256, b"").as_ref(), 50);
         let file = path(name).display().to_string();
@@ -107,7 +121,7 @@ fn a_link_in_place_of_the_temporary_file_is_rejected() {
         let error = format!("Error: could not open {file}.part (it is a link or a special file)\n");
         assert_eq!((result.code, result.errors), (INTERRUPTED, error));
     }
-    assert_eq!(fs::read_to_string(path("other")).expect("it stays"), "unchanged");
+    assert_eq!(fs::read_to_string(path("other")).expect("the file still exists"), "unchanged");
     assert!(!path("missing").exists());
 }
 
@@ -115,7 +129,7 @@ fn a_link_in_place_of_the_temporary_file_is_rejected() {
 #[test]
 fn an_unknown_version_is_not_shown() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     // A database of 0 bytes, followed by its hash.
     let blob = digest(&SHA256, b"").as_ref().to_vec().into();
@@ -129,7 +143,7 @@ fn an_unknown_version_is_not_shown() {
 fn a_rejected_user_gets_no_backup() {
     let test_server = TestServer::start();
     test_server.server.require_login("root", "secret");
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let save = |user| test_server.run(&["snapshot", "save", &file, "--user", user], "");
     let result = save("root:wrong");
@@ -145,13 +159,17 @@ fn a_rejected_user_gets_no_backup() {
             "Error: rpc error: code = PermissionDenied desc = etcdserver: permission denied\n"
         )
     );
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no file stays");
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        0,
+        "the temporary file is removed"
+    );
 }
 
 #[test]
 fn a_server_that_sends_no_data_is_reported() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     test_server.server.set_next_outcome("Snapshot", Outcome::Ignore);
     let result = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
@@ -159,7 +177,11 @@ fn a_server_that_sends_no_data_is_reported() {
         result.code == INTERRUPTED && result.errors.ends_with("context deadline exceeded\n"),
         "{result:?}"
     );
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no part stays");
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        0,
+        "the temporary file is removed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,12 +189,16 @@ async fn an_unreachable_server_is_reported() {
     let server = FakeServer::default();
     let address = server.listen().await;
     server.stop();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let error = save(&mut call).await.expect_err("no connection is possible");
     assert_eq!((error.code, &*error.text), (INTERRUPTED, "context deadline exceeded"));
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no part stays");
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        0,
+        "the temporary file is removed"
+    );
 }
 
 /// A backup still waits for data after 9 seconds, although the default timeout of other commands is 5 seconds.
@@ -181,7 +207,7 @@ async fn by_default_a_backup_has_no_time_limit() {
     let server = FakeServer::default();
     let address = server.listen().await;
     server.set_next_outcome("Snapshot", Outcome::Ignore);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let disconnecting = async {
@@ -202,30 +228,30 @@ async fn by_default_a_backup_has_no_time_limit() {
 #[test]
 fn a_file_that_another_command_is_writing_is_not_changed() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let (file, part) = (folder.path().join("backup.db"), folder.path().join("backup.db.part"));
     // A database of 0 bytes, followed by its hash.
     let image = digest(&SHA256, b"");
     let save = || {
         set_snapshot(&test_server, image.as_ref(), 50);
-        test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "")
+        test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "")
     };
-    fs::write(&part, "an image that is longer than the next one").expect("there is space");
-    let other = fs::File::open(&part).expect("it exists");
-    other.lock().expect("nobody else has the lock");
+    fs::write(&part, "an image that is longer than the next one").expect("the file is written");
+    let other = fs::File::open(&part).expect("the temporary file exists");
+    other.lock().expect("the file is not locked yet");
     let result = save();
     let error = format!(
         "Error: could not open {} (another command is saving a snapshot to this file)\n",
         part.display()
     );
     assert_eq!((result.code, result.errors), (INTERRUPTED, error));
-    let left = fs::read_to_string(&part).expect("it stays");
+    let left = fs::read_to_string(&part).expect("the file still exists");
     assert_eq!(left, "an image that is longer than the next one");
     assert!(!file.exists());
     // An interrupted command leaves its file, but not the lock.
     drop(other);
     let result = save();
     assert_eq!(result.code, 0, "{result:?}");
-    assert_eq!(fs::read(&file).expect("it is saved"), image.as_ref());
+    assert_eq!(fs::read(&file).expect("the backup is saved"), image.as_ref());
     assert!(!part.exists());
 }

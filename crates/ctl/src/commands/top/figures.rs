@@ -124,12 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn columns_have_names() {
+    fn sort_columns_are_parsed_by_name_and_move_within_bounds() {
         assert_eq!(SortColumn::parse("load"), Ok(SortColumn(LOAD)));
         assert_eq!(SortColumn::parse("read_bytes"), SortColumn::parse("READ-BYTES"));
         let error = SortColumn::parse("size").expect_err("no such column");
         assert!(error.text.contains("one of load, reads, writes"), "{error:?}");
-        let last = SortColumn::parse("prefix").expect("a column");
+        let last = SortColumn::parse("prefix").expect("the column exists");
         assert_eq!((last.moved(1), last.figure()), (last, LOAD));
         assert_eq!((last.name(), SortColumn(LOAD).name()), ("prefix", "load"));
         assert_eq!(SortColumn(0).moved(-1), SortColumn(0));

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn other_errors_have_their_own_text() {
+    fn timeouts_and_invalid_settings_are_shown_with_their_error_text() {
         let timed_out = Error::TimedOut { patience: millis(7), cause: None };
         assert_eq!(reason(&timed_out), "no answer within 7ms");
         assert_eq!(reason(&Error::Invalid("no port".to_owned())), "no port");

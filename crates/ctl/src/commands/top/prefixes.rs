@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn kubernetes_resources_come_before_namespaces() {
+    fn minor_kubernetes_namespaces_are_rolled_up_into_their_resource() {
         check(
             &[
                 ("/registry/pods/", 10.0),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_of_kubernetes() {
+    fn the_kubernetes_resource_is_extracted_from_a_prefix() {
         let check = |prefix: &'static str, want: Option<&'static str>| {
             let want = want.map(|want| Bytes::from_static(want.as_bytes()));
             assert_eq!(kubernetes_resource(&Bytes::from_static(prefix.as_bytes())), want);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn parents() {
+    fn the_parent_of_a_prefix_omits_its_last_level() {
         for (prefix, want) in [("/a/b/", "/a/"), ("/a/", "/"), ("/", ""), ("", ""), ("a/b", "a/")] {
             assert_eq!(parent(&Bytes::from_static(prefix.as_bytes())), want, "{prefix}");
         }

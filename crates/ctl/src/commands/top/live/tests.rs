@@ -24,7 +24,7 @@ fn reply(clients: u32) -> Reply {
 }
 
 #[test]
-fn a_view_shows_the_load_the_missing_members_and_the_keys() {
+fn a_view_shows_the_load_the_missing_members_and_the_help_line() {
     let mut view = view();
     assert_eq!(view.lines(SIZE)[0], "Measuring the load...");
     view.replies[0] = Some(reply(1));
@@ -54,7 +54,7 @@ fn the_view_never_exceeds_the_terminal() {
 }
 
 #[test]
-fn keys_change_the_sorting_and_the_grouping() {
+fn key_presses_change_the_sorting_and_the_grouping() {
     let mut view = view();
     view.replies[0] = Some(reply(1));
     for key in [Key::Right, Key::Character('>'), Key::Left, Key::Character('x')] {

@@ -36,7 +36,7 @@ fn columns_with_only_zeros_are_omitted() {
     // Two columns fit besides the names.
     let narrow = table(&snapshot, Group::Client, Some(60)).lines();
     assert_eq!(narrow[0], "    LOAD  READS  CLIENT         PREFIX");
-    let sort = SortColumn::parse("read-bytes").expect("a column");
+    let sort = SortColumn::parse("read-bytes").expect("the column exists");
     // The load and the column that determines the order always remain.
     for width in [60, 10] {
         let table = table(&snapshot, Group::Client, Some(width));
@@ -68,7 +68,7 @@ fn other_formats_have_all_columns_and_the_missing_members() {
 }
 
 #[test]
-fn names_cannot_disturb_the_terminal_or_each_other() {
+fn names_with_control_characters_or_ambiguous_text_are_quoted() {
     let keys: [&[u8]; 6] = [b"", b"(other)", b"\x1b[2J/", b"a\n", b"\xff", b"\"\""];
     let snapshot = snapshot(keys.map(|key| row("\u{1b}]0;x\u{7}", key, 1.0, 0.0)).into());
     let lines = table(&snapshot, Group::Prefix, None).lines();
