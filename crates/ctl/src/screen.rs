@@ -199,26 +199,26 @@ mod tests {
     use std::io::{BufReader, Cursor};
 
     #[test]
-    fn a_screen_is_restored() {
+    fn the_terminal_is_restored_when_the_screen_is_dropped() {
         let output = Output::default();
         let mut screen = Screen { output: Box::new(output.clone()), settings: None };
-        screen.write(OPEN).expect("it accepts everything");
-        screen.show(&["a".to_owned(), "b".to_owned()]).expect("it accepts everything");
+        screen.write(OPEN).expect("the output is in memory");
+        screen.show(&["a".to_owned(), "b".to_owned()]).expect("the output is in memory");
         drop(screen);
         assert_eq!(output.text(), format!("{OPEN}\x1b[Ha\x1b[K\r\nb\x1b[J{CLOSE}"));
     }
 
     #[test]
-    fn a_terminal_that_accepts_no_text_is_an_error() {
+    fn a_failed_write_to_the_terminal_is_reported() {
         let mut screen = Screen { output: Box::new(Cursor::new([0_u8; 0])), settings: None };
-        let error = screen.show(&[]).expect_err("there is no space");
+        let error = screen.show(&[]).expect_err("the output buffer has no space");
         assert!(error.text.starts_with("could not write to the terminal: "), "{error:?}");
     }
 
     /// The input never ends, so the reading thread must exit when `Keys` is dropped. Otherwise, this test would hang,
     /// because its runtime waits for that thread.
     #[tokio::test]
-    async fn no_more_keys_are_read_after_the_view_has_ended() {
+    async fn the_reading_thread_exits_when_keys_is_dropped() {
         let mut keys = Keys::read(Box::new(BufReader::new(std::io::repeat(b'a'))));
         assert_eq!(keys.next().await, Some(Key::Character('a')));
     }

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn sizes_are_rounded_and_formatted_with_decimal_units() {
         let check = |bytes, want: &str| assert_eq!(size(bytes), want);
         check(9, "9 B");
         check(20_480, "20 kB");

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_have_the_names_of_go() {
+    fn signals_are_named_as_in_go() {
         // In a wait status, 128 is the flag for a core dump.
         for (signal, name) in [
             (1, "hangup"),

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_with_other_dashes_and_spaces() {
+    fn flags_with_unicode_dashes_or_spaces_are_detected() {
         let check = |word: &str, want: Option<&str>| {
             let is_flag = |name: &str| ["prefix", "w"].contains(&name);
             assert_eq!(mistyped_flag(word.as_bytes(), is_flag).as_deref(), want, "{word}");
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_characters_of_names() {
+    fn typographic_quotes_and_invisible_characters_are_detected() {
         for word in ["\u{201c}app\u{201d}", "it\u{2019}", "a\u{a0}b", "\u{feff}a"] {
             assert!(unusual_character(word.as_bytes()).is_some(), "{word}");
         }

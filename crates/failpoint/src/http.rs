@@ -103,18 +103,18 @@ mod tests {
 
     /// Sends a request and returns the response.
     fn request(address: &str, request: &str) -> String {
-        let mut stream = TcpStream::connect(address).expect("somebody listens");
-        stream.write_all(request.as_bytes()).expect("it takes a request");
+        let mut stream = TcpStream::connect(address).expect("the server is listening");
+        stream.write_all(request.as_bytes()).expect("the server reads the request");
         let mut response = String::new();
-        stream.read_to_string(&mut response).expect("it responds");
+        stream.read_to_string(&mut response).expect("the server responds");
         response
     }
 
     #[test]
     fn failpoints_are_enabled_and_disabled_by_http() {
         let start = || {
-            let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-            let address = listener.local_addr().expect("it is bound").to_string();
+            let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+            let address = listener.local_addr().expect("the listener is bound").to_string();
             drop(listener);
             serve(&address).map(|()| address)
         };

@@ -103,11 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_can_be_wrong_in_both_directions() {
+    fn clock_offsets_can_be_positive_or_negative_and_invalid_ones_are_ignored() {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(100);
         let milliseconds = [None, Some("250"), Some("-1500"), Some("soon")].map(|offset| {
             let changed = add_offset(time, offset);
-            changed.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_millis()
+            changed
+                .duration_since(SystemTime::UNIX_EPOCH)
+                .expect("the time is after 1970")
+                .as_millis()
         });
         assert_eq!(milliseconds, [100_000, 100_250, 98_500, 100_000]);
     }
@@ -123,14 +126,14 @@ mod tests {
             assert_eq!(error("defragOpenFileError").as_deref(), Some("no"));
             return;
         }
-        let program = std::env::current_exe().expect("it has a path");
+        let program = std::env::current_exe().expect("the test binary has a path");
         for (points, is_valid) in [
             ("beforeCommit=off;defragOpenFileError=return(\"no\")", true),
             ("defragOpenFileError", false),
         ] {
             let mut command = std::process::Command::new(&program);
             command.args(["--exact", "tests::a_variable_enables_failpoints"]);
-            let output = command.env(VARIABLE, points).output().expect("it starts");
+            let output = command.env(VARIABLE, points).output().expect("the child process starts");
             assert_eq!(output.status.success(), is_valid, "{points}: {output:?}");
         }
     }

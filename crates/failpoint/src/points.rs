@@ -200,36 +200,37 @@ mod tests {
     #[test]
     fn enabled_actions_are_run() {
         assert_eq!(eval("defragdbFail"), None);
-        enable_all(r#"defragdbFail=1*return("no");beforeCommit=print"#).expect("two points");
+        enable_all(r#"defragdbFail=1*return("no");beforeCommit=print"#)
+            .expect("both failpoints exist and have valid terms");
         assert_eq!(eval("defragdbFail").as_deref(), Some("no"));
         assert_eq!(eval("defragdbFail"), None);
         assert_eq!(status("defragdbFail"), Ok((r#"1*return("no")"#.to_owned(), 1)));
-        disable("defragdbFail").expect("it was asked for something");
-        disable("defragdbFail").expect_err("and is no more");
-        enable("nowhere", "panic").expect_err("there is no such point");
-        enable("beforeCommit", "soon").expect_err("these are no terms");
+        disable("defragdbFail").expect("the failpoint is enabled");
+        disable("defragdbFail").expect_err("the failpoint is already disabled");
+        enable("nowhere", "panic").expect_err("the failpoint does not exist");
+        enable("beforeCommit", "soon").expect_err("the terms are invalid");
         assert_eq!(enable_all("beforeCommit"), Err("bad failpoint \"beforeCommit\"".to_owned()));
         assert_eq!(eval("beforeCommit"), None);
         assert_eq!(status("beforeCommit"), Ok(("print".to_owned(), 1)));
-        enable("beforeCommit", "panic").expect("there is such a point");
-        std::panic::catch_unwind(|| eval("beforeCommit")).expect_err("it panics");
+        enable("beforeCommit", "panic").expect("the failpoint exists");
+        std::panic::catch_unwind(|| eval("beforeCommit")).expect_err("the failpoint panics");
         // The panic does not affect other failpoints.
-        disable("beforeCommit").expect("it was enabled");
+        disable("beforeCommit").expect("the failpoint is enabled");
         assert!(NAMES.is_sorted());
     }
 
     #[test]
-    fn raft_is_delayed_during_a_sleep() {
-        enable("raftAfterSave", r#"sleep("300ms")"#).expect("there is such a point");
+    fn raft_is_reported_as_delayed_while_a_raft_failpoint_sleeps() {
+        enable("raftAfterSave", r#"sleep("300ms")"#).expect("the failpoint exists");
         // On a busy machine, this thread may not run during the sleep of the other thread, so try up to 100 times.
         let is_counted = (0..100).any(|_| {
             let sleeper = std::thread::spawn(|| eval("raftAfterSave"));
             while !sleeper.is_finished() && !is_raft_delayed() {}
             let is_counted = is_raft_delayed();
-            sleeper.join().expect("it only sleeps");
+            sleeper.join().expect("the sleeping thread does not panic");
             is_counted
         });
         assert!(is_counted && !is_raft_delayed());
-        disable("raftAfterSave").expect("it was asked for something");
+        disable("raftAfterSave").expect("the failpoint is enabled");
     }
 }

@@ -95,23 +95,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_matching_term_is_used() {
+    fn terms_are_parsed_and_the_first_matching_one_is_used() {
         let mut terms = Terms::parse(r#"50%1*sleep("1m2.5s")->2*return("no space")->print"#);
-        let terms = terms.as_mut().expect("they are sound");
+        let terms = terms.as_mut().expect("the terms are valid");
         assert_eq!(terms.next(99.0), Action::Return("no space".to_owned()));
         assert_eq!(terms.next(0.0), Action::Sleep(Duration::from_millis(62_500)));
         assert_eq!(terms.next(0.0), Action::Return("no space".to_owned()));
         assert_eq!(terms.next(0.0), Action::Print);
         assert_eq!(
-            Terms::parse("sleep(20)").expect("a number").next(0.0),
+            Terms::parse("sleep(20)").expect("`sleep` accepts milliseconds").next(0.0),
             Action::Sleep(Duration::from_millis(20))
         );
         assert_eq!(
-            Terms::parse("sleep(\"1.5\u{b5}s\")").expect("a duration as Go prints it").next(0.0),
+            Terms::parse("sleep(\"1.5\u{b5}s\")").expect("`sleep` accepts a Go duration").next(0.0),
             Action::Sleep(Duration::from_nanos(1500))
         );
-        assert_eq!(Terms::parse("panic").expect("a word").next(0.0), Action::Panic);
-        assert_eq!(Terms::parse("off->panic").expect("two words").next(0.0), Action::Nothing);
+        assert_eq!(Terms::parse("panic").expect("the term is valid").next(0.0), Action::Panic);
+        assert_eq!(
+            Terms::parse("off->panic").expect("both terms are valid").next(0.0),
+            Action::Nothing
+        );
         for wrong in [
             "",
             "explode",

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn http1_requests_have_one_valid_host() {
+    fn missing_malformed_or_repeated_host_headers_are_rejected() {
         let (http1_0, http1_1) = (Version::HTTP_10, Version::HTTP_11);
         let error = |method: &str, version, hosts: &[&str]| {
             let mut request = Request::builder().method(method).version(version);
@@ -89,7 +89,10 @@ mod tests {
             let response = http_invalid_host(&request.body(()).expect("the request is valid"))?;
             assert_eq!(response.status(), 400);
             assert_eq!(response.headers()["connection"], "close");
-            let reason = response.extensions().get::<ReasonPhrase>().expect("there is a reason");
+            let reason = response
+                .extensions()
+                .get::<ReasonPhrase>()
+                .expect("the response has a reason phrase");
             let body = response.body();
             assert_eq!([b"400 ", reason.as_bytes()].concat(), body[..]);
             Some(String::from_utf8_lossy(body).into_owned())

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_numbers() {
+    fn malformed_numbers_are_syntax_errors() {
         for text in [
             "", "-1", "+1", "1e3", "1__0", "1_", "_1", "0x", "0x_", "0x__1", "0_", "09", "0b2", "x",
         ] {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_do_not_fit() {
+    fn overflowing_numbers_are_range_errors() {
         let check = |error: ParseError, function: &str, text: &str| {
             let message = format!("strconv.{function}: parsing \"{text}\": value out of range");
             assert_eq!((error.to_string(), error.is_out_of_range), (message, true));
@@ -145,13 +145,17 @@ mod tests {
         for text in ["9223372036854775808", "-9223372036854775809"] {
             check(parse_int::<i64>(text, 10).expect_err(text), "ParseInt", text);
         }
-        check(parse_uint::<u32>("4294967296", 0).expect_err("33 bits"), "ParseUint", "4294967296");
+        check(
+            parse_uint::<u32>("4294967296", 0).expect_err("the number needs 33 bits"),
+            "ParseUint",
+            "4294967296",
+        );
     }
 
     #[test]
-    fn booleans() {
+    fn booleans_are_parsed_as_in_go() {
         assert_eq!((parse_bool("T"), parse_bool("0")), (Ok(true), Ok(false)));
-        let error = parse_bool("yes").expect_err("no boolean of Go");
+        let error = parse_bool("yes").expect_err("Go does not accept `yes` as a boolean");
         assert_eq!(error.to_string(), "strconv.ParseBool: parsing \"yes\": invalid syntax");
     }
 }

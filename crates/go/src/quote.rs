@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_in_quotes() {
+    fn strings_are_quoted_as_in_go() {
         let check = |text: &[u8], want: &str| assert_eq!(quote(text), want);
         check(b"a\"b'\\c\n\x01\x7f", r#""a\"b'\\c\n\x01\x7f""#);
         check(b"\x07\x08\t\x0b\x0c\r", r#""\a\b\t\v\f\r""#);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn characters_in_quotes() {
+    fn characters_are_quoted_as_in_go() {
         let check = |letter: char, want: &str| assert_eq!(quote_char(letter), want);
         check('x', "'x'");
         check('"', "'\"'");

@@ -88,8 +88,11 @@ mod tests {
         let message = [7; 100_000];
         let compressed = compressed(&message);
         assert!(compressed.len() < 1000);
-        assert_eq!(decompress(&compressed, 100_000).expect("it fits"), message[..]);
-        let rejected = decompress(&compressed, 99_999).expect_err("it does not");
+        assert_eq!(
+            decompress(&compressed, 100_000).expect("the message is within the limit"),
+            message[..]
+        );
+        let rejected = decompress(&compressed, 99_999).expect_err("the message exceeds the limit");
         assert_eq!(rejected.code, Code::ResourceExhausted);
         let text = "grpc: received message after decompression larger than max 99999";
         assert_eq!(rejected.message, text);
@@ -98,7 +101,7 @@ mod tests {
     /// A message can be a concatenation of gzip streams, because Go's library accepts this. The length limit applies to
     /// their total.
     #[test]
-    fn compressed_parts_are_joined() {
+    fn concatenated_gzip_streams_are_decompressed_as_one_message() {
         let message = [compressed(b"some "), compressed(b""), compressed(b"text")].concat();
         assert_eq!(decompress(&message, 9).expect("a valid message"), "some text");
         let rejected = decompress(&message, 8).expect_err("the message is too long");
@@ -119,9 +122,9 @@ mod tests {
             (&wrong_checksum, "gzip: invalid checksum"),
             (&wrong_text, "flate: corrupt input"),
         ] {
-            let rejected = decompress(invalid, 100).expect_err("it is broken");
+            let rejected = decompress(invalid, 100).expect_err("the gzip stream is corrupt");
             assert_eq!(rejected.code, Code::Internal);
-            assert!(rejected.message.ends_with(error), "{rejected} is not: {error}");
+            assert!(rejected.message.ends_with(error), "{rejected} does not end with: {error}");
         }
     }
 }

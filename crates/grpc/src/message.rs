@@ -159,7 +159,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_are_found_in_any_pieces(
+        fn messages_are_reassembled_however_the_input_is_split(
             messages in prop::collection::vec(
                 (any::<u8>(), prop::collection::vec(any::<u8>(), 0..40)), 0..8),
             cuts in prop::collection::vec(0..20_usize, 1..20),

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_rest_of_the_connection_remains_unread() {
+    async fn reading_the_preface_loses_no_bytes_of_the_connection() {
         // `expected` is `None` for HTTP/1, where the number of returned bytes depends on `cut`, the position at which
         // the data is split into two reads.
         for (sent, expected) in [
@@ -41,10 +41,10 @@ mod tests {
         ] {
             for cut in 0..=sent.len() {
                 let mut stream = sent[..cut].chain(&sent[cut..]);
-                let first_bytes = read_preface(&mut stream).await.expect("memory does not fail");
+                let first_bytes = read_preface(&mut stream).await.expect("the stream is in memory");
                 assert!(expected.is_none_or(|expected| first_bytes == expected), "cut at {cut}");
                 let mut rest = Vec::new();
-                stream.read_to_end(&mut rest).await.expect("memory does not fail");
+                stream.read_to_end(&mut rest).await.expect("the stream is in memory");
                 assert_eq!([&first_bytes[..], &rest].concat(), sent);
             }
         }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_escape_sequences_remain() {
+    fn invalid_escape_sequences_are_left_unchanged() {
         assert_eq!(unescape(b"100%25 of k%C3%B6nig %zz %"), "100% of k\u{f6}nig %zz %");
         assert_eq!(unescape(b"caf\xc3\xa9 %ff"), "caf\u{e9} \u{fffd}");
     }

@@ -213,7 +213,8 @@ mod tests {
         let reopened = || window.0.load(Ordering::Relaxed);
         assert!(["one", "three", "seven"].map(|text| queue.push(text.into())).iter().all(|ok| *ok));
         assert_eq!(reopened(), 0);
-        let first = read(&mut body).flatten().expect("data").expect("no error");
+        let first =
+            read(&mut body).flatten().expect("a frame is queued").expect("the body is not aborted");
         assert_eq!(first.into_data().ok(), Some("one".into()));
         assert_eq!(reopened(), 3);
         drop(body);
@@ -223,14 +224,17 @@ mod tests {
     }
 
     #[test]
-    fn the_remaining_length_decreases() {
+    fn the_size_hint_decreases_as_data_is_read() {
         let (mut body, queue, _) = body(Some(8));
         for (text, remaining) in [("three", 3), ("one", 0)] {
             queue.push(text.into());
-            read(&mut body).flatten().expect("data").expect("no error");
+            read(&mut body).flatten().expect("a frame is queued").expect("the body is not aborted");
             assert_eq!(body.size_hint().exact(), Some(remaining));
         }
-        assert!(!body.is_end_stream() && read(&mut body).is_none(), "END_STREAM is missing");
+        assert!(
+            !body.is_end_stream() && read(&mut body).is_none(),
+            "the body stays open until END_STREAM"
+        );
         queue.end(BodyEnd::NoTrailers);
         assert!(body.is_end_stream());
         assert!(matches!(read(&mut body), Some(None)));
@@ -247,8 +251,8 @@ mod tests {
             // The stream is closed before the service has read the data.
             queue.end(BodyEnd::Aborted(Reason::CANCEL));
             assert!(matches!(read(&mut body), Some(Some(Ok(_)))), "received data can be read");
-            let end = read(&mut body).expect("the end");
-            assert_eq!(end.map(|end| end.expect_err("no data").reason), expected);
+            let end = read(&mut body).expect("the body has ended");
+            assert_eq!(end.map(|end| end.expect_err("all data was already read").reason), expected);
             assert!(matches!(read(&mut body), Some(None)), "an error is reported once");
         }
     }

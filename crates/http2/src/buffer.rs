@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_equals_a_list_of_bytes() {
+    fn a_buffer_matches_a_vec_model_after_random_operations() {
         let _limits = [SHARED_BYTES_MIN.set(5), IDLE_OUTPUT_BYTES_MAX.set(8)];
         let (mut rng, mut buffer, mut model) =
             (testkit::Rng::new(1), Buffer::default(), Vec::<u8>::new());

@@ -61,7 +61,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn few_deadlines_of_ended_calls_are_kept() {
+    fn stale_deadlines_are_removed_when_they_exceed_the_limit() {
         let _limit = STALE_DEADLINES_MAX.set(2);
         let start = Instant::now();
         for (calls, kept) in [(2, Some(start)), (3, None)] {
@@ -93,14 +93,20 @@ mod tests {
                 }
                 while let Some(expired) = deadlines.pop_expired(now) {
                     if let Some(index) = open.iter().position(|call| call.1 == expired) {
-                        assert!(open.swap_remove(index).0 <= now, "too early");
+                        assert!(
+                            open.swap_remove(index).0 <= now,
+                            "a call expired before its deadline"
+                        );
                         deadlines.call_ended(|key| open.iter().any(|call| call.1 == key));
                     }
                 }
                 let next = open.iter().map(|call| call.0).min();
                 assert!(next.is_none_or(|next| next > now), "a call is open after its deadline");
                 assert!(next.is_none_or(|next| deadlines.next().is_some_and(|at| at <= next)));
-                assert!(deadlines.heap.len() <= 2 * open.len() + 2, "few old deadlines are kept");
+                assert!(
+                    deadlines.heap.len() <= 2 * open.len() + 2,
+                    "the heap has too many stale deadlines"
+                );
             }
         }
     }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_are_reopened_in_large_steps() {
+    fn a_receive_window_is_reopened_when_half_of_it_is_consumed() {
         let mut window = ReceiveWindow::new(100);
         assert!(window.receive(60));
         assert_eq!(window.consume(49), None);

@@ -305,7 +305,7 @@ mod tests {
         let head = Head::new(&fields, None);
         assert_eq!((head.get("a"), head.get("b")), (Some(&b"1"[..]), Some(&b"2"[..])));
         assert_eq!((head.get("c"), head.get(":path")), (None, None));
-        assert_eq!(head.iter().count(), 4, "no pseudo-header fields");
+        assert_eq!(head.iter().count(), 4, "`iter` skips pseudo-header fields");
         assert_eq!(head.authority(), "x:1");
         let fields = self::fields(&[&CALL[..3], &[("host", "y:2")]].concat());
         assert_eq!(Head::new(&fields, None).authority(), "y:2");
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_media_type_has_a_subtype() {
+    fn only_grpc_content_types_have_a_grpc_subtype() {
         let subtype = |kind: &str| {
             let fields = call_with(&[("content-type", kind)]);
             Head::new(&fields, None).grpc_subtype().map(str::to_owned)

@@ -94,14 +94,14 @@ mod tests {
     use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
-    async fn large_responses_are_produced_in_turns() {
+    async fn the_number_of_concurrent_large_responses_is_limited() {
         let _limit = LARGE_RESPONSES_MAX.set(2);
         let turns = Options::default().turns;
         let next = || timeout(Duration::from_secs(1), turns.clone().next());
-        let first = next().await.expect("the first turn");
-        let _second = next().await.expect("the second turn");
+        let first = next().await.expect("the first permit is free");
+        let _second = next().await.expect("the second permit is free");
         assert!(next().await.is_err(), "the third connection waits");
         drop(first);
-        next().await.expect("the first turn is over");
+        next().await.expect("the first permit was released");
     }
 }

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_not_produced_further_after_a_cancellation() {
+    fn a_body_is_not_polled_after_a_cancellation() {
         let (state, mut produced) = (call_state(), 0);
         let closed = Arc::clone(&state);
         // All frames are ready at once. The client cancels the request after the third.
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn only_responses_without_grpc_have_a_date() {
+    fn only_non_grpc_responses_have_a_date_header() {
         for (kind, has_date) in [
             ("application/json", true),
             ("application/grpc", false),

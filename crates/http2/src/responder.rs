@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn handles_name_their_stream_in_the_log() {
+    fn debug_output_of_handles_contains_the_stream_key() {
         let state = CallState::<Bytes>::new(Arc::new(Outbox::new()), Key { slot: 2, id: 7 });
         let responder = Responder::new(Arc::new(state));
         let names = (format!("{responder:?}"), format!("{:?}", responder.pause()));

@@ -32,7 +32,7 @@ mod tests {
     use grpc::Code;
 
     #[test]
-    fn codes_have_one_or_two_digits() {
+    fn status_codes_are_encoded_with_one_or_two_digits() {
         let block = |status: Status| {
             let mut block = Vec::new();
             encode(&status, &mut block);
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn details_are_sent_as_they_are() {
+    fn status_details_are_encoded_unchanged() {
         let mut block = Vec::new();
         let status = Status { details: "CAg".into(), ..Status::new(Code::DataLoss, "") };
         encode(&status, &mut block);

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_a_closed_stream_does_not_find_its_successor() {
+    fn a_stale_key_does_not_find_the_stream_that_reuses_its_slot() {
         let mut streams = Streams::new();
         let closed = streams.insert(stream(1));
         streams.remove(closed).expect("an open stream");
@@ -238,7 +238,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn streams_equal_a_map(steps in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn streams_match_a_map_model_after_random_operations(steps in prop::collection::vec(any::<u8>(), 0..300)) {
             let (mut streams, mut model) = (Streams::new(), BTreeMap::new());
             let mut id = 1;
             for step in steps {

@@ -54,7 +54,7 @@ mod tests {
         let first = member_id(&["http://127.0.0.1:23801"], "etcd-cluster", None);
         assert_eq!(format_id(first), "bdae9bbc11dd390d");
         assert_eq!(format_id(cluster_id(&[first])), "d1cfaf999eb97a2a");
-        let second = parse_id("02943212f5e2cf73").expect("an id");
+        let second = parse_id("02943212f5e2cf73").expect("the id is valid hexadecimal");
         assert_eq!(format_id(second), "2943212f5e2cf73");
         assert_eq!(format_id(cluster_id(&[first, second])), "ad2a858118c9a1f3");
         assert_eq!(cluster_id(&[second, first]), cluster_id(&[first, second]));

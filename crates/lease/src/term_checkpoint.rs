@@ -78,7 +78,7 @@ mod tests {
         for term in [1, 7, (1 << TERM_BITS) - 1, 1 << TERM_BITS, u64::MAX] {
             for remaining in [Duration::from_millis(1), Duration::from_secs(60), longest] {
                 let encoded = TermCheckpoint::new(term, remaining).unwrap().encode();
-                assert!(encoded < 0, "etcd ignores it");
+                assert!(encoded < 0, "the value must be negative, so that etcd ignores it");
                 assert_eq!(
                     TermCheckpoint::decode(encoded).unwrap().remaining_if_written_in(term),
                     Some(remaining)
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_compared_across_the_range_of_their_lower_bits() {
+    fn terms_are_compared_correctly_when_their_stored_bits_wrap_around() {
         let checkpoint = |term| TermCheckpoint::new(term, Duration::from_secs(1)).unwrap();
         for term in [1, 7, (1 << TERM_BITS) - 2, 1 << TERM_BITS, (1 << TERM_BITS) + 1] {
             assert!(checkpoint(term + 2).is_after(term), "{term}");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_rounded_up() {
+    fn the_remaining_time_is_rounded_up_to_milliseconds() {
         for (nanos, millis) in [(0, 1), (1, 1), (1_000_000, 1), (1_000_001, 2)] {
             let checkpoint = TermCheckpoint::new(5, Duration::from_nanos(nanos)).unwrap();
             let read = TermCheckpoint::decode(checkpoint.encode()).unwrap();

@@ -193,7 +193,8 @@ mod tests {
             let _inner = AMOUNT_MAX.set(8);
             let _other = TIMEOUT.set(Duration::from_millis(9));
             assert_eq!((AMOUNT_MAX.get(), TIMEOUT.get()), (8, Duration::from_millis(9)));
-            let other_thread = std::thread::spawn(|| AMOUNT_MAX.get()).join().expect("it returns");
+            let other_thread =
+                std::thread::spawn(|| AMOUNT_MAX.get()).join().expect("the thread does not panic");
             assert_eq!(other_thread, 4096);
         }
         assert_eq!((AMOUNT_MAX.get(), TIMEOUT.get()), (7, Duration::from_secs(3)));
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_limit_replaces_the_drawn_one() {
+    fn an_explicit_limit_overrides_the_random_one() {
         let drawn = |seed| random_limit(seed, "AMOUNT_MAX", 4096, 2);
         let _seed = draw(5);
         {
@@ -235,13 +236,16 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_contains_a_seed_and_names() {
-        let overrides = Overrides::parse(" 7, AMOUNT_MAX=1 ,").expect("it is valid");
+    fn overrides_are_parsed_into_a_seed_and_named_limits() {
+        let overrides = Overrides::parse(" 7, AMOUNT_MAX=1 ,").expect("the overrides are valid");
         assert_eq!((overrides.seed, overrides.named["AMOUNT_MAX"]), (Some(7), 1));
         assert_eq!(overrides.value_of("AMOUNT_MAX", 4096, 2), Some(1));
         assert_eq!(overrides.value_of("OTHER", 4096, 2), Some(random_limit(7, "OTHER", 4096, 2)));
-        assert_eq!(Overrides::parse("").expect("it is empty").value_of("OTHER", 9, 1), None);
-        let error = Overrides::parse("AMOUNT_MAX=many").expect_err("it is no number");
+        assert_eq!(
+            Overrides::parse("").expect("an empty list is valid").value_of("OTHER", 9, 1),
+            None
+        );
+        let error = Overrides::parse("AMOUNT_MAX=many").expect_err("the value is not a number");
         assert!(error.contains("AMOUNT_MAX=many"), "{error}");
     }
 }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minimum_version_needs_all_versions() {
+    fn the_minimum_version_is_unknown_if_any_server_version_is_unknown() {
         let (a, b) = (version("3.7.1"), version("3.6.4"));
         assert_eq!(min_server_version([Some(a), Some(b)]), Some(b));
         assert_eq!(min_server_version([Some(a), None]), None);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_version_follows_the_servers() {
+    fn the_cluster_version_follows_the_lowest_server_version_or_the_downgrade_target() {
         // Cluster version, lowest server version, downgrade target, and the version to propose. "" means `None`.
         let table = [
             ("", "", "", Ok("3.0.0")),

@@ -157,10 +157,10 @@ mod tests {
     use raftpb::MembershipChange;
 
     #[test]
-    fn the_flag_contains_members_and_their_urls() {
+    fn the_flag_is_parsed_into_members_and_duplicate_urls_are_detected() {
         let text = ",b=http://h:2,a=HTTP://h:4, a= http://[::1]:3 ,,b=unix://localhost:1";
         // Like etcd, names include the spaces around them.
-        let initial = InitialCluster::parse(text).expect("a list");
+        let initial = InitialCluster::parse(text).expect("the member list is valid");
         let urls: Vec<_> =
             initial.urls.iter().map(|(name, urls)| (&**name, urls.join(","))).collect();
         let expected = [
@@ -171,7 +171,8 @@ mod tests {
         assert_eq!(urls, expected);
         assert!(!initial.has_duplicate_url());
         assert_eq!(InitialCluster::parse(""), Ok(InitialCluster::default()));
-        let twice = InitialCluster::parse("a=http://h:1,b=http://h:1").expect("a list");
+        let twice =
+            InitialCluster::parse("a=http://h:1,b=http://h:1").expect("the member list is valid");
         assert!(twice.has_duplicate_url());
         let id = Member::new("", vec!["http://h:1".to_owned()], "t", None).id;
         assert_eq!(twice.members("t"), Err(Error::DuplicateId(id)));
@@ -179,8 +180,8 @@ mod tests {
 
     #[test]
     fn the_text_of_the_members_is_sorted_and_can_be_parsed() {
-        let initial =
-            InitialCluster::parse("b=http://h:2,a=http://h:3,a=http://h:1").expect("URLs");
+        let initial = InitialCluster::parse("b=http://h:2,a=http://h:3,a=http://h:1")
+            .expect("the member list is valid");
         let text = initial.to_string();
         assert_eq!(text, "a=http://h:1,a=http://h:3,b=http://h:2");
         assert_eq!(InitialCluster::parse(&text), Ok(initial));
@@ -229,13 +230,14 @@ mod tests {
 
     /// The expected data is the first entry of a log that etcd 3.7.1 has written.
     #[test]
-    fn first_entries_equal_etcds() {
-        let initial = InitialCluster::parse("a<b>&c=http://127.0.0.1:23801").expect("a list");
-        let members = initial.members("etcd-cluster").expect("one member");
+    fn bootstrap_entries_equal_etcds() {
+        let initial = InitialCluster::parse("a<b>&c=http://127.0.0.1:23801")
+            .expect("the member list is valid");
+        let members = initial.members("etcd-cluster").expect("the member's id is valid");
         let entries = bootstrap_entries(&members);
         let context = r#"{"id":13668033151171901709,"peerURLs":["http://127.0.0.1:23801"],"name":"a\u003cb\u003e\u0026c"}"#;
         let mut data = b"\x10\x00\x18\x8d\xf2\xf4\x8e\xc1\xf7\xa6\xd7\xbd\x01\x22".to_vec();
-        data.push(u8::try_from(context.len()).expect("short"));
+        data.push(u8::try_from(context.len()).expect("the context is shorter than 256 bytes"));
         data.extend(context.as_bytes());
         assert_eq!(entries.len(), 1);
         assert_eq!(entries[0].data.as_deref(), Some(&*data));
@@ -244,10 +246,10 @@ mod tests {
     }
 
     #[test]
-    fn first_entries_are_ordered_by_id() {
+    fn bootstrap_entries_are_ordered_by_member_id() {
         let text = "a=http://h:1,b=http://h:2,c=http://h:3,d=http://h:4";
-        let initial = InitialCluster::parse(text).expect("a list");
-        let mut members = initial.members("token").expect("four members");
+        let initial = InitialCluster::parse(text).expect("the member list is valid");
+        let mut members = initial.members("token").expect("the member ids are unique");
         assert!(members.is_sorted_by_key(|member| member.id));
         assert!(
             !members.is_sorted_by_key(|member| member.name.clone()),
@@ -257,8 +259,8 @@ mod tests {
         members.reverse();
         assert_eq!(bootstrap_entries(&members), entries);
         for (index, entry) in (1..).zip(&entries) {
-            let change =
-                ConfChange::decode(entry.data.clone().unwrap_or_default()).expect("a change");
+            let change = ConfChange::decode(entry.data.clone().unwrap_or_default())
+                .expect("the entry contains a ConfChange");
             assert_eq!((entry.index(), change.to_entry().0), (index, entry.r#type()));
         }
     }

@@ -148,10 +148,10 @@ mod tests {
 
     /// Compat: etcd writes the name and the client URLs only together, and only if there are client URLs.
     #[test]
-    fn a_dump_has_no_name_of_a_member_without_client_urls() {
+    fn a_dump_omits_the_name_of_a_member_without_client_urls() {
         let member = Member { id: 7, name: "a".to_owned(), ..Member::default() };
         let dump = v2_store_json(&Cluster::with_members(vec![member]));
-        let parsed = parse_v2_store(dump.as_bytes()).expect("it is valid");
+        let parsed = parse_v2_store(dump.as_bytes()).expect("the dump is valid");
         assert_eq!(parsed.member(7), Some(&Member { id: 7, ..Member::default() }));
         assert!(dump.ends_with(r#""CurrentIndex":1,"CurrentVersion":2}"#), "{dump}");
     }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_three_numbers_are_a_version() {
+    fn a_version_must_consist_of_exactly_three_numbers() {
         assert_eq!(version(api::version::VERSION), SERVER_VERSION);
         assert_eq!(version("3.0.0"), MIN_VERSION);
         let bad =
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn server_and_target_versions_have_other_formats() {
+    fn server_versions_may_have_a_suffix_and_targets_may_omit_the_patch() {
         for text in ["3.8.0", "3.8.0-alpha.0", "3.8.0+git", "3.8.0-rc.1+a-b"] {
             assert_eq!(Version::parse_server(text), Ok(version("3.8.0")));
         }

@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(read(20, 50, 3), (vec![20, 20, 21, 21], 21));
         assert_eq!(read(49, 50, 4), (vec![49, 49, 50, 50], 50));
         assert_eq!(read(20, 21, 9), (vec![20, 20, 21, 21], 21));
-        assert_eq!(read(1, 50, 0).0.len(), 100, "there is no limit");
+        assert_eq!(read(1, 50, 0).0.len(), 100, "a limit of 0 means no limit");
     }
 
     #[test]

@@ -189,10 +189,10 @@ mod tests {
 
     /// The range of a compare can contain more than fits into memory.
     #[test]
-    fn a_compare_reads_a_part_of_its_range_at_once() {
+    fn a_compare_reads_its_range_in_batches_and_stops_at_a_mismatch() {
         let mut member = Member::new();
         ["a", "b", "c", "d", "e"].iter().for_each(|key| member.put(key, "value"));
-        let record = member.mvcc.views().latest().meta(b"a").expect("it was put").location;
+        let record = member.mvcc.views().latest().meta(b"a").expect("the key exists").location;
         let two_records = 2 * u64::from(record.len);
         let _limit = COMPARED_RECORDS_BYTES.set(two_records);
         let view = Recorded(member.mvcc.views().latest(), RefCell::default());

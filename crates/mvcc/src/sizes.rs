@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_separated_at_slashes() {
+    fn sizes_are_grouped_by_slash_separated_prefixes() {
         let mut member = Member::new();
         for key in ["/a/1/x", "/a/1/y", "/a/1/y", "/a/2", "/b/1", "c"] {
             member.put(key, &"v".repeat(if key == "/b/1" { 300 } else { 1 }));
@@ -163,7 +163,11 @@ mod tests {
         assert_eq!(sizes(&member, "/", 2, 9), ["/b/1 1 0", "/a/1/ 2 1", "/a/2 1 0", "/ 4 1"]);
         assert_eq!(sizes(&member, "/a/1/", 1, 9), ["/a/1/y 1 1", "/a/1/x 1 0", "/a/1/ 2 1"]);
         assert_eq!(sizes(&member, "/a", 1, 9), ["/a/ 3 1", "/a 3 1"]);
-        assert_eq!(sizes(&member, "/", 1, 1), ["/b/ 1 0", "/ 4 1"], "the total has all rows");
+        assert_eq!(
+            sizes(&member, "/", 1, 1),
+            ["/b/ 1 0", "/ 4 1"],
+            "the total includes the omitted rows"
+        );
         assert_eq!(sizes(&member, "d", 1, 9), ["d 0 0"]);
         let _limit = SIZE_NAME_BYTES_MAX.set(3);
         assert_eq!(sizes(&member, "/", 2, 9), ["/ 4 1"]);
@@ -181,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_keys_need_space_until_they_are_compacted() {
+    fn a_deleted_key_counts_as_old_revisions() {
         let mut member = Member::new();
         member.put("/a/1", "1");
         let mut txn = member.mvcc.begin(&mut member.store);

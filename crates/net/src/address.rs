@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_of_four_schemes() {
+    fn urls_of_four_schemes_are_parsed_and_invalid_ones_are_rejected() {
         let check = |url: &str, host: &str, secure| {
             let address = Address::parse(url).expect(url);
             assert_eq!((address.host(), address.secure), (host, secure), "{url}");
@@ -188,10 +188,11 @@ mod tests {
         check("https://[::1]:1", "::1", true);
         check("unix://localhost:20000", "localhost", false);
         check("unixs:///run/etcd.sock", "etcd.sock", true);
-        let short = Address::parse("unix:/run/etcd.sock").expect("as Go reads it");
+        let short = Address::parse("unix:/run/etcd.sock")
+            .expect("Go accepts a single slash after the scheme");
         assert_eq!(short.endpoint, Endpoint::Unix("/run/etcd.sock".into()));
         assert_eq!(short.host_header(), "localhost");
-        assert_eq!(Address::parse("http://a:1").expect("a URL").host_header(), "a:1");
+        assert_eq!(Address::parse("http://a:1").expect("the URL is valid").host_header(), "a:1");
         for bad in [
             "",
             "foo",
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_the_url_without_the_user() {
+    fn errors_redact_the_credentials_in_a_url() {
         for (url, expected) in
             [("ann:secret@h:1", "...@h:1"), ("ftp://ann:secret@h:1", "ftp://...@h:1")]
         {
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_without_a_single_address_are_unspecified() {
+    fn only_empty_and_wildcard_hosts_are_unspecified() {
         for (authority, expected) in
             [(":1", true), ("0.0.0.0:1", true), ("127.0.0.1:1", false), ("[::1]:1", false)]
         {

@@ -254,7 +254,9 @@ mod tests {
     use tracing::Level;
 
     fn der(pem: &str) -> Vec<u8> {
-        CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate").to_vec()
+        CertificateDer::from_pem_slice(pem.as_bytes())
+            .expect("the certificate is well-formed")
+            .to_vec()
     }
 
     fn verify(
@@ -272,7 +274,8 @@ mod tests {
 
     /// Returns a DER element. The tag 0x30 is a sequence, and 0x03 is a bit string.
     fn element(tag: u8, content: &[u8]) -> Vec<u8> {
-        let [high, low] = u16::try_from(content.len()).expect("a short one").to_be_bytes();
+        let [high, low] =
+            u16::try_from(content.len()).expect("the length fits into two bytes").to_be_bytes();
         // DER requires the shortest encoding of the length.
         let head: &[u8] = match content.len() {
             0..0x80 => &[tag, low],
@@ -284,7 +287,7 @@ mod tests {
 
     /// Converts a certificate to version 1, which has no extensions, and signs it again.
     fn as_version_1(der: &[u8], key: &impl SigningKey) -> Vec<u8> {
-        let parsed = Certificate::parse(der).expect("a certificate");
+        let parsed = Certificate::parse(der).expect("the certificate is well-formed");
         let algorithm = element(0x30, &parsed.signature_algorithm);
         // Skip the tag and length of the signed part (3 or 4 bytes), and the version, which always has five bytes. Keep
         // the fields up to the public key, which the extensions follow.
@@ -292,20 +295,21 @@ mod tests {
         let fields = &parsed.signed[head + 5..];
         let mut windows = fields.windows(parsed.public_key_info.len());
         let key_at = windows.position(|window| window == parsed.public_key_info);
-        let end = key_at.expect("it has a key") + parsed.public_key_info.len();
+        let end =
+            key_at.expect("the certificate contains its public key") + parsed.public_key_info.len();
         let signed = element(0x30, &fields[..end]);
-        let signature = [&[0], &*key.sign(&signed).expect("it signs")].concat();
+        let signature = [&[0], &*key.sign(&signed).expect("the key can sign")].concat();
         let content = [signed, algorithm, element(0x03, &signature)].concat();
         element(0x30, &content)
     }
 
     #[test]
-    fn certificates_that_only_go_accepts() {
+    fn version_1_and_ca_leaf_certificates_are_accepted_as_in_go() {
         let root = Authority::new("root");
         let leaf = der(&root.sign("leaf", &[]).cert);
         assert_eq!(verify(&leaf, &[], root.der(), Purpose::Client), Ok(()));
         let old = as_version_1(&leaf, root.issuer().key());
-        assert!(!Certificate::parse(&old).expect("a certificate").is_v3);
+        assert!(!Certificate::parse(&old).expect("the certificate is well-formed").is_v3);
         assert_eq!(verify(&old, &[], root.der(), Purpose::Client), Ok(()));
         let old_root = as_version_1(root.der(), root.issuer().key());
         assert_eq!(verify(&leaf, &[], &old_root, Purpose::Client), Ok(()));
@@ -325,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_signatures_and_many_candidates_are_rejected() {
+    fn wrong_signatures_and_too_many_candidate_issuers_are_rejected() {
         let root = Authority::new("root");
         let unknown = Err(CertificateError::UnknownIssuer);
         let mut leaf = der(&root.sign("leaf", &[]).cert);
@@ -345,13 +349,16 @@ mod tests {
     #[test]
     fn roots_with_the_same_name_are_tried_one_after_the_other() {
         let (other, signer) = (Authority::new("root"), Authority::new("root"));
-        let leaf = Certificate::parse(&der(&signer.sign("leaf", &[]).cert)).expect("a certificate");
-        let parse = |root: &Authority| Certificate::parse(root.der()).expect("a certificate");
+        let leaf = Certificate::parse(&der(&signer.sign("leaf", &[]).cert))
+            .expect("the certificate is well-formed");
+        let parse = |root: &Authority| {
+            Certificate::parse(root.der()).expect("the certificate is well-formed")
+        };
         let algorithms = default_provider().signature_verification_algorithms;
         let roots = [parse(&other), parse(&signer), parse(&other)];
         let roots = Roots::Listed(roots.into());
         let builder = ChainBuilder::new(&roots, &[], algorithms, Purpose::Client, UnixTime::now());
-        assert_eq!(builder.expect("no certificates to parse").run(&leaf), Ok(()));
+        assert_eq!(builder.expect("the presented chain is empty").run(&leaf), Ok(()));
     }
 
     #[test]
@@ -403,13 +410,13 @@ mod tests {
         let (mut expired, mut early) = (authority_params("middle"), authority_params("middle"));
         expired.not_after = date_time_ymd(2021, 1, 1);
         early.not_before = date_time_ymd(2089, 1, 1);
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("ca.crt");
         let logs = Logs::record("quorate_net");
         let errors = [authority_params("middle"), expired, early].map(|params| {
             let middle = root.intermediate(params);
             std::fs::write(&path, middle.pem()).expect("the folder is writable");
-            Roots::read(&path).expect("it is a certificate");
+            Roots::read(&path).expect("the file contains a certificate");
             let logged = logs.take(Level::WARN).concat();
             let leaf = der(&middle.sign("leaf", &[]).cert);
             let result = verify(&leaf, &[middle.der().to_vec()], root.der(), Purpose::Server);
@@ -433,7 +440,10 @@ mod tests {
         with_critical.custom_extensions = vec![extension];
         let of = |params| {
             let der = der(&root.sign_with(params, &PKCS_ECDSA_P256_SHA256).cert);
-            valid(&Certificate::parse(&der).expect("a certificate"), UnixTime::now())
+            valid(
+                &Certificate::parse(&der).expect("the certificate is well-formed"),
+                UnixTime::now(),
+            )
         };
         assert_eq!(of(with_critical), Err(CertificateError::UnhandledCriticalExtension));
         let mut with_other = params("harmless", &[]);
@@ -442,7 +452,8 @@ mod tests {
         let mut twice = params("ambiguous", &[]);
         twice.custom_extensions = vec![plain; 2];
         let twice = der(&root.sign_with(twice, &PKCS_ECDSA_P256_SHA256).cert);
-        let error = Certificate::parse(&twice).expect_err("two extensions of one type");
+        let error =
+            Certificate::parse(&twice).expect_err("the certificate has a duplicate extension");
         assert_eq!(error, CertificateError::BadEncoding);
     }
 }

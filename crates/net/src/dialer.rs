@@ -187,16 +187,20 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_without_a_response_times_out() {
-        let socket = TcpSocket::new_v4().expect("a socket");
+    async fn connecting_to_an_unresponsive_host_times_out() {
+        let socket = TcpSocket::new_v4().expect("a socket can be created");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
         // With a backlog of 0, the system queues one connection for the listener, and ignores all further attempts.
-        let listener = socket.listen(0).expect("a listener");
-        let address = listener.local_addr().expect("it is bound");
-        let _first = std::net::TcpStream::connect(address).expect("a connection");
+        let listener = socket.listen(0).expect("the socket can listen");
+        let address = listener.local_addr().expect("the listener is bound");
+        let _first = std::net::TcpStream::connect(address)
+            .expect("the backlog has space for one connection");
         let address = Address { endpoint: Endpoint::Tcp(address.to_string()), secure: false };
         let dialer = Dialer::plain();
-        let error = dialer.connect(&address, Duration::from_secs(5)).await.expect_err("silence");
+        let error = dialer
+            .connect(&address, Duration::from_secs(5))
+            .await
+            .expect_err("the server does not respond");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert_eq!(error.to_string(), "connecting took longer than 5s");
     }
@@ -206,30 +210,39 @@ mod tests {
     #[tokio::test]
     async fn tls_needs_a_host_name_that_a_certificate_can_contain() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let port = listener.local_addr().expect("it is bound").port();
-        let address = Address::parse(&format!("https://127.1:{port}")).expect("an address");
-        let dialer = Dialer::new(&TlsOptions::default()).expect("no files are needed");
-        let error = dialer.connect(&address, Duration::from_secs(5)).await.expect_err("no name");
+        let port = listener.local_addr().expect("the listener is bound").port();
+        let address = Address::parse(&format!("https://127.1:{port}")).expect("the URL is valid");
+        let dialer =
+            Dialer::new(&TlsOptions::default()).expect("the default TLS options need no files");
+        let error = dialer
+            .connect(&address, Duration::from_secs(5))
+            .await
+            .expect_err("the host name is invalid for TLS");
         let expected =
             format!("https://127.1:{port} has no host name that a certificate can contain");
         assert_eq!(error.to_string(), expected);
     }
 
     #[test]
-    fn debug_output_has_no_data_of_the_connections() {
+    fn debug_output_shows_a_placeholder_for_the_in_process_connector() {
         let dialer = Dialer::in_process(|| tokio::io::duplex(1).0);
         assert!(format!("{dialer:?}").contains("in_process: Some(InProcess)"));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_server_times_out() {
+    async fn a_tls_handshake_with_an_unresponsive_server_times_out() {
         let _limit = DIAL_HANDSHAKE_TIMEOUT.set(Duration::from_millis(1300));
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("silent");
-        let _listener = UnixListener::bind(&path).expect("a socket");
-        let address = Address::parse(&format!("unixs://{}", path.display())).expect("an address");
-        let dialer = Dialer::new(&TlsOptions::default()).expect("no files are needed");
-        let error = dialer.connect(&address, Duration::from_secs(5)).await.expect_err("silence");
+        let _listener = UnixListener::bind(&path).expect("a socket can be created");
+        let address =
+            Address::parse(&format!("unixs://{}", path.display())).expect("the URL is valid");
+        let dialer =
+            Dialer::new(&TlsOptions::default()).expect("the default TLS options need no files");
+        let error = dialer
+            .connect(&address, Duration::from_secs(5))
+            .await
+            .expect_err("the server does not respond");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert_eq!(error.to_string(), "the handshake took longer than 1.3s");
     }

@@ -349,7 +349,9 @@ mod tests {
             failing.send_to(&packet.build_bytes_vec().unwrap(), from).await.unwrap();
         });
         let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-        let names = query_servers(&conf, query, &default_provider()).await.expect("a reply");
+        let names = query_servers(&conf, query, &default_provider())
+            .await
+            .expect("the second name server replies");
         assert_eq!(names.len(), 2);
     }
 
@@ -374,18 +376,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_records_are_returned() {
+    async fn all_records_are_returned_over_udp_or_after_a_fallback_to_tcp() {
         // If `long` is set, the reply over UDP is truncated, and the records arrive over TCP. The query id 4711 is
         // arbitrary.
         for long in [false, true] {
             let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-            let names =
-                query_server(serve([long, false]).await, query, 4711).await.expect("an answer");
+            let names = query_server(serve([long, false]).await, query, 4711)
+                .await
+                .expect("the name server replies");
             let want = ["one.test", "two.test"].map(|name| Record::Name(name.to_owned()));
             assert_eq!(names, want, "long: {long}");
             let query = Query { name: "_etcd-server._tcp.test", kind: TYPE::SRV };
-            let services =
-                query_server(serve([long, false]).await, query, 4711).await.expect("an answer");
+            let services = query_server(serve([long, false]).await, query, 4711)
+                .await
+                .expect("the name server replies");
             let host = "a.test".to_owned();
             let want = Service { host, port: 2380, priority: 1, weight: 2 };
             assert_eq!(services, [Record::Service(want)], "long: {long}");
@@ -393,9 +397,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_over_tcp_must_be_complete() {
+    async fn a_truncated_reply_over_tcp_is_rejected() {
         let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-        let error = query_server(serve([true; 2]).await, query, 4711).await.expect_err("no names");
+        let error = query_server(serve([true; 2]).await, query, 4711)
+            .await
+            .expect_err("the reply over TCP is truncated");
         assert_eq!(error.to_string(), "the name server responded to another query");
     }
 
@@ -454,7 +460,7 @@ mod tests {
             _ => None,
         });
         let conf = conf.await;
-        let found = services_from(&conf, "etcd", "a").await.expect("three servers");
+        let found = services_from(&conf, "etcd", "a").await.expect("the service has SRV records");
         let hosts: Vec<String> = found.iter().map(Service::authority).collect();
         assert_eq!(hosts, ["first.test:1", "second.test:1", "third.test:1"]);
         let error = services_from(&conf, "etcd", "b").await.expect_err("the server fails");
@@ -465,7 +471,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endpoints_without_tls_must_be_permitted() {
+    async fn endpoints_without_tls_are_returned_only_with_allow_insecure() {
         let conf = serve_records(|name| match name {
             "_etcd-client-ssl-one._tcp.test" => Some(vec![srv("a.test", 0, 0)]),
             "_etcd-client-one._tcp.test" => Some(vec![srv("b.test", 0, 0)]),
@@ -476,12 +482,13 @@ mod tests {
             [(true, &["https a.test:1", "http b.test:1"][..]), (false, &["https a.test:1"])]
         {
             let found = Service::of_clients_from(&conf, "test", "one", allow_insecure).await;
-            let found = found.expect("there are records");
+            let found = found.expect("the service has SRV records");
             let urls = found.iter().map(|(scheme, at)| format!("{scheme} {}", at.authority()));
             assert_eq!(urls.collect::<Vec<_>>(), expected);
         }
-        let error =
-            Service::of_clients_from(&conf, "test", "", true).await.expect_err("no records");
+        let error = Service::of_clients_from(&conf, "test", "", true)
+            .await
+            .expect_err("the service has no SRV records");
         let expected = "dns lookup errors: lookup _etcd-client-ssl._tcp.test: no such host and \
                         lookup _etcd-client._tcp.test: no such host";
         assert_eq!(error.to_string(), expected);

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_with_borders() {
+    fn a_table_has_borders_and_centered_uppercase_headings() {
         let rows = vec![vec!["7f".to_owned(), "started".to_owned()]];
         let drawn = Rows { head: &["ID", "is_it"], rows }.draw();
         let plain: String = drawn

@@ -22,7 +22,7 @@ fn kv(key: &'static str, value: &'static str) -> KeyValue {
 
 /// With `--hex`, JSON has hexadecimal ids only for responses that set `has_hex_ids`.
 #[test]
-fn only_ids_of_members_are_hexadecimal_in_json() {
+fn json_ids_are_hexadecimal_only_if_the_response_supports_it() {
     let header = Some(ResponseHeader { member_id: 255, ..ResponseHeader::default() });
     for (has_hex_ids, id) in [(true, "\"ff\""), (false, "255")] {
         let response = pb::MoveLeaderResponse { header };
@@ -33,7 +33,7 @@ fn only_ids_of_members_are_hexadecimal_in_json() {
 }
 
 #[test]
-fn an_added_learner_is_shown_in_all_formats() {
+fn an_added_learner_is_shown_as_text_json_and_protobuf() {
     let member = pb::Member {
         id: 0xabcd_ef01_2345_6789,
         is_learner: true,
@@ -54,7 +54,7 @@ fn an_added_learner_is_shown_in_all_formats() {
 }
 
 #[test]
-fn previous_keys_are_shown_before_the_present_ones() {
+fn previous_key_values_are_shown_for_deletions_and_watch_events() {
     let deleted = pb::DeleteRangeResponse {
         deleted: 1,
         prev_kvs: vec![kv("a", "1")],
@@ -166,7 +166,7 @@ fn responses_of_several_members_contain_the_endpoints() {
 }
 
 #[test]
-fn the_table_of_members_has_a_row_for_each() {
+fn the_member_table_has_a_row_for_each_member() {
     let member = |id, name: &str| pb::Member {
         id,
         name: name.to_owned(),

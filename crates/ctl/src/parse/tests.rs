@@ -20,7 +20,7 @@ fn error_text(line: &str) -> String {
 }
 
 #[test]
-fn flags_can_be_anywhere() {
+fn flags_are_accepted_before_and_after_the_command() {
     for line in [
         "get a -w json --limit 5",
         "--write-out=json get --limit=5 a",
@@ -36,17 +36,21 @@ fn flags_can_be_anywhere() {
         assert!(found.flags.is_set("limit") && !found.flags.is_set("rev"));
     }
     let Parsed::Run(found) = parsed("get a --endpoints a,b --endpoints c") else {
-        panic!("it runs")
+        panic!("the command line is rejected")
     };
     let endpoints = ["a", "b", "c"].map(str::to_owned).into();
     assert_eq!(found.flags.value("endpoints"), &Value::List(endpoints));
-    let Parsed::Run(found) = parsed("lock name -- sh -c x") else { panic!("it runs") };
+    let Parsed::Run(found) = parsed("lock name -- sh -c x") else {
+        panic!("the command line is rejected")
+    };
     assert_eq!((found.args.len(), found.args_before_dash), (4, Some(1)));
 }
 
 #[test]
 fn the_value_of_a_flag_can_contain_equals_signs() {
-    let Parsed::Run(found) = parsed("get a --user=a=b --password=abc=") else { panic!("it runs") };
+    let Parsed::Run(found) = parsed("get a --user=a=b --password=abc=") else {
+        panic!("the command line is rejected")
+    };
     assert_eq!(found.flags.value("user"), &Value::Text("a=b".into()));
     assert_eq!(found.flags.value("password"), &Value::Text("abc=".into()));
 }
@@ -88,7 +92,7 @@ fn flag_names_are_unique() {
         }
         // `Flags::new` parses the default of each flag, so this also checks that all defaults are valid.
         assert_eq!(Flags::new(accepted_flags(path)).values().count(), accepted_flags(path).count());
-        for command in path.last().expect("there is one").commands {
+        for command in path.last().expect("the path starts with the root command").commands {
             path.push(command);
             walk(path);
             path.pop();

@@ -111,7 +111,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn cancelled_requests_are_forgotten_with_time_and_responses() {
+    fn flood_counters_decrease_with_time_responses_and_useful_frames() {
         let start = Instant::now();
         let options = Options { cancelled_max: 3, idle_frames_max: 2, ..Options::default() };
         let mut flood = Flood::new(&options, start);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn each_request_may_be_cancelled_once() {
+    fn one_reset_per_request_does_not_count_as_an_idle_frame() {
         let start = Instant::now();
         let options = Options { idle_frames_max: 2, ..Options::default() };
         let mut flood = Flood::new(&options, start);

@@ -354,7 +354,9 @@ impl Scenario {
         self.arrived.extend_from_slice(&self.to_server[..len]);
         self.input_bytes.extend_from_slice(&self.to_server[..len]);
         self.to_server.drain(..len);
-        while let Some(event) = self.connection.next(&mut self.arrived).expect("all is legal") {
+        while let Some(event) =
+            self.connection.next(&mut self.arrived).expect("the client sends only valid frames")
+        {
             match event {
                 Event::Head { key, end } => {
                     let request = self.requests.get_mut(&key.id).unwrap();
@@ -430,14 +432,17 @@ impl Scenario {
                 self.window -= len;
                 let request = self.requests.get_mut(&head.id).unwrap();
                 request.window -= len;
-                assert!(len == 0 || (self.window >= 0 && request.window >= 0), "a window exceeded");
-                assert!(!request.response_end_received, "nothing comes after the end");
+                assert!(
+                    len == 0 || (self.window >= 0 && request.window >= 0),
+                    "the server exceeded a flow-control window"
+                );
+                assert!(!request.response_end_received, "the server sent a frame after END_STREAM");
                 request.received_response.extend_from_slice(payload);
                 request.response_end_received = head.has(frame::END_STREAM);
             }
             frame::HEADERS => {
                 let request = self.requests.get_mut(&head.id).unwrap();
-                assert!(!request.response_end_received, "nothing comes after the end");
+                assert!(!request.response_end_received, "the server sent a frame after END_STREAM");
                 request.response_end_received = head.has(frame::END_STREAM);
             }
             frame::RST_STREAM => {
@@ -448,10 +453,10 @@ impl Scenario {
                 // streams exceeds a limit, which can be low in this test.
                 let expected =
                     request.fails && reason == 2 || request.response_end_received && reason == 0;
-                assert!(expected || reason == 5, "reset with {reason}");
+                assert!(expected || reason == 5, "unexpected reset with the error code {reason}");
                 request.cancelled = true;
             }
-            frame::GOAWAY => panic!("a GOAWAY"),
+            frame::GOAWAY => panic!("the server sent an unexpected GOAWAY"),
             _ => {}
         }
     }
@@ -467,22 +472,28 @@ impl Scenario {
             self.step(&Step::Finish { index: 0, trailers: true });
         }
         for (id, request) in &self.requests {
-            assert!(request.key.is_some(), "{id} began");
+            assert!(request.key.is_some(), "{id}: the server received the headers");
             let in_order = request.response.starts_with(&request.received_response);
-            assert!(in_order, "{id}: the answer comes in order");
+            assert!(in_order, "{id}: the response arrives in order");
             assert!(
                 request.body.starts_with(&request.received_body),
-                "{id}: the body comes in order"
+                "{id}: the request body arrives in order"
             );
             if !request.cancelled {
-                assert_eq!(request.received_response, request.response, "{id}: all of the answer");
-                assert!(request.response_end_received, "{id}: the end of the answer");
+                assert_eq!(
+                    request.received_response, request.response,
+                    "{id}: the response is complete"
+                );
+                assert!(request.response_end_received, "{id}: the client received END_STREAM");
             }
             if !request.cancelled && !request.responded_early {
-                assert_eq!(request.received_body, request.body, "{id}: all of the body");
+                assert_eq!(
+                    request.received_body, request.body,
+                    "{id}: the request body is complete"
+                );
                 assert_eq!(
                     request.body_end_received, request.body_ended,
-                    "{id}: the end of the body"
+                    "{id}: the server receives END_STREAM exactly if the client sent it"
                 );
             }
         }
@@ -499,7 +510,10 @@ fn put(out: &mut Vec<u8>, kind: u8, flags: u8, id: u32, payload: &[u8]) {
 
 proptest! {
     #[test]
-    fn random_scenarios(steps in prop::collection::vec(step(), 1..120), limits in any::<u64>()) {
+    fn bodies_arrive_complete_and_in_order_in_random_scenarios(
+        steps in prop::collection::vec(step(), 1..120),
+        limits in any::<u64>(),
+    ) {
         let _limits = ::limits::draw(limits);
         let mut scenario = Scenario::new();
         for step in &steps {

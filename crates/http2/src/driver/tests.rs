@@ -157,7 +157,7 @@ async fn a_busy_connection_yields_to_other_tasks() {
 /// The process can be suspended for longer than any timeout, for example with its virtual machine. A client whose reply
 /// has arrived during that time must not be disconnected.
 #[tokio::test(start_paused = true)]
-async fn waiting_input_is_read_before_a_client_times_out() {
+async fn pending_input_is_read_before_a_client_times_out() {
     let options = Options::default();
     for input in [Some(frame(SETTINGS, ACK, 0, b"")), None] {
         let is_open = input.is_some();
@@ -192,7 +192,7 @@ async fn the_read_buffer_grows_when_full_and_shrinks_when_idle() {
     driver.stream.reads.clear();
     driver.stream.input.push_back(frame(PING, 0, 0, &[0; 8]));
     poll_once(&mut driver).await;
-    assert_eq!(driver.stream.reads[0], 100, "the connection was idle");
+    assert_eq!(driver.stream.reads[0], 100, "the buffer shrank while the connection was idle");
 }
 
 #[tokio::test]
@@ -208,14 +208,18 @@ async fn the_read_buffer_is_extended_if_little_space_remains() {
 }
 
 #[tokio::test]
-async fn one_write_has_a_limited_number_of_pieces() {
+async fn a_vectored_write_has_a_limited_number_of_slices() {
     let _limits = [WRITE_PIECES_MAX.set(2), SHARED_BYTES_MIN.set(1)];
     let mut driver = driver([]);
     for piece in [&b"one"[..], b"two", b"three", b"four"] {
         driver.connection.out.put(Bytes::from_static(piece));
     }
     poll_once(&mut driver).await;
-    assert_eq!(driver.stream.writes, [2, 2, 1], "the settings come before the four pieces");
+    assert_eq!(
+        driver.stream.writes,
+        [2, 2, 1],
+        "the settings and the four pieces make five slices"
+    );
 }
 
 #[tokio::test]
@@ -258,7 +262,11 @@ async fn unread_responses_keep_the_window_closed() {
             // Let the server send one byte, so that 20 remain queued.
             client.send(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])).await;
             let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
-            assert_eq!((update.id, update.number(0)), (1, 21), "all that was withheld");
+            assert_eq!(
+                (update.id, update.number(0)),
+                (1, 21),
+                "the update covers all withheld bytes"
+            );
         }
     }
 }
@@ -268,13 +276,21 @@ async fn a_paused_stream_keeps_its_window_closed() {
     let mut client = Client::open(Options { stream_window: 40, ..Options::default() }).await;
     client.send(&frame(HEADERS, END_HEADERS, 1, &call("/t.T/Never"))).await;
     assert!(window_is_reopened(&mut client, &[b'x'; 15]).await);
-    let responder =
-        client.events.responders.lock().expect("no test fails in it").pop().expect("a call");
+    let responder = client
+        .events
+        .responders
+        .lock()
+        .expect("the mutex is not poisoned")
+        .pop()
+        .expect("a call is open");
     let pauses = [responder.pause(), responder.pause()];
     assert!(!window_is_reopened(&mut client, &[b'x'; 15]).await);
     let [first, second] = pauses;
     drop(first);
-    assert!(!window_is_reopened(&mut client, &[b'x'; 5]).await, "one pause is left");
+    assert!(
+        !window_is_reopened(&mut client, &[b'x'; 5]).await,
+        "the second guard still pauses the stream"
+    );
     drop(second);
     let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
     // The update covers the two messages that were sent during the pause: 20 and 10 bytes with their prefixes.
@@ -282,7 +298,7 @@ async fn a_paused_stream_keeps_its_window_closed() {
 }
 
 #[tokio::test]
-async fn output_that_waits_in_the_buffer_of_the_transport_starts_the_stall_timeout() {
+async fn a_blocked_flush_starts_the_stall_timeout() {
     let handler = TestHandler { events: Arc::default() };
     let input = [preface()].into();
     let stream = RecordingTransport { input, is_blocked: true, ..RecordingTransport::default() };
@@ -306,7 +322,8 @@ async fn a_paused_stream_is_listed_once_after_empty_frames() {
     let stream = RecordingTransport { input: input.into(), ..RecordingTransport::default() };
     let mut driver = Driver::new(stream, BytesMut::new(), Arc::default(), handler, service);
     poll_once(&mut driver).await;
-    let responder = events.responders.lock().expect("no test fails in it").pop().expect("a call");
+    let responder =
+        events.responders.lock().expect("the mutex is not poisoned").pop().expect("a call is open");
     let _pause = responder.pause();
     driver.stream.input.extend([frame(DATA, 0, 1, b"").repeat(3), frame(DATA, 0, 1, b"x")]);
     poll_once(&mut driver).await;
@@ -327,14 +344,18 @@ async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_server_closes_connections_that_clients_keep_open() {
+async fn a_failed_connection_is_closed_after_the_hang_up_timeout() {
     let _limit = HANG_UP_TIMEOUT.set(Duration::from_millis(1500));
     let mut client = Client::open(Options::default()).await;
     let start = Instant::now();
     client.send(&frame(PING, 0, 0, b"too short")).await;
-    assert!((&mut client.server_task).await.expect("it does not panic").is_err());
+    assert!((&mut client.server_task).await.expect("the server task does not panic").is_err());
     assert_eq!(start.elapsed(), Duration::from_millis(1500));
-    assert_eq!(client.goaway().await.0, Reason::FRAME_SIZE_ERROR, "the reason was sent first");
+    assert_eq!(
+        client.goaway().await.0,
+        Reason::FRAME_SIZE_ERROR,
+        "GOAWAY was sent before the close"
+    );
 }
 
 /// Returns a message with varying bytes.
@@ -366,7 +387,7 @@ async fn calls_succeed_with_any_limits() {
         client.send(&frame(DATA, END_STREAM, 9, b"")).await;
         assert_eq!(data(&client.response(9).await), text(len), "limits {seed}");
         let events = Arc::clone(&client.events);
-        client.close().await.expect("no error");
+        client.close().await.expect("the connection closes gracefully");
         assert_eq!(events.open_calls(), 0, "limits {seed}");
     }
 }
@@ -374,7 +395,7 @@ async fn calls_succeed_with_any_limits() {
 /// The server closes a connection whose queued responses exceed `queued_bytes_max`. With its prefix, the response has
 /// 20 bytes, which is the limit, or 21.
 #[tokio::test]
-async fn unread_bytes_are_limited() {
+async fn a_connection_is_closed_when_its_queued_responses_exceed_the_limit() {
     for (len, is_served) in [(15, true), (16, false)] {
         let options = Options { queued_bytes_max: 20, ..Options::default() };
         let mut client = Client::open(options).await;

@@ -177,6 +177,10 @@ mod tests {
             fields.push(Name::OTHER, true, b"a", b"");
         }
         fields.shrink();
-        assert_eq!((fields.list.capacity(), fields.iter().count()), (0, 0), "many small fields");
+        assert_eq!(
+            (fields.list.capacity(), fields.iter().count()),
+            (0, 0),
+            "the memory of many small fields is freed"
+        );
     }
 }

@@ -179,13 +179,13 @@ mod tests {
         assert_eq!(
             decoded(&[0b0000_0111, 0b1111_1111]),
             Err(Undecodable),
-            "more than a byte of padding"
+            "padding must be shorter than a byte"
         );
         assert_eq!(decoded(&[0b0000_0111]), Ok(b"0".to_vec()));
         assert_eq!(decoded(&[0b0001_1111]), Ok(b"a".to_vec()));
         assert_eq!(decoded(&[0xff, 0b1100_0111]), Ok(vec![0]));
-        assert_eq!(decoded(&[0xff; 4]), Err(Undecodable), "the end of the string");
-        assert_eq!(decoded(&[0b0001_1110]), Err(Undecodable), "padding is ones");
+        assert_eq!(decoded(&[0xff; 4]), Err(Undecodable), "the EOS symbol is not permitted");
+        assert_eq!(decoded(&[0b0001_1110]), Err(Undecodable), "padding must consist of ones");
         assert_eq!(decoded(&[]), Ok(vec![]));
     }
 

@@ -147,10 +147,21 @@ fn the_table_size_changes_only_at_the_start_of_a_block() {
     // the table size to 0, 4096 and 4097. `82` is the field `:method: GET`.
     assert!(reader.decode(&bytes("400161 0162")).is_ok());
     assert_eq!(reader.decode(&bytes("be")), Ok(pairs("a: b")));
-    assert!(reader.decode(&bytes("20 3fe11f 82")).is_ok(), "to nothing and back to 4096");
+    assert!(
+        reader.decode(&bytes("20 3fe11f 82")).is_ok(),
+        "the size may change to 0 and back to 4096"
+    );
     assert_eq!(reader.decode(&bytes("be")), Err(Undecodable), "the table was emptied");
-    assert_eq!(reader.decode(&bytes("3fe21f")), Err(Undecodable), "larger than announced");
-    assert_eq!(reader.decode(&bytes("82 20")), Err(Undecodable), "after a field");
+    assert_eq!(
+        reader.decode(&bytes("3fe21f")),
+        Err(Undecodable),
+        "the size exceeds the announced maximum"
+    );
+    assert_eq!(
+        reader.decode(&bytes("82 20")),
+        Err(Undecodable),
+        "a size update must not follow a field"
+    );
 }
 
 #[test]
@@ -174,7 +185,11 @@ fn fields_above_the_size_limit_are_not_stored() {
     let fields = reader.decode(&block).unwrap();
     assert_eq!(fields.len(), 1);
     assert!(reader.fields.is_too_large());
-    assert_eq!(reader.decode(&bytes("be")).unwrap().len(), 1, "the table is as the client's");
+    assert_eq!(
+        reader.decode(&bytes("be")).unwrap().len(),
+        1,
+        "the dynamic table stays in sync with the client"
+    );
 }
 
 /// The decoder assigns identifiers (`Name::listed`) to the names that are passed to `Decoder::new`. A field must have
@@ -212,7 +227,7 @@ fn malformed_requests_are_detected() {
         reader.fields.malformed().is_some()
     };
     assert!(!malformed(&[(":method", "GET"), ("te", "trailers"), ("x", "a\tb")]));
-    assert!(!malformed(&[("user-agent", "M\u{fc}ller")]), "values can have any text");
+    assert!(!malformed(&[("user-agent", "M\u{fc}ller")]), "values may contain non-ASCII text");
     assert!(malformed(&[("x", "y"), (":method", "GET")]));
     assert!(malformed(&[(":path", "/a"), (":path", "/b")]));
     for (name, value) in [

@@ -36,8 +36,8 @@ impl Handler for ThreadedHandler {
         let responder = call.take().expect("each call has one message");
         let pause = responder.pause();
         let thread = Builder::new().spawn(move || respond(responder, pause, &message));
-        let thread = thread.expect("a check can start threads");
-        self.threads.lock().expect("no thread panics with it").push(thread);
+        let thread = thread.expect("the thread starts");
+        self.threads.lock().expect("the mutex is not poisoned").push(thread);
     }
 
     fn half_closed(&mut self, _: &mut Self::Call) {}
@@ -64,7 +64,7 @@ fn respond(responder: Responder<Bytes>, pause: PauseGuard<Bytes>, message: &Byte
     if message == "drop" {
         let thread = Builder::new().spawn(move || drop(observer));
         drop(responder);
-        return thread.expect("a check can start threads").join().expect("it does not panic");
+        return thread.expect("the thread starts").join().expect("the thread does not panic");
     }
     responder.finish(Status::OK);
     block_on(poll_fn(|cx| match observer.wake_when_closed(cx.waker()) {
@@ -144,9 +144,9 @@ fn responses_of_other_threads_reach_the_client() {
         }
         drop(stop);
         block_on(acknowledge_shutdown(client_end));
-        let server = server.expect("a check can start threads").join();
-        server.expect("it does not panic").expect("the connection ends gracefully");
-        let threads = std::mem::take(&mut *threads.lock().expect("no thread panics with it"));
-        threads.into_iter().for_each(|thread| thread.join().expect("it does not panic"));
+        let server = server.expect("the thread starts").join();
+        server.expect("the thread does not panic").expect("the connection ends gracefully");
+        let threads = std::mem::take(&mut *threads.lock().expect("the mutex is not poisoned"));
+        threads.into_iter().for_each(|thread| thread.join().expect("the thread does not panic"));
     });
 }

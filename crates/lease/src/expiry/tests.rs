@@ -53,7 +53,11 @@ fn a_lease_can_be_renewed_before_its_deadline() {
     assert_eq!(expiry.renew(1, s(9)), Ok(Renewal::Renewed(10)));
     assert_eq!(expiry.due(s(18), 9), []);
     assert_eq!(expiry.remaining(1, s(18)), Ok(TimeToLive { granted: 10, remaining: 1 }));
-    assert_eq!(expiry.renew(1, s(19)), Err(ExpiryError::Expired), "also before it is handed out");
+    assert_eq!(
+        expiry.renew(1, s(19)),
+        Err(ExpiryError::Expired),
+        "the lease is expired even before `due` returns it"
+    );
     assert_eq!(expiry.due(s(19), 9), [1]);
     assert_eq!(expiry.renew(1, s(20)), Err(ExpiryError::Expired));
     assert_eq!(expiry.renew(2, s(20)), Err(ExpiryError::NotFound));
@@ -71,7 +75,7 @@ fn remaining_seconds_are_rounded_towards_zero() {
 }
 
 #[test]
-fn only_the_leader_measures_time() {
+fn only_the_leader_expires_and_renews_leases() {
     let mut expiry = Expiry::new(Options { checkpoints: true });
     expiry.load([lease(3, 10), lease(1, 20)]);
     expiry.grant(lease(2, 5), s(0));
@@ -84,7 +88,7 @@ fn only_the_leader_measures_time() {
     expiry.promote(EXTENSION, s(100));
     assert!(expiry.is_primary());
     assert_eq!(expiry.by_expiry(), [2, 3, 1]);
-    assert_eq!(expiry.due(s(111), 1), [2], "the first of two");
+    assert_eq!(expiry.due(s(111), 1), [2], "`due` returns the earlier of two expired leases");
     assert_eq!(expiry.due(s(111), 1), [3]);
     expiry.demote();
     assert_eq!(expiry.due(s(999), 9), []);
@@ -120,7 +124,11 @@ fn long_leases_are_checkpointed_every_five_minutes_and_short_ones_never() {
     expiry.grant(lease(2, 300), s(0));
     assert_eq!(expiry.due_checkpoints(s(299), 9), []);
     assert_eq!(expiry.due_checkpoints(s(300), 9), [(1, 700)]);
-    assert_eq!(expiry.due_checkpoints(s(900), 9), [], "the next counts from its being applied");
+    assert_eq!(
+        expiry.due_checkpoints(s(900), 9),
+        [],
+        "the next interval starts when the checkpoint is applied"
+    );
     expiry.checkpoint(1, 700, s(301));
     assert_eq!(expiry.due_checkpoints(Duration::from_millis(601_500), 9), [(1, 399)]);
     // Before a renewal, the checkpoint must be removed.
@@ -130,7 +138,7 @@ fn long_leases_are_checkpointed_every_five_minutes_and_short_ones_never() {
     assert_eq!(expiry.renew(1, s(602)), Ok(Renewal::Renewed(1000)));
     assert_eq!(expiry.remaining(1, s(602)).unwrap().remaining, 1000);
     assert_eq!(expiry.renew(1, s(902)), Ok(Renewal::Renewed(1000)));
-    assert_eq!(expiry.due_checkpoints(s(902), 9), [], "nothing to record right after a renewal");
+    assert_eq!(expiry.due_checkpoints(s(902), 9), [], "no checkpoint is due right after a renewal");
     assert_eq!(expiry.due_checkpoints(s(1202), 9), [(1, 700)]);
 }
 
@@ -218,7 +226,11 @@ fn a_renewal_first_removes_all_term_checkpoints() {
     // A second checkpoint is proposed before the first is removed.
     let second = expiry.due_checkpoints(s(2), 9)[0].1;
     expiry.checkpoint(1, 0, s(2));
-    assert_eq!(expiry.renew(1, s(2)), Ok(Renewal::RemoveCheckpointFirst), "the second remains");
+    assert_eq!(
+        expiry.renew(1, s(2)),
+        Ok(Renewal::RemoveCheckpointFirst),
+        "the second checkpoint is still in flight"
+    );
     expiry.checkpoint(1, second, s(2));
     expiry.checkpoint(1, 0, s(2));
     assert_eq!(expiry.renew(1, s(2)), Ok(Renewal::Renewed(10)));
@@ -232,13 +244,17 @@ fn a_renewed_lease_does_not_expire_while_its_checkpoint_is_removed() {
     let checkpoints = expiry.due_checkpoints(s(6), 9)[0].1;
     expiry.checkpoint(1, checkpoints, s(6));
     assert_eq!(expiry.renew(1, s(9)), Ok(Renewal::RemoveCheckpointFirst));
-    assert_eq!(expiry.due(s(15), 9), [], "the disk of the log is slow");
+    assert_eq!(
+        expiry.due(s(15), 9),
+        [],
+        "the renewal counts although the removal is not applied yet"
+    );
     expiry.checkpoint(1, 0, s(16));
     assert_eq!(expiry.renew(1, s(16)), Ok(Renewal::Renewed(10)));
 }
 
 #[test]
-fn failed_term_checkpoints_are_repeated() {
+fn a_renewal_still_requires_a_checkpoint_removal_after_a_failed_proposal() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10)]);
     assert_eq!(expiry.due_checkpoints(s(1), 9).len(), 1);
     expiry.checkpoints_failed([1, 2], s(1));
@@ -281,7 +297,7 @@ fn a_new_leader_spreads_the_deadlines_of_many_leases() {
     let mut few = Expiry::new(Options::default());
     few.load((1..1000).map(|id| lease(id, 10)));
     few.promote(EXTENSION, s(0));
-    assert_eq!(few.due(s(11), usize::MAX).len(), 999, "fewer than can be revoked in a second");
+    assert_eq!(few.due(s(11), usize::MAX).len(), 999, "fewer than 1000 deadlines are not spread");
 }
 
 #[test]
@@ -315,7 +331,7 @@ fn renewals_do_not_remove_timers() {
     // timers remain, because they are too few for a clean-up.
     assert_eq!(expiry.timers.len(), 900);
     assert_eq!(expiry.renew(1, s(0)), Ok(Renewal::Renewed(10)));
-    assert_eq!(expiry.timers.len(), 900, "its timer is right already");
+    assert_eq!(expiry.timers.len(), 900, "an unchanged deadline needs no new timer");
 }
 
 /// A pass is one call of `due`. It stops early, so that it does not block grants and renewals for long.
@@ -327,7 +343,7 @@ fn a_pass_stops_after_a_batch_of_renewed_leases() {
         expiry.grant(lease(id, 10), s(0));
     }
     for id in 1..=4 {
-        expiry.renew(id, s(5)).expect("it has not expired");
+        expiry.renew(id, s(5)).expect("the lease has not expired");
     }
     // The first call handles the timers of leases 1 and 2, the second those of 3 and 4. Only the third call reaches
     // lease 5, which has expired.
@@ -346,11 +362,11 @@ fn a_pass_for_checkpoints_stops_after_a_batch_of_renewed_leases() {
         expiry.grant(lease(id, 1000), s(0));
     }
     for id in 1..=4 {
-        expiry.renew(id, s(300)).expect("it has not expired");
+        expiry.renew(id, s(300)).expect("the lease has not expired");
     }
-    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "leases 1 and 2");
+    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "the first pass stops after leases 1 and 2");
     assert_eq!(expiry.next_checkpoint(), Some(s(300)));
-    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "leases 3 and 4");
+    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "the second pass stops after leases 3 and 4");
     assert_eq!(expiry.due_checkpoints(s(300), 9), [(5, 700)]);
 }
 
@@ -364,7 +380,7 @@ fn a_renewal_never_shortens_a_lease_whose_checkpoint_remains() {
 }
 
 #[test]
-fn a_later_deadline_is_moved_by_less_when_deadlines_are_spread() {
+fn spreading_delays_a_later_deadline_only_by_the_missing_time() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = Expiry::new(Options::default());
     expiry.load([lease(1, 10), lease(2, 10), lease(3, 11)]);
@@ -385,7 +401,7 @@ fn expiring_at_once(leases: i64) -> usize {
 }
 
 #[test]
-fn deadlines_are_spread_from_a_number_of_leases() {
+fn deadlines_are_spread_only_if_the_lease_count_reaches_the_threshold() {
     let _limits = (SPREAD_FROM.set(4), EXPIRING_PER_SECOND_MAX.set(1));
     assert_eq!((expiring_at_once(3), expiring_at_once(4)), (3, 1));
 }
@@ -397,7 +413,7 @@ fn the_number_of_leases_that_expire_per_second_is_limited() {
 }
 
 #[test]
-fn a_number_of_outdated_timers_is_kept() {
+fn outdated_timers_are_removed_when_they_exceed_the_limit() {
     let _limit = OUTDATED_TIMERS_MAX.set(3);
     let mut expiry = leader(false);
     expiry.grant(lease(1, 10), s(0));
@@ -414,7 +430,7 @@ fn a_number_of_outdated_timers_is_kept() {
 }
 
 #[test]
-fn times_of_retries_and_checkpoints_are_exact() {
+fn retries_and_checkpoints_are_due_exactly_after_their_intervals() {
     let _limits = (
         REVOKE_RETRY.set(ms(7)),
         CHECKPOINT_INTERVAL.set(s(20)),
@@ -422,7 +438,7 @@ fn times_of_retries_and_checkpoints_are_exact() {
     );
     let mut expiry = leader(true);
     expiry.grant(lease(1, 20), s(0));
-    assert_eq!(expiry.next_checkpoint(), None, "it has no more time than the interval");
+    assert_eq!(expiry.next_checkpoint(), None, "the TTL does not exceed the checkpoint interval");
     expiry.grant(lease(2, 21), s(0));
     assert_eq!(expiry.next_checkpoint(), Some(s(20)));
     assert_eq!(expiry.due(s(20), 9), [1]);

@@ -42,7 +42,7 @@ fn grants_are_checked_and_stored_like_in_etcd() {
 }
 
 #[test]
-fn keys_follow_their_last_put() {
+fn a_key_is_attached_only_to_the_lease_of_its_last_put() {
     let mut store = opened().store;
     let mut lessor = Lessor::default();
     for id in [1, 2] {
@@ -106,7 +106,7 @@ fn stored_leases_are_loaded_and_checked() {
     let mut lessor = Lessor::default();
     lessor.grant(&mut store, 5, 1, 1).unwrap();
     let (loaded, orphans) = load(&store, &[("z", 5), ("y", 5), ("lost", 6)]);
-    assert_eq!(loaded.get(5).unwrap().ttl, 2, "raised to the least");
+    assert_eq!(loaded.get(5).unwrap().ttl, 2, "the TTL is raised to the minimum");
     assert_eq!(loaded.keys(5).unwrap().collect::<Vec<_>>(), ["y", "z"]);
     assert_eq!(orphans, [(Bytes::from_static(b"lost"), 6)]);
     // The first value is not valid protobuf. The second one contains id 5, but is stored under the key of id 6.
@@ -119,7 +119,7 @@ fn stored_leases_are_loaded_and_checked() {
 }
 
 #[test]
-fn the_least_time_to_live_is_one_and_a_half_elections() {
+fn the_minimum_ttl_is_one_and_a_half_election_timeouts() {
     let tick = Duration::from_millis(100);
     // The first argument is the election timeout in ticks. 1.5 times that number is rounded down to whole ticks, and
     // the result is rounded up to seconds.

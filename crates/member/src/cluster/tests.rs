@@ -211,7 +211,7 @@ fn a_change_affects_only_its_own_fields() {
 }
 
 #[test]
-fn an_imported_cluster_leaves_nothing_of_the_stored_one() {
+fn an_imported_cluster_completely_replaces_the_stored_one() {
     let mut store = store();
     let mut stored = cluster(&mut store);
     stored.set_version(&mut store, Version::parse("3.7.0").unwrap()).unwrap();
@@ -228,7 +228,7 @@ fn an_imported_cluster_leaves_nothing_of_the_stored_one() {
 }
 
 #[test]
-fn raft_starts_with_the_members() {
+fn the_conf_state_lists_voters_and_learners_but_no_removed_members() {
     let cluster = cluster(&mut store());
     let state = cluster.conf_state();
     assert_eq!((state.voters, state.learners), (vec![1, 2], vec![3]));
@@ -270,7 +270,7 @@ fn invalid_stores_are_reported() {
 }
 
 #[test]
-fn a_quorum_of_started_members_is_kept() {
+fn membership_changes_require_a_quorum_of_started_members() {
     // Number of voters, number of started voters, and whether these changes are possible: add a
     // voter, remove one that never started (false if there is none), remove one that has started,
     // promote a learner. A member counts as started if it has a name.
@@ -335,7 +335,7 @@ proptest! {
     /// which runs before a change enters the log, must reject such a change, whatever members the cluster has when the
     /// change is applied.
     #[test]
-    fn a_change_that_passes_the_check_stops_no_member(change in any_change()) {
+    fn a_change_that_passes_the_check_causes_no_fatal_error(change in any_change()) {
         let is_valid = check_change(&change).is_ok();
         let clusters = [Cluster::default(), cluster(&mut store())];
         let can_stop = clusters.iter().any(|cluster| {

@@ -46,7 +46,7 @@ fn json_equals_etcds() {
 /// equal fields wins, `null` leaves a number unchanged, and invalid UTF-8 is replaced. Wrong types are errors.
 #[test]
 fn json_accepted_by_go_is_accepted() {
-    let member = |json: &[u8]| Member::from_json(json).expect("readable");
+    let member = |json: &[u8]| Member::from_json(json).expect("Go accepts this JSON");
     let one = Member { id: 1, name: "n".to_owned(), ..Member::default() };
     for json in [
         r#"{"id":1,"name":"n"}"#,
@@ -59,7 +59,7 @@ fn json_accepted_by_go_is_accepted() {
     assert_eq!(member(b"null"), Member::default());
     assert_eq!(member(b"{\"name\":\"\xff\"}").name, "\u{fffd}");
     assert_eq!(member(br#"{"peerURLs":[null,"u"]}"#).peer_urls, ["", "u"]);
-    assert!(parse_context(br#"{"isPromote":true}"#).expect("readable").is_promote);
+    assert!(parse_context(br#"{"isPromote":true}"#).expect("Go accepts this JSON").is_promote);
     for bad in [
         "",
         "{",
@@ -107,7 +107,7 @@ proptest! {
         let json = member.to_json();
         prop_assert_eq!(Member::from_json(json.as_bytes()), Ok(member.clone()));
         // Check the output with another JSON parser.
-        let value: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        let value: serde_json::Value = serde_json::from_str(&json).expect("the output is valid JSON");
         prop_assert_eq!(value["id"].as_u64(), Some(member.id));
         prop_assert_eq!(value["name"].as_str().unwrap_or(""), &*member.name);
         let mut context = String::new();

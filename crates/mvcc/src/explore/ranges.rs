@@ -79,7 +79,7 @@ mod tests {
     /// For random ranges over the one-byte keys 0 to 29, `within` must return exactly the keys that are both in a
     /// granted range and in the requested one, in ascending order.
     #[test]
-    fn the_parts_contain_each_key_once() {
+    fn within_returns_the_intersection_in_ascending_order() {
         let mut random = Rng::new(1);
         let key = |number: u8| Bytes::copy_from_slice(&[number]);
         for _ in 0..2000 {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_overlaps_ranges_above_and_below_it() {
+    fn a_prefix_overlaps_ranges_that_contain_it_or_are_contained_in_it() {
         let ranges = KeyRanges::new([("/a/b/".into(), Some("/a/b0".into()))]);
         for (prefix, overlaps) in [
             ("", true),

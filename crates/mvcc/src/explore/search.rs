@@ -177,7 +177,7 @@ mod tests {
     use crate::testing::Member;
 
     #[test]
-    fn a_step_ends_when_it_has_read_enough_names() {
+    fn a_search_step_stops_when_its_byte_budget_is_used() {
         let mut member = Member::new();
         ["a", "b", "c", "d"].iter().for_each(|key| member.put(key, ""));
         let query = SearchQuery {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_are_equal_in_all_their_cases() {
+    fn case_insensitive_search_uses_simple_unicode_case_folding() {
         let matches =
             |text: &str, name: &[u8]| SearchText::new(text, false).matches(name, &mut Vec::new());
         for (text, name, is_found) in [
@@ -214,7 +214,7 @@ mod tests {
         ] {
             assert_eq!(matches(text, name.as_bytes()), is_found, "{text:?} in {name:?}");
         }
-        assert!(matches("B", b"\xffb\xc3"), "other bytes are not letters");
+        assert!(matches("B", b"\xffb\xc3"), "invalid UTF-8 does not prevent a match");
         assert!(!matches("\u{e9}", b"\xc3"));
     }
 }

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn all_but_the_newest_revision_leave_a_full_leaf_together() {
+    fn older_revisions_move_out_of_the_leaf_when_a_key_exceeds_the_limit() {
         let _limit = LEAF_REVISIONS_MAX.set(3);
         let mut leaf = Leaf::default();
         let mut counts_in_leaf = Vec::new();

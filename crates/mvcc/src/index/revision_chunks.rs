@@ -147,18 +147,18 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_joined_up_to_a_length() {
+    fn chunks_are_joined_only_up_to_the_maximum_length() {
         let _limits = (HISTORY_TAIL_MAX.set(2), HISTORY_CHUNK_MAX.set(4));
         let mut older = RevisionChunks::default();
         (1..=5).for_each(|main| older.push(put(main)));
         // Two chunks of 2 revisions were joined. Below, chunks of 4 + 4 and of 1 + 4 revisions stay separate.
-        assert_eq!(chunks(&older), [4], "as long as the limit");
+        assert_eq!(chunks(&older), [4], "the joined chunk has exactly the maximum length");
         (6..=9).for_each(|main| older.push(put(main)));
-        assert_eq!(chunks(&older), [4, 4], "longer than the limit");
+        assert_eq!(chunks(&older), [4, 4], "a joined chunk would exceed the limit");
         // After a compaction, the first chunk has fewer revisions.
         older.drop_before(&put(4), &mut |_| {});
         older.join();
-        assert_eq!(chunks(&older), [1, 4], "longer than the limit by one");
+        assert_eq!(chunks(&older), [1, 4], "a joined chunk would exceed the limit by one");
         assert_eq!(mains(&older), [4, 5, 6, 7, 8, 9]);
     }
 }

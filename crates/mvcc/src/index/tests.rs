@@ -133,7 +133,7 @@ fn check_counts(child: &Child) -> usize {
 }
 
 #[test]
-fn the_index_equals_a_map() {
+fn the_index_matches_a_map_model_after_random_changes() {
     for seed in 0..30 {
         let _limits = limits::draw(seed);
         let mut random = Rng::new(seed);
@@ -179,7 +179,7 @@ fn the_index_equals_a_map() {
 }
 
 #[test]
-fn an_index_that_shrinks_equals_a_map() {
+fn a_shrinking_index_matches_a_map_model() {
     for seed in 0..60 {
         let leaf_keys = 8 * (1 + usize::try_from(seed % 3).unwrap());
         let _limits = (LEAF_KEYS_MAX.set(leaf_keys), NODE_CHILDREN_MAX.set(8));
@@ -251,7 +251,10 @@ fn keys_in_order_fill_their_leaves() {
         assert_eq!(index.count(KeyRange::Between(b"00000100", b"00012345"), 20_000), 12_245);
         let (mut leaves, mut inner) = (0, 0);
         walk(&index.root, &mut leaves, &mut inner);
-        assert!(leaves < 20_000 / 40 && inner < leaves / 20, "{leaves} {inner}");
+        assert!(
+            leaves < 20_000 / 40 && inner < leaves / 20,
+            "{leaves} leaves, {inner} inner nodes"
+        );
     }
 }
 
@@ -263,7 +266,7 @@ fn keys_in_reverse_order_half_fill_their_nodes() {
     }
     let (mut leaves, mut inner) = (0, 0);
     walk(&index.root, &mut leaves, &mut inner);
-    assert!(leaves < 20_000 / 20 && inner < leaves / 10, "{leaves} {inner}");
+    assert!(leaves < 20_000 / 20 && inner < leaves / 10, "{leaves} leaves, {inner} inner nodes");
 }
 
 #[test]
@@ -278,7 +281,7 @@ fn leaves_that_lost_most_of_their_keys_are_joined() {
     assert_eq!(index.len(), 500);
     let (mut leaves, mut inner) = (0, 0);
     walk(&index.root, &mut leaves, &mut inner);
-    assert!(leaves < 500 / 10, "{leaves} {inner}");
+    assert!(leaves < 500 / 10, "{leaves} leaves, {inner} inner nodes");
     check_counts(&index.root);
 }
 
@@ -330,7 +333,7 @@ fn subtrees_without_live_keys_are_skipped() {
 fn a_compaction_of_a_missing_key_changes_nothing() {
     let mut index = Index::default();
     index.push(b"key", item(1, false));
-    index.prune(b"other", 2, &mut |_| panic!("it has no revisions"));
+    index.prune(b"other", 2, &mut |_| panic!("a missing key has no revisions to remove"));
     assert_eq!((index.len(), index.count(KeyRange::ALL, 2)), (1, 1));
 }
 
@@ -373,11 +376,15 @@ fn a_node_is_split_when_it_has_too_many_children_or_bytes() {
     let _limit = NODE_KEY_BYTES_MAX.set(4);
     assert_eq!(nodes(&["a", "b", "ca", "cb"]), (4, 1));
     assert_eq!(nodes(&["a", "ba", "bb", "bc"]), (4, 3));
-    assert_eq!(nodes(&["a", "baaaa", "baaab"]), (3, 1), "three children may have any keys");
+    assert_eq!(
+        nodes(&["a", "baaaa", "baaab"]),
+        (3, 1),
+        "a node with three children is never split"
+    );
 }
 
 #[test]
-fn an_index_with_the_least_limits_equals_a_map() {
+fn an_index_with_minimum_limits_matches_a_map_model() {
     let _limits = (LEAF_KEYS_MAX.set(1), NODE_CHILDREN_MAX.set(3));
     let (mut random, mut index, mut model) = (Rng::new(3), Index::default(), Model::new());
     for main in 1..400 {

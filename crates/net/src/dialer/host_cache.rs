@@ -101,7 +101,7 @@ mod tests {
         let _limits = [HOST_LOOKUP_TTL.set(5 * second), FAILED_LOOKUP_TTL.set(second)];
         let almost = |time: Duration| time - Duration::from_millis(1);
         let (cache, count) = (HostCache::default(), AtomicU32::new(0));
-        let address: SocketAddr = "10.0.0.1:1".parse().expect("an address");
+        let address: SocketAddr = "10.0.0.1:1".parse().expect("the address is valid");
         let look_up = async |name: &str| {
             let found = cache.addresses_by(name, || async {
                 count.fetch_add(1, Ordering::Relaxed);
@@ -135,7 +135,11 @@ mod tests {
         assert_eq!(count.load(Ordering::Relaxed), 4);
         advance(5 * second).await;
         look_up("b:1").await;
-        assert_eq!(cache.0.lock().expect("no panic").len(), 1, "expired names are removed");
+        assert_eq!(
+            cache.0.lock().expect("the mutex is not poisoned").len(),
+            1,
+            "expired names are removed"
+        );
     }
 
     /// Adding `b` removes unused entries. It must keep the entry of `a`, whose lookup is in progress, so that the
@@ -149,7 +153,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 Ok(Vec::new())
             });
-            found.await.expect_err("no addresses").to_string()
+            found.await.expect_err("the lookup returns no addresses").to_string()
         };
         let errors = tokio::join!(look_up("a:1"), look_up("b:1"), look_up("a:1"));
         assert_eq!(<[String; 3]>::from(errors), ["no such host"; 3]);
@@ -157,10 +161,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_need_no_lookup() {
+    async fn ip_addresses_are_neither_looked_up_nor_cached() {
         let cache = HostCache::default();
-        let found = cache.addresses("[::1]:2379").await.expect("an address");
-        assert_eq!(found[..], ["[::1]:2379".parse().expect("an address")]);
-        assert!(cache.0.lock().expect("no panic").is_empty());
+        let found = cache.addresses("[::1]:2379").await.expect("the address is valid");
+        assert_eq!(found[..], ["[::1]:2379".parse().expect("the address is valid")]);
+        assert!(cache.0.lock().expect("the mutex is not poisoned").is_empty());
     }
 }

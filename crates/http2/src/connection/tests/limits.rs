@@ -25,7 +25,7 @@ fn half_closed_streams_are_limited() {
     let mut peer = TestPeer::new(Options::default());
     for id in [1, 3] {
         peer.respond_early(id);
-        assert_eq!(peer.sent().len(), 1, "only the response");
+        assert_eq!(peer.sent().len(), 1, "the server sends the response and no reset");
     }
     peer.respond_early(5);
     assert_eq!(peer.sent()[1..], [reset(1, Reason::NO_ERROR)]);
@@ -70,7 +70,7 @@ fn the_size_of_a_late_body_is_limited() {
 }
 
 #[test]
-fn a_half_closed_stream_without_data_is_reset() {
+fn an_idle_half_closed_stream_is_reset_after_a_timeout() {
     let _limit = LATE_BODY_TIMEOUT.set(Duration::from_millis(500));
     let mut peer = TestPeer::new(Options::default());
     peer.respond_early(1);
@@ -85,7 +85,7 @@ fn a_half_closed_stream_without_data_is_reset() {
 }
 
 #[test]
-fn the_final_goaway_is_sent_without_an_acknowledgement() {
+fn the_final_goaway_is_sent_after_a_timeout_if_the_ping_is_not_acknowledged() {
     let _limit = GOAWAY_TIMEOUT.set(Duration::from_millis(700));
     let mut peer = TestPeer::new(Options::default());
     peer.request(1);
@@ -115,7 +115,7 @@ fn early_cancellations_are_rapid_resets() {
 }
 
 #[test]
-fn small_frames_of_a_header_block_are_limited() {
+fn the_number_of_small_frames_in_a_header_block_is_limited() {
     let _limit = HEADER_FRAMES_MAX.set(3);
     for (frames, is_accepted) in [(3, true), (4, false)] {
         let mut peer = TestPeer::new(Options::default());
@@ -163,7 +163,7 @@ fn queued_responses_fill_the_output_to_its_limit() {
         assert_eq!(peer.connection.queued(), queued, "after {first} bytes");
         peer.sent();
         peer.connection.fill_output();
-        assert_eq!(peer.connection.queued(), 0, "the output is free again");
+        assert_eq!(peer.connection.queued(), 0, "queued data is sent once the output has space");
     }
 }
 
@@ -173,7 +173,7 @@ fn rejected(peer: &mut TestPeer, id: u32, len: usize) -> Option<Reason> {
     match peer.receive_frame(frame::DATA, 0, id, &vec![0; len]) {
         Err(violation) => Some(violation.reason),
         Ok(events) if events.is_empty() => {
-            let (kind, _, reason) = peer.sent().pop().expect("a reset");
+            let (kind, _, reason) = peer.sent().pop().expect("the server resets the stream");
             assert_eq!(kind, frame::RST_STREAM);
             Some(Reason(frame::read_u32(&reason)))
         }
@@ -188,13 +188,21 @@ fn data_above_the_windows_is_rejected() {
     peer.request(1);
     assert_eq!(rejected(&mut peer, 1, 60), None);
     assert_eq!(rejected(&mut peer, 1, 40), None);
-    assert_eq!(rejected(&mut peer, 1, 1), Some(Reason::FLOW_CONTROL_ERROR), "of the stream");
+    assert_eq!(
+        rejected(&mut peer, 1, 1),
+        Some(Reason::FLOW_CONTROL_ERROR),
+        "the stream window is exhausted"
+    );
     let mut peer = TestPeer::new(Options { stream_window: 1 << 20, ..options });
     peer.request(1);
     for len in [16_384, 16_384, 16_384, 16_383] {
         assert_eq!(rejected(&mut peer, 1, len), None);
     }
-    assert_eq!(rejected(&mut peer, 1, 1), Some(Reason::FLOW_CONTROL_ERROR), "of the connection");
+    assert_eq!(
+        rejected(&mut peer, 1, 1),
+        Some(Reason::FLOW_CONTROL_ERROR),
+        "the connection window is exhausted"
+    );
 }
 
 /// The client may continue to send after the response is complete, but flow control still applies to that data.

@@ -93,7 +93,7 @@ fn a_response_continues_when_settings_enlarge_its_window() {
 }
 
 #[test]
-fn queued_data_of_a_closed_stream_is_not_sent_for_its_successor() {
+fn queued_data_of_a_closed_stream_is_not_sent_on_a_stream_that_reuses_its_slot() {
     let mut peer = TestPeer::new(Options::default());
     // The first stream uses up the window of the connection.
     let first = start(&mut peer, 1);
@@ -142,10 +142,13 @@ fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
     connection.finish(cancelled, ResponseEnd::NoTrailers);
     connection.reset(cancelled, Reason::CANCEL);
     assert!(!connection.needs_part());
-    let stream = connection.stream(open).expect("it is still open");
+    let stream = connection.stream(open).expect("the new stream is still open");
     assert_eq!((stream.head_sent, stream.queued, stream.unconsumed), (false, 0, 10));
     assert_eq!(peer.sent(), []);
     // A timeout of zero would exempt the new stream from the limit `cancelled_max`, which the first cancellation has
     // used up.
-    assert!(!cancel(&mut peer, 3), "it has no timeout, so the second cancellation is too early");
+    assert!(
+        !cancel(&mut peer, 3),
+        "the new stream has no timeout, so cancelling it is a rapid reset"
+    );
 }

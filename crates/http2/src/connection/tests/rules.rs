@@ -9,7 +9,7 @@ use crate::streams::Key;
 use std::time::{Duration, Instant};
 
 #[test]
-fn the_first_frames_contain_the_limits() {
+fn the_initial_settings_and_window_update_announce_the_limits() {
     let options = Options {
         concurrent_streams_max: 7,
         stream_window: 100_000,
@@ -27,7 +27,11 @@ fn the_first_frames_contain_the_limits() {
     // The ids 3 to 6 are MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE and MAX_HEADER_LIST_SIZE.
     assert_eq!(values, [(3, 7), (4, 100_000), (5, 20_000), (6, 5000)]);
     assert_eq!((window.kind, window.id), (frame::WINDOW_UPDATE, 0));
-    assert_eq!(frame::read_u32(increment), 200_000 - 65_535, "in addition to the default");
+    assert_eq!(
+        frame::read_u32(increment),
+        200_000 - 65_535,
+        "the increment excludes the default window"
+    );
 }
 
 /// A header block can be split into a HEADERS frame and CONTINUATION frames. `END_STREAM` is in the first frame, and
@@ -68,7 +72,7 @@ fn the_content_length_applies_to_all_frames_of_a_body() {
 /// An idle frame has no useful effect, like the frames of the unknown type 0x77 here. A client may send only
 /// `idle_frames_max` of them in a row. Each kind of progress of a request or a response must reset the count.
 #[test]
-fn frames_of_requests_and_responses_permit_further_idle_frames() {
+fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
     type Progress = fn(&mut TestPeer, &[Key], usize);
     let cases: [(&str, Progress); 5] = [
         ("a new request", |peer, _, round| {
@@ -108,11 +112,11 @@ fn a_complete_response_permits_another_cancellation() {
     let mut peer = TestPeer::new(Options { cancelled_max: 1, ..Options::default() });
     let mut ids = (1..).step_by(2);
     let mut cancel = |peer: &mut TestPeer| {
-        let id = ids.next().expect("endless");
+        let id = ids.next().expect("the range of ids is unbounded");
         peer.request(id);
         // The error code 8 is CANCEL.
         let is_accepted = peer.receive_frame(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]).is_ok();
-        (is_accepted, ids.next().expect("endless"))
+        (is_accepted, ids.next().expect("the range of ids is unbounded"))
     };
     for round in 0..5 {
         let (is_accepted, next) = cancel(&mut peer);
@@ -126,7 +130,7 @@ fn a_complete_response_permits_another_cancellation() {
 fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
     let mut peer = TestPeer::new(Options::default());
     peer.connection.start_shutdown();
-    let ping = peer.sent().pop().expect("a ping");
+    let ping = peer.sent().pop().expect("a ping follows the GOAWAY");
     // The server has sent GOAWAY and then a ping, whose reply shows that the client has received the GOAWAY. This reply
     // has another payload, as if it belonged to a keepalive ping, so the server must still accept requests.
     peer.receive_frame(frame::PING, frame::ACK, 0, &[0; 8]).expect("a valid reply");
@@ -143,7 +147,7 @@ fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
 /// A connection reads the clock once for all frames that it processes in one step, so it measures no time between their
 /// pings. An interval below 1 ms is therefore not enforced. With 1 ms, the first ping and two early ones are accepted.
 #[test]
-fn pings_in_one_step_are_not_too_frequent_for_the_shortest_interval() {
+fn a_minimum_ping_interval_below_one_millisecond_is_not_enforced() {
     for (interval, accepted) in [(Duration::from_nanos(1), 9), (Duration::from_millis(1), 3)] {
         let options =
             Options { ping_interval_min: interval, ping_without_calls: true, ..Options::default() };

@@ -37,8 +37,9 @@ struct Windows {
 impl Windows {
     fn new() -> Self {
         let options = Options {
-            stream_window: u32::try_from(STREAM_WINDOW).expect("a small number"),
-            connection_window: u32::try_from(CONNECTION_WINDOW).expect("a small number"),
+            stream_window: u32::try_from(STREAM_WINDOW).expect("the window size fits into u32"),
+            connection_window: u32::try_from(CONNECTION_WINDOW)
+                .expect("the window size fits into u32"),
             ..Options::default()
         };
         Self {
@@ -101,7 +102,8 @@ impl Windows {
         let mut flags = if ends { frame::END_STREAM } else { 0 };
         if is_padded && len > 0 {
             flags |= frame::PADDED;
-            payload[0] = u8::try_from(rng.below(len.min(256))).expect("it fits into a byte");
+            payload[0] =
+                u8::try_from(rng.below(len.min(256))).expect("the padding length is below 256");
         }
         self.client_connection_window -= len;
         *self.client_windows.get_mut(&id).expect("an open stream") -= len;
@@ -123,7 +125,7 @@ impl Windows {
                     let stream = self.server.iter_mut().find(|stream| stream.key == key);
                     stream.expect("an open stream").unconsumed += data.len();
                 }
-                Event::Trailers { .. } => panic!("the client sends none"),
+                Event::Trailers { .. } => panic!("the client sends no trailers"),
             }
         }
     }
@@ -160,7 +162,7 @@ impl Windows {
                     self.client_windows.remove(&head.id);
                 }
                 frame::HEADERS => {}
-                other => panic!("a frame of type {other}"),
+                other => panic!("unexpected frame of type {other}"),
             }
         }
         // The server sends WINDOW_UPDATE once half of a window is consumed. So the bytes that the client may send and

@@ -53,7 +53,7 @@ async fn a_message_above_4_gib_resets_its_stream() {
     let mut driver = Driver::new(stream, BytesMut::new(), Arc::default(), handler, service);
     poll_once(&mut driver).await;
     let frames = written(&mut driver.stream);
-    let last = frames.last().expect("a reset");
+    let last = frames.last().expect("the server resets the stream");
     assert_eq!((last.kind, last.id, last.number(0)), (RST_STREAM, 1, Reason::INTERNAL_ERROR.0));
     assert_eq!(driver.handler.0, [Code::Cancelled]);
 }
@@ -91,7 +91,7 @@ async fn all_timeouts_can_be_disabled() {
 /// The three `Echo` calls end at once, and leave their deadlines in the connection's heap. When the first `Never` call
 /// expires, the connection removes these stale deadlines. It must keep the deadline of the second `Never` call.
 #[tokio::test(start_paused = true)]
-async fn an_expired_deadline_leaves_the_later_ones() {
+async fn removing_stale_deadlines_keeps_the_deadlines_of_open_calls() {
     let _limit = STALE_DEADLINES_MAX.set(1);
     let mut client = Client::open(Options::default()).await;
     let start = Instant::now();

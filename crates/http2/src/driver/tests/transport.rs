@@ -9,7 +9,7 @@ use super::*;
 pub(super) fn written(transport: &mut RecordingTransport) -> Vec<Frame> {
     let mut bytes = BytesMut::from(&std::mem::take(&mut transport.written)[..]);
     let frames = std::iter::from_fn(|| Frame::take(&mut bytes)).collect();
-    assert!(bytes.is_empty(), "a part of a frame is missing");
+    assert!(bytes.is_empty(), "the output ends within a frame");
     frames
 }
 
@@ -25,7 +25,14 @@ async fn start_call<F: Service>(
     driver.stream.input.push_back([preface(), settings, window, call].concat());
     poll_once(driver).await;
     written(&mut driver.stream);
-    driver.handler.events.responders.lock().expect("no panic").pop().expect("a call")
+    driver
+        .handler
+        .events
+        .responders
+        .lock()
+        .expect("the mutex is not poisoned")
+        .pop()
+        .expect("a call is open")
 }
 
 #[tokio::test]
@@ -59,7 +66,7 @@ async fn an_incomplete_frame_is_kept_while_the_connection_is_idle() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_closed_within_a_frame_has_an_error() {
+async fn end_of_input_within_a_frame_is_an_error() {
     let ping = frame(PING, 0, 0, &[0; 8]);
     // The whole ping has 17 bytes. The empty piece of input is the end of the connection.
     for (len, is_graceful) in [(17, true), (16, false), (1, false)] {
@@ -70,7 +77,7 @@ async fn a_connection_that_is_closed_within_a_frame_has_an_error() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_response_does_not_remain_in_the_buffer_of_the_transport() {
+async fn a_blocked_flush_is_retried_after_the_response_has_ended() {
     let mut driver = driver([]);
     let responder = start_call(&mut driver).await;
     driver.stream.is_blocked = true;
@@ -86,7 +93,7 @@ async fn the_end_of_a_response_does_not_remain_in_the_buffer_of_the_transport() 
 /// While the output is full, the task reads nothing. If the client then accepts all output at once, no further event
 /// wakes the task. So the task must read the waiting input in the same poll.
 #[tokio::test]
-async fn requests_that_waited_for_a_full_output_are_read() {
+async fn reading_resumes_in_the_poll_that_drains_a_full_output() {
     let mut driver = driver([]);
     let responder = start_call(&mut driver).await;
     driver.stream.space = Some(0);
@@ -96,10 +103,10 @@ async fn requests_that_waited_for_a_full_output_are_read() {
     }
     driver.stream.input.push_back(frame(PING, 0, 0, b"8 bytes."));
     poll_once(&mut driver).await;
-    assert_eq!(driver.stream.input.len(), 1, "the output is full");
+    assert_eq!(driver.stream.input.len(), 1, "no input is read while the output is full");
     driver.stream.space = None;
     poll_once(&mut driver).await;
-    let last = written(&mut driver.stream).pop().expect("many frames");
+    let last = written(&mut driver.stream).pop().expect("the server has written frames");
     assert_eq!((last.kind, &last.payload[..]), (PING, &b"8 bytes."[..]));
 }
 
@@ -172,8 +179,9 @@ async fn all_streams_whose_pause_has_ended_are_reopened_at_once() {
             driver.stream.input.push_back(frame(HEADERS, END_HEADERS, id, &call("/t.T/Never")));
         }
         poll_once(&mut driver).await;
-        let responders =
-            std::mem::take(&mut *driver.handler.events.responders.lock().expect("none"));
+        let responders = std::mem::take(
+            &mut *driver.handler.events.responders.lock().expect("the mutex is not poisoned"),
+        );
         let mut pauses: Vec<_> = responders.iter().map(crate::Responder::pause).collect();
         for id in ids {
             driver.stream.input.push_back(frame(DATA, 0, id, &message(&[0; 25])));

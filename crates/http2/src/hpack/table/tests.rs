@@ -5,14 +5,14 @@ use super::*;
 /// The table keeps all names and values in one buffer, in which they move whenever the bytes of evicted fields are
 /// freed. After each random insertion or resize, the table must still equal `model`, a plain list of the fields.
 #[test]
-fn fields_are_found_after_long_use() {
+fn the_table_matches_a_model_after_random_insertions_and_resizes() {
     let (mut rng, mut table) = (testkit::Rng::new(1), Table::new());
     let (mut model, mut size_max) = (Vec::<(String, String)>::new(), 4096);
     let size = |row: &(String, String)| row.0.len() + row.1.len() + FIELD_OVERHEAD;
     for number in 0..3000 {
         if rng.one_in(50) {
             size_max = rng.pick(&[0, 200, 1000, 4095, 4096]);
-            table.resize(size_max).expect("at most the announced size");
+            table.resize(size_max).expect("the size is within the announced maximum");
         } else {
             // Some fields are larger than the table, and empty it.
             let len = if rng.one_in(30) { 5000 } else { rng.below(900) };

@@ -12,7 +12,7 @@ const NEXT: Terms = Terms { current: 6, previous: 5 };
 /// The interval of etcd's checkpoints is 300 s. A lease of at most 300 s gets a term checkpoint after half of its time.
 /// Each row has the TTL, the time of the first checkpoint, and the recorded seconds (`None` for a term checkpoint).
 #[test]
-fn only_leases_above_the_interval_have_checkpoints_of_etcd() {
+fn only_leases_longer_than_the_interval_get_etcds_checkpoints() {
     for (ttl, at, recorded) in [(298, s(149), None), (300, s(150), None), (301, s(300), Some(1))] {
         let mut expiry = Expiry::new(Options { checkpoints: true });
         expiry.start_term(TERMS);
@@ -47,7 +47,7 @@ fn renewals_of_an_earlier_term_do_not_delay_the_first_checkpoint() {
 /// A new leader extends leases, here lease 2 by 3 s: 1 s for the election, and 2 s to spread the deadlines. Checkpoints
 /// normally subtract this extension. A renewal ends the extension, so nothing may be subtracted afterwards.
 #[test]
-fn the_time_after_a_renewal_is_recorded_completely() {
+fn a_checkpoint_after_a_renewal_does_not_subtract_the_extension() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = leader_of(TERMS, [lease(1, 10), lease(2, 10)]);
     assert_eq!(expiry.remaining(2, s(0)), Ok(TimeToLive { granted: 10, remaining: 13 }));
@@ -60,7 +60,7 @@ fn the_time_after_a_renewal_is_recorded_completely() {
 /// A renewal that must first remove a checkpoint also ends the extension. It moves the deadline to 6 s + 10 s, so 2 s
 /// remain at 14 s.
 #[test]
-fn the_time_after_the_removal_of_a_checkpoint_is_recorded_completely() {
+fn a_checkpoint_after_a_checkpoint_removal_does_not_subtract_the_extension() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = leader_of(TERMS, [lease(1, 10), lease(2, 10)]);
     for (id, remaining_ttl) in expiry.due_checkpoints(s(5), 9) {
@@ -76,7 +76,7 @@ fn the_time_after_the_removal_of_a_checkpoint_is_recorded_completely() {
 
 /// The last checkpoint of the earlier term may not have entered the log.
 #[test]
-fn a_member_that_leads_again_records_the_remaining_time_again() {
+fn a_reelected_leader_writes_a_new_term_checkpoint() {
     let mut expiry = leader_of(TERMS, [lease(1, 60)]);
     assert_eq!(expiry.due_checkpoints(s(1), 9).len(), 1);
     expiry.start_term(NEXT);

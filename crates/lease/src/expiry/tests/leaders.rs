@@ -201,7 +201,7 @@ impl Cluster {
 
 /// After a successful renewal, a lease exists for at least its time to live, also under the next leader.
 #[test]
-fn a_lease_lives_for_its_whole_time_after_each_renewal() {
+fn a_lease_never_expires_within_its_ttl_after_a_renewal() {
     let (mut removals, mut expired) = (0, 0);
     for seed in 0..500 {
         let _limits = limits::draw(seed);
@@ -217,7 +217,10 @@ fn a_lease_lives_for_its_whole_time_after_each_renewal() {
         }
         (removals, expired) = (removals + cluster.removals, expired + cluster.expired);
     }
-    assert!(removals > 500 && expired > 500, "{removals} {expired}");
+    assert!(
+        removals > 500 && expired > 500,
+        "too few cases: {removals} removals, {expired} expirations"
+    );
 }
 
 /// Returns the leader of `terms.current`, with one lease and with the feature gate for etcd's checkpoints enabled.
@@ -230,7 +233,7 @@ fn leader_with_gate(terms: Terms, lease: Lease) -> Expiry {
 }
 
 #[test]
-fn the_last_checkpoint_of_a_long_lease_remains() {
+fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
     let terms = Terms { current: 5, previous: 3 };
     let mut first = leader_with_gate(terms, lease(1, 1000));
     let mut remaining_ttl = 0;
@@ -251,7 +254,7 @@ fn the_last_checkpoint_of_a_long_lease_remains() {
         assert_eq!(next.renew(1, s(50)), Ok(Renewal::RemoveCheckpointFirst));
         next.checkpoint(1, 0, s(50));
         assert_eq!(next.renew(1, s(50)), Ok(Renewal::Renewed(1000)));
-        assert_eq!(next.next_checkpoint(), Some(s(350)), "it has its full time again");
+        assert_eq!(next.next_checkpoint(), Some(s(350)), "the renewal restored the full TTL");
     }
 }
 
@@ -292,7 +295,7 @@ fn an_idle_lease_expires_although_the_leader_often_changes() {
 }
 
 #[test]
-fn a_new_term_ends_the_measurement_of_time() {
+fn a_new_term_demotes_the_leader_until_it_is_promoted_again() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10)]);
     expiry.start_term(Terms { current: 6, previous: 5 });
     assert_eq!(expiry.renew(1, s(1)), Err(ExpiryError::NotPrimary));

@@ -87,7 +87,7 @@ fn expired_leases_have_no_checkpoints() {
 /// The remaining time of a renewed lease is recorded when half of its TTL has passed without another renewal. Each
 /// further checkpoint follows after half of the remaining time, but after at least 500 ms.
 #[test]
-fn a_lease_that_becomes_idle_is_recorded_ever_more_often() {
+fn checkpoint_intervals_of_an_idle_lease_halve_until_it_expires() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, []);
     expiry.grant(lease(1, 16), s(0));
     assert_eq!(expiry.renew(1, s(4)), Ok(Renewal::Renewed(16)));
@@ -102,7 +102,7 @@ fn a_lease_that_becomes_idle_is_recorded_ever_more_often() {
 }
 
 #[test]
-fn with_many_leases_a_new_leader_waits_for_renewals_before_it_records_remaining_times() {
+fn with_many_leases_a_new_leader_delays_the_first_checkpoint_by_half_the_ttl() {
     let _limit = SPREAD_FROM.set(2);
     let terms = Terms { current: 5, previous: 3 };
     let first_checkpoint =
@@ -145,7 +145,7 @@ fn each_group_of_deadlines_is_spread_separately() {
 }
 
 #[test]
-fn many_leases_keep_their_recorded_remaining_times() {
+fn spreading_starts_from_the_checkpointed_time_and_not_the_full_ttl() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = Expiry::new(Options::default());
     expiry.load([1, 2].map(|id| Lease { id, ttl: 100, remaining_ttl: 10 }));
