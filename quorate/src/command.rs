@@ -82,12 +82,13 @@ mod tests {
 
     #[test]
     fn an_export_needs_two_directories() {
-        let error = output(OFFLINE, "quorate", &["export", "a"]).expect_err("one is missing");
+        let error = output(OFFLINE, "quorate", &["export", "a"])
+            .expect_err("the second directory is missing");
         assert!(error.to_string().contains("export requires two arguments"), "{error}");
     }
 
     #[test]
-    fn a_restore_raises_the_revision_only_if_it_also_compacts() {
+    fn a_restore_requires_bump_revision_and_mark_compacted_together() {
         for flag in ["--bump-revision=3", "--mark-compacted"] {
             let error = output(OFFLINE, "quorate", &["restore", "backup.db", flag]);
             let error = error.expect_err("the other flag is missing").to_string();

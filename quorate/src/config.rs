@@ -154,16 +154,17 @@ mod tests {
             Config::new("d").set("max-wals", "x"),
             "invalid value \"x\" for flag -max-wals: parse error",
         );
-        let checked = Config::new("d").check().expect("it is enough");
+        let checked =
+            Config::new("d").check().expect("a data directory is the only required setting");
         assert!(checked.client_urls.is_empty() && checked.peer_urls.is_empty());
         let both = Config::new("d").client_url("http://127.0.0.1:1").peer_url("http://127.0.0.1:2");
         let both =
-            both.cluster([("default", "http://127.0.0.1:2")]).check().expect("they are valid");
+            both.cluster([("default", "http://127.0.0.1:2")]).check().expect("the URLs are valid");
         assert_eq!((both.client_urls.len(), both.peer_urls.len()), (1, 1));
     }
 
     #[test]
-    fn the_last_data_directory_is_used() {
+    fn later_settings_override_earlier_ones_and_debug_output_omits_passwords() {
         let config =
             Config::new("a").set("data-dir", "b").join().set("discovery-password", "secret");
         assert!(!format!("{config:?}").contains("secret"), "{config:?}");
@@ -172,11 +173,11 @@ mod tests {
     }
 
     #[test]
-    fn ports_of_a_configuration_file_are_opened() {
+    fn only_listen_urls_set_in_the_configuration_file_are_used() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let path = folder.path().join("quorate.yml");
         let urls = |text: &str| {
-            std::fs::write(&path, text).expect("there is space");
+            std::fs::write(&path, text).expect("the configuration file is writable");
             let config = Config::new("d").set("config-file", path.to_string_lossy());
             let settings = config.check().expect("the file is valid");
             (settings.client_urls.len(), settings.peer_urls.len())

@@ -202,10 +202,10 @@ mod tests {
         check(&[("ETCD_DATA_DIR", "")], Some(DATA), DATA);
         check(&[("ETCD_DATA_DIR", "/x")], Some(DATA), "/x");
         // A configuration file replaces all variables.
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        let variables = [("ETCD_CONFIG_FILE", file.path().to_str().expect("UTF-8"))];
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        let variables = [("ETCD_CONFIG_FILE", file.path().to_str().expect("the path is UTF-8"))];
         for (text, expected) in [("name: b\n", "b.etcd"), ("data-dir: /y\n", "/y")] {
-            std::fs::write(file.path(), text).expect("a file");
+            std::fs::write(file.path(), text).expect("the configuration file is writable");
             check(&variables, Some(DATA), expected);
         }
     }

@@ -76,7 +76,7 @@ mod tests {
     /// If the export has lowered the cluster version, the summary tells the user to export the other members too. A
     /// cluster with a single member needs no such advice.
     #[test]
-    fn members_of_a_downgraded_cluster_are_exported_together() {
+    fn the_summary_of_a_downgrade_advises_exporting_all_members() {
         let version = |minor| Version { major: 3, minor, patch: 0 };
         let alone = Exported {
             release: version(4),

@@ -175,22 +175,27 @@ mod tests {
 
     #[test]
     fn all_files_are_written() {
-        let folder = tempfile::tempdir().expect("a place for files");
-        write_all(folder.path(), "/data").expect("it writes");
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        write_all(folder.path(), "/data").expect("the directory is empty and writable");
         let read = |path_in_folder: &str| {
             fs::read_to_string(folder.path().join(path_in_folder)).expect(path_in_folder)
         };
         assert!(read("share/man/man8/quorate.8").contains("\\-\\-data\\-dir"));
         let page = read("share/man/man1/quoratectl.1");
         assert!(page.contains(".SH MEMBER ADD\n") && page.contains(".SH PUT\n"));
-        assert!(!page.lines().any(|line| line.starts_with('\'')), "no order by chance");
+        assert!(
+            !page.lines().any(|line| line.starts_with('\'')),
+            "a leading apostrophe would start a roff request"
+        );
         assert!(read("share/bash-completion/completions/etcdctl").contains("etcdctl"));
         assert!(read("etc/quorate/quorate.yml").contains("\ndata-dir: \"/data\"\n"));
-        let error =
-            write_all(folder.path(), "/data").expect_err("the settings may be in use").to_string();
+        let error = write_all(folder.path(), "/data")
+            .expect_err("an existing configuration file is not overwritten")
+            .to_string();
         assert!(error.contains("quorate.yml already exists"), "{error}");
         let file = folder.path().join("etc/quorate/quorate.yml");
-        let error = write_all(&file, "/data").expect_err("a file is no folder").to_string();
+        let error =
+            write_all(&file, "/data").expect_err("the target is not a directory").to_string();
         assert!(error.ends_with("quorate.yml/share/man/man8/quorate.8"), "{error}");
     }
 

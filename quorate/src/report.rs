@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_to_try_has_only_necessary_flags() {
+    fn the_suggested_command_has_endpoints_only_for_a_non_default_url() {
         assert!(!command_to_try("http://127.0.0.1:2379").contains("--endpoints"));
         let url = "http://127.0.0.1:1";
         assert!(command_to_try(url).contains(url));

@@ -65,7 +65,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
-    fn requests_that_are_rejected_after_a_stop_get_their_response_at_once() {
+    fn closing_responds_to_queued_requests_and_to_later_ones_immediately() {
         let (requests, count) = (RejectedRequests::default(), Arc::new(AtomicUsize::new(0)));
         let add = || {
             let count = Arc::clone(&count);

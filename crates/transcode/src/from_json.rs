@@ -336,9 +336,9 @@ mod tests {
         let key = |text: &str| {
             range(&format!("{{\"key\":\"{text}\"}}")).map(|request| request.key.to_vec())
         };
-        assert_eq!(key("_-_-"), Ok(vec![0xff, 0xef, 0xfe]), "the alphabet of URLs");
-        assert_eq!(key("YWFh\\nYWFh"), Ok(b"aaaaaa".to_vec()), "over two lines");
-        assert!(key("YQ==\\n").is_err(), "padding and a line break, which Go rejects, too");
+        assert_eq!(key("_-_-"), Ok(vec![0xff, 0xef, 0xfe]), "URL-safe base64 is accepted");
+        assert_eq!(key("YWFh\\nYWFh"), Ok(b"aaaaaa".to_vec()), "base64 can contain a line break");
+        assert!(key("YQ==\\n").is_err(), "a line break after padding is rejected, as in Go");
         assert_eq!(key("\\u0059Q=="), Ok(b"a".to_vec()));
     }
 
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn oneof_fields_are_read_once() {
+    fn a_oneof_accepts_only_one_of_its_fields() {
         let text = r#"{"compare":[{"key":"YQ==","result":"EQUAL","target":"VERSION","version":"0"}],
             "success":[{"requestPut":{"key":"YQ==","value":"YQ=="}}],"failure":[{"request_range":{}}]}"#;
         let txn: pb::TxnRequest = read("etcdserverpb.TxnRequest", text).unwrap();
@@ -415,7 +415,7 @@ mod tests {
     /// The errors are those of Go's `protojson`: they quote the six bytes after the unpaired surrogate (`next`), or
     /// report EOF if the text has fewer.
     #[test]
-    fn a_half_of_a_surrogate_pair_is_an_error() {
+    fn an_unpaired_surrogate_is_an_error() {
         for (key, next) in [
             (r"\ud800abdc00", "abdc00"),
             (r"\ud800abcd", r#"abcd\"}"#),
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn only_integers_are_accepted() {
+    fn parse_integer_accepts_only_json_numbers_with_an_integer_value() {
         for (text, want) in [
             ("0", Some(0)),
             ("-12", Some(-12)),

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_equals_gos() {
+    fn the_text_format_matches_that_of_go() {
         let put =
             PutRequest { key: "a\"\n".into(), value: b"\xff1"[..].into(), ..Default::default() };
         let header = RequestHeader { id: 7, ..Default::default() };

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_with_most_votes_wins() {
+    fn an_id_wins_only_with_a_majority_of_the_requests() {
         let mut vote = Vote::default();
         assert_eq!(vote.majority(0), None);
         for (id, votes) in [(1, 1), (2, 1), (3, 1), (2, 2), (4, 1), (2, 4), (0, 1)] {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn billions_of_requests_have_a_majority() {
+    fn the_majority_is_found_for_counts_above_32_bits() {
         let mut counters = Counters::default();
         counters.add([(Counter::Writes, 1 << 40)]);
         let ids = Ids { client: 7, ..Ids::default() };
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_load_is_that_of_a_small_put() {
+    fn load_is_measured_in_units_of_a_small_put() {
         let load = |work: [(Counter, u64); 2]| {
             let mut counters = Counters::default();
             counters.add(work);

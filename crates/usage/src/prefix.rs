@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_ranges_count_for_the_part_up_to_a_slash() {
+    fn the_prefix_of_a_key_or_range_ends_at_its_last_common_slash() {
         let check = |key: &str, end: &str, expected: &str| {
             let prefix = of_range(key.as_bytes(), end.as_bytes());
             assert_eq!(String::from_utf8_lossy(prefix), expected, "{key:?} to {end:?}");
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_are_one_slash_shorter() {
+    fn parent_and_common_prefixes_end_at_a_slash() {
         let mut prefix = &b"/a//b/"[..];
         let mut parents = Vec::new();
         while !prefix.is_empty() {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn long_prefixes_count_for_an_earlier_slash() {
+    fn a_long_prefix_is_truncated_at_the_last_slash_within_the_limit() {
         let _limit = PREFIX_BYTES_MAX.set(5);
         assert_eq!(of_key(b"/ab/c/d"), b"/ab/");
         assert_eq!(of_key(b"/abc/"), b"/abc/");

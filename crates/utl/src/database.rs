@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_stopped_members_are_read_from_any_key_on() {
+    fn files_and_stopped_members_can_be_read_from_any_start_key() {
         let dir = tempfile::tempdir().unwrap();
         write_store(dir.path());
         let mut stopped = StoppedMember::open(dir.path(), None).unwrap();

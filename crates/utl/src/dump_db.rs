@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_is_read_in_parts_from_its_end() {
+    fn a_bucket_is_visited_in_descending_order_with_any_part_size() {
         for part_bytes in [1, 100, 200, 10_000] {
             let _limit = DUMPED_PART_BYTES.set(part_bytes);
             for count in 1..=11 {

@@ -304,7 +304,8 @@ mod tests {
             let decoded = decoder.decode(&vec![0xab; 1 << 20]);
             let _ = sender.send(decoder.end().and(decoded));
         });
-        let decoded = receiver.recv_timeout(Duration::from_secs(60)).expect("no deadlock");
-        assert!(decoded.expect("a reply").ends_with(&"ab".repeat(1 << 20)));
+        let decoded =
+            receiver.recv_timeout(Duration::from_secs(60)).expect("the decoder does not deadlock");
+        assert!(decoded.expect("the decoder replies").ends_with(&"ab".repeat(1 << 20)));
     }
 }

@@ -190,7 +190,7 @@ mod tests {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let changes = random_changes(&mut rng);
-            let last = changes.last().expect("there is one").revision.main;
+            let last = changes.last().expect("there is at least one change").revision.main;
             let compacted = rng.between(2, last);
             let kept = live_at(&changes, compacted);
             let is_kept = |change: &Change| {
@@ -208,7 +208,7 @@ mod tests {
                     [&changes, &remaining].map(|changes| hash(&mut database(changes), at));
                 assert_eq!(before, after, "seed {seed}, revision {at}");
             }
-            let status = status::read(&mut database(&changes)).expect("it is valid");
+            let status = status::read(&mut database(&changes)).expect("the database is valid");
             let live = live_at(&changes, last).len();
             assert_eq!((status.revision, status.keys), (last, live), "seed {seed}");
         }

@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn versions_are_parsed_like_in_etcdutl() {
         assert_eq!(target("3.6"), Ok(V3_6));
-        let error_of = |word| target(word).expect_err("it is refused");
+        let error_of = |word| target(word).expect_err("the version is rejected");
         assert_eq!(error_of("3"), r#"wrong target version format, expected "X.Y", got "3""#);
         assert_eq!(
             error_of("3.6.0"),

@@ -86,7 +86,7 @@ mod tests {
     use crate::{MemFs, Operation};
 
     #[test]
-    fn a_copy_of_zeros_is_removed() {
+    fn a_copy_is_removed_if_it_has_only_zeros_or_is_incomplete() {
         let (fs, to) = (MemFs::new(), Path::new("/f.broken"));
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_at(b"abc", 0).unwrap();
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_made_in_parts_without_zeros() {
+    fn a_copy_skips_parts_that_contain_only_zeros() {
         let _limit = ASIDE_COPY_BYTES.set(4);
         let (fs, to) = (MemFs::new(), Path::new("/f.broken"));
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();

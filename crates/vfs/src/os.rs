@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn more_space_than_the_disk_has_is_not_reserved() {
+    fn allocating_more_than_the_disk_size_fails_with_no_space() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsFs.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         assert!(file.allocate(1 << 60).unwrap_err().is_no_space());

@@ -430,7 +430,7 @@ mod tests {
         let other = dir.join(std::ffi::OsStr::from_bytes(b"\xff"));
         overlay.open(&other, OpenMode::CreateNew).unwrap();
         overlay.sync_dir(dir).unwrap();
-        assert_eq!(overlay.read_dir(dir).unwrap(), ["f"], "other names are not UTF-8");
+        assert_eq!(overlay.read_dir(dir).unwrap(), ["f"], "names that are not UTF-8 are skipped");
     }
 
     #[test]
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_works_on_a_base_that_cannot_be_written() {
+    fn an_overlay_works_on_a_read_only_file_system_but_reports_denied_permissions() {
         /// A file system on which opening a file for writing fails with the error kind in the second field.
         #[derive(Debug)]
         struct ReadOnly(Arc<MemFs>, io::ErrorKind);
@@ -473,22 +473,22 @@ mod tests {
                 }
             }
             fn create_dir_all(&self, _: &Path) -> Result<()> {
-                unreachable!("a view changes nothing")
+                unreachable!("an overlay never modifies its base")
             }
             fn read_dir(&self, path: &Path) -> Result<Vec<String>> {
                 self.0.read_dir(path)
             }
             fn rename(&self, _: &Path, _: &Path) -> Result<()> {
-                unreachable!("a view changes nothing")
+                unreachable!("an overlay never modifies its base")
             }
             fn remove(&self, _: &Path) -> Result<()> {
-                unreachable!("a view changes nothing")
+                unreachable!("an overlay never modifies its base")
             }
             fn remove_dir_all(&self, _: &Path) -> Result<()> {
-                unreachable!("a view changes nothing")
+                unreachable!("an overlay never modifies its base")
             }
             fn sync_dir(&self, _: &Path) -> Result<()> {
-                unreachable!("a view changes nothing")
+                unreachable!("an overlay never modifies its base")
             }
             fn exists(&self, path: &Path) -> Result<bool> {
                 self.0.exists(path)

@@ -309,7 +309,7 @@ mod tests {
     fn invalid_entries_are_rejected_with_the_reason() {
         let read = |bytes: &'static [u8]| read_entry(&bytes::Bytes::from_static(bytes));
         // The protobuf tags are 0x08 for the type, 0x10 for the term, 0x18 for the index, and 0x22 for the data.
-        let change = read(&[0x08, 1, 0x10, 2, 0x18, 3, 0x22, 1, b'x']).expect("an entry");
+        let change = read(&[0x08, 1, 0x10, 2, 0x18, 3, 0x22, 1, b'x']).expect("the entry is valid");
         assert_eq!(change.r#type(), EntryType::EntryConfChange);
         assert_eq!((change.term(), change.index(), change.data()), (2, 3, &b"x"[..]));
         let without_payload = "configuration change without payload";

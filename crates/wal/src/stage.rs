@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_request_is_a_final_error() {
+    fn an_invalid_request_fails_its_group_and_all_later_requests() {
         let mut stage = create();
         let invalid = Append { entries: vec![Entry::default()], ..request(2) };
         let mut acknowledged = Vec::new();

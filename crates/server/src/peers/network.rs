@@ -176,11 +176,11 @@ mod tests {
     fn the_thread_exits_if_no_driver_is_started() {
         let RaftThread { runtime: _runtime, driver, stop, thread } = RaftThread::start();
         drop((driver, stop));
-        thread.join().expect("it does not panic");
+        thread.join().expect("the raft thread does not panic");
     }
 
     #[tokio::test]
-    async fn a_member_is_connected_once_it_has_a_url_that_can_be_used() {
+    async fn a_member_is_added_as_a_peer_only_with_a_valid_url() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_leader().await;
         let (shared, transport) = (Arc::clone(&server.shared), server.transport.clone());
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_that_cannot_be_used_are_skipped() {
+    fn invalid_peer_urls_are_skipped() {
         let urls = ["http://h:1", "h:2", "http://h:3"].map(str::to_owned);
         let parsed = parse_urls(&urls);
         let authorities: Vec<&str> = parsed.iter().map(PeerUrl::authority).collect();

@@ -217,7 +217,7 @@ mod tests {
         let (mut image, mut database) =
             (single.member.with_machine(|machine| machine.image()), Vec::new());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
-            .expect("it is complete");
+            .expect("the image is written to memory");
         let shared = single.member.shared();
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let metadata = SnapshotMetadata { index: Some(7), ..SnapshotMetadata::default() };
@@ -238,21 +238,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_transport_of_a_stopped_member_has_no_effect() {
+    async fn the_handler_of_a_stopped_member_rejects_messages_and_snapshots() {
         let handler = RaftHandler { shared: Weak::new() };
         handler.report_unreachable(2);
         handler.report_gone(2);
         handler.removed();
         handler.note(2, Traffic::Lost);
-        let error = handler.process(Message::default()).await.expect_err("there is no member");
+        let error = handler.process(Message::default()).await.expect_err("the member was dropped");
         assert_eq!(error.reason, "the member is stopping");
         let body: SnapshotBody = Box::pin(futures_util::stream::empty());
         let error = handler.save_snapshot(&Message::default(), body).await;
-        assert_eq!(error.expect_err("there is no member").to_string(), "the member is stopping");
+        assert_eq!(
+            error.expect_err("the member was dropped").to_string(),
+            "the member is stopping"
+        );
     }
 
     #[test]
-    fn a_snapshot_waits_for_the_disk_in_as_many_parts_as_the_limit() {
+    fn the_number_of_buffered_snapshot_parts_is_limited() {
         let _limit = RECEIVED_PARTS_MAX.set(2);
         let (sender, mut received) = SnapshotReader::channel();
         let send = |part: &'static str| sender.try_send(Ok(Bytes::from(part))).is_ok();
@@ -265,9 +268,9 @@ mod tests {
     fn parts_are_read_in_order_and_an_error_is_returned() {
         let (sender, mut received) = SnapshotReader::channel();
         for part in ["ab", "", "cde"] {
-            sender.try_send(Ok(Bytes::from(part))).expect("there is room");
+            sender.try_send(Ok(Bytes::from(part))).expect("the channel has capacity");
         }
-        sender.try_send(Err(io::Error::other("cut short"))).expect("there is room");
+        sender.try_send(Err(io::Error::other("cut short"))).expect("the channel has capacity");
         drop(sender);
         let mut found = [0; 4];
         received.read_exact(&mut found).expect("five bytes were sent");
@@ -275,15 +278,18 @@ mod tests {
         assert_eq!(received.read(&mut found).expect("one byte remains"), 1);
         assert_eq!(found[0], b'e');
         received.read(&mut found).expect_err("the sender has reported an error");
-        assert_eq!(received.read(&mut found).expect("nothing follows"), 0);
+        assert_eq!(
+            received.read(&mut found).expect("a closed channel reads as the end of the file"),
+            0
+        );
     }
 
     #[tokio::test]
-    async fn a_snapshot_is_not_received_further_after_the_disk_has_failed() {
+    async fn receiving_a_snapshot_stops_after_a_disk_error() {
         let _limit = RECEIVED_PARTS_MAX.set(1);
         let single = SingleMember::start(Config::default());
         let shared = single.member.shared();
-        shared.dirs.fs.remove_dir_all(&shared.dirs.snap).expect("it exists");
+        shared.dirs.fs.remove_dir_all(&shared.dirs.snap).expect("the snapshot directory exists");
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let received = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&received);
@@ -294,6 +300,6 @@ mod tests {
         let saved = handler.save_snapshot(&Message::default(), Box::pin(parts)).await;
         saved.expect_err("the directory is missing");
         let received = received.load(Ordering::Relaxed);
-        assert!(received <= 2, "{received} parts");
+        assert!(received <= 2, "{received} parts were received despite the disk error");
     }
 }

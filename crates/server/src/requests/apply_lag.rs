@@ -67,12 +67,12 @@ mod tests {
         assert!(!is_too_long(&lag, 20, 5, 110));
         assert!(is_too_long(&lag, 20, 9, 111));
         assert!(is_too_long(&lag, 13, 9, 111));
-        assert!(!is_too_long(&lag, 12, 9, 111), "a short backlog can wait for any time");
+        assert!(!is_too_long(&lag, 12, 9, 111), "a short backlog has no time limit");
     }
 
     /// The apply stage is always 100 entries behind, but applies each of these backlogs within the time limit.
     #[test]
-    fn a_backlog_that_is_applied_quickly_can_be_long_all_the_time() {
+    fn a_constant_long_backlog_is_accepted_if_entries_are_applied_in_time() {
         let _limits = (APPLY_LAG_MAX.set(3), APPLY_DELAY_MAX.set(Duration::from_millis(10)));
         let lag = ApplyLag::default();
         for round in 0..10 {

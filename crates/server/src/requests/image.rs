@@ -215,14 +215,14 @@ mod tests {
     use vfs::{Fs as _, MemFs};
 
     #[tokio::test]
-    async fn a_backup_ends_when_its_client_is_gone() {
+    async fn dropping_a_backup_stream_stops_its_thread() {
         let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_PARTS_MAX.set(1));
         let single = SingleMember::start(Config::default());
         let image = || single.member.with_machine(|machine| machine.image());
         let metrics = Arc::<Metrics>::default();
         let stream =
             ImageStream::of(image(), Arc::clone(&metrics)).await.expect("a readable store");
-        assert_eq!(metrics.images_open.get(), 1, "it waits for its client");
+        assert_eq!(metrics.images_open.get(), 1, "the image stays open until the client reads it");
         drop(stream);
         // This client does not even wait for the size.
         drop(ImageStream::of(image(), Arc::clone(&metrics)).now_or_never());
@@ -248,14 +248,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_is_sent_in_parts_of_the_limit() {
+    async fn a_backup_is_sent_in_parts_of_the_maximum_size() {
         let _limits = (IMAGE_PART_BYTES.set(3000), IMAGE_PARTS_MAX.set(2));
         let mut single = SingleMember::start(Config::default());
         single.put("key", &"value".repeat(2000));
         let image = || single.member.with_machine(|machine| machine.image());
         let mut expected = Vec::new();
         bolt::write_image(&mut image(), PageBytes::default(), &mut expected)
-            .expect("it is complete");
+            .expect("the image is written to memory");
         let mut stream = ImageStream::of(image(), Arc::default()).await.expect("a readable store");
         assert_eq!((stream.bytes, stream.parts.max_capacity()), (expected.len() as u64, 2));
         let mut received = Vec::new();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_store_that_cannot_be_read_has_no_backup_snapshot_or_hash() {
+    async fn backups_snapshots_and_hashes_fail_if_the_store_is_unreadable() {
         let (_dir, running) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
         let mut single = SingleMember::start_with_unreadable_store();
         let server = single.handle(&running);
@@ -300,13 +300,13 @@ mod tests {
         // The thread has read a part of the store, and waits for the client.
         let mut stream = ImageStream::of(image, Arc::default()).await.expect("a readable store");
         let store = &single.member.shared().dirs.store;
-        for name in disk.read_dir(store).expect("a directory") {
+        for name in disk.read_dir(store).expect("the store directory exists") {
             disk.fail_reads(&store.join(name));
         }
         let mut last = None;
         while let Some(part) = stream.next().await {
             last = Some(part);
         }
-        assert!(matches!(last, Some(Err(_))), "the backup is incomplete");
+        assert!(matches!(last, Some(Err(_))), "an incomplete backup must end with an error");
     }
 }

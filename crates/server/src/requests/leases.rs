@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lease_is_renewed_once_the_leader_measures_its_time() {
+    async fn a_renewal_is_retried_until_the_leader_tracks_lease_expiry() {
         let (_dir, server) = start_with_lease().await;
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let shared = &server.shared;
@@ -379,15 +379,15 @@ mod tests {
     /// A new leader sets the flag `leads` before it replaces its predecessor's id in `lead`. A confirmation must not
     /// take the old id for a loss of the leadership.
     #[tokio::test]
-    async fn a_new_leader_confirms_its_leadership_before_its_predecessor_is_replaced() {
+    async fn a_stale_leader_id_does_not_abort_the_confirmation_of_a_new_leader() {
         let (_dir, server) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
         let shared = &server.shared;
         assert_ne!(*shared.lead.borrow(), server.id());
         shared.raft.leads.store(true, Ordering::Release);
         let mut confirmed = pin!(server.confirm_leadership());
-        assert_eq!((&mut confirmed).now_or_never(), None, "it waits for the other member");
+        assert_eq!((&mut confirmed).now_or_never(), None, "the confirmation waits for a quorum");
         shared.lead.send_replace(server.id());
-        assert_eq!((&mut confirmed).now_or_never(), None, "it waits for the other member");
+        assert_eq!((&mut confirmed).now_or_never(), None, "the confirmation waits for a quorum");
         shared.raft.leads.store(false, Ordering::Release);
         shared.lead.send_replace(raft::NONE);
         assert_eq!(confirmed.await, Err(not_primary()));
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_renewal_waits_for_a_revocation_until_the_limit() {
+    async fn a_renewal_of_an_expired_lease_fails_after_the_revocation_timeout() {
         let _limit = EXPIRED_LEASE_TIMEOUT.set(Duration::from_millis(700));
         let (_dir, running) = start_with_lease().await;
         let single = SingleMember::start(Config::default());
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lease_that_is_revoked_during_a_request_for_its_times_does_not_exist() {
+    async fn a_time_to_live_request_does_not_find_a_concurrently_revoked_lease() {
         let (_dir, server) = start_with_lease().await;
         // This renewal returns only after the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(7).await, Ok(60));
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_about_leases_wait_for_committed_entries_until_the_limit() {
+    async fn lease_requests_wait_for_committed_entries_until_the_apply_timeout() {
         let apply_timeout = Duration::from_millis(700);
         let _limit = LEASE_APPLY_TIMEOUT.set(apply_timeout);
         let dir = tempfile::tempdir().expect("a temporary directory");

@@ -402,7 +402,7 @@ mod tests {
     use tokio::sync::watch;
 
     #[tokio::test]
-    async fn a_leadership_transfer_that_takes_too_long_is_an_error() {
+    async fn a_leadership_transfer_fails_on_a_follower_for_an_unknown_target_and_on_timeout() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_follower().await;
         let to = server.peers()[0].0;
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn changes_wait_for_healthy_voters_and_learners_until_the_limits() {
+    async fn health_and_promotion_checks_are_retried_until_their_timeouts() {
         let learner = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = learner.start_leader().await;
         let id = server.peers()[0].0;
@@ -455,7 +455,7 @@ mod tests {
                 break;
             }
         }
-        assert!(change && promotion, "{change} {promotion}");
+        assert!(change && promotion, "change retried: {change}, promotion retried: {promotion}");
         tokio::time::resume();
         server.stop().await;
     }
@@ -487,9 +487,17 @@ mod tests {
             assert_eq!(remove(false, enough - 1), Ok(()), "{voters} voters");
         }
         let last = check_remove(&cluster(1, None), 1, true, 1);
-        assert_eq!(last, Err(api::Error::MemberNotEnoughStarted), "nobody is left");
+        assert_eq!(
+            last,
+            Err(api::Error::MemberNotEnoughStarted),
+            "the last voter cannot be removed"
+        );
         let unstarted = cluster(2, Some(3));
-        assert_eq!(check_remove(&unstarted, 3, false, 2), Ok(()), "it never came");
+        assert_eq!(
+            check_remove(&unstarted, 3, false, 2),
+            Ok(()),
+            "an unstarted member can be removed"
+        );
         assert_eq!(check_remove(&unstarted, 1, false, 2), Err(api::Error::MemberNotEnoughStarted));
     }
 
@@ -524,7 +532,7 @@ mod tests {
     fn a_promotion_needs_enough_started_voters() {
         let unstarted = cluster(0, Some(1));
         assert_eq!(check_started(&unstarted, true), Err(api::Error::MemberNotEnoughStarted));
-        assert_eq!(check_started(&unstarted, false), Ok(()), "it is not asked for");
+        assert_eq!(check_started(&unstarted, false), Ok(()), "the strict check is disabled");
         assert_eq!(check_started(&cluster(1, None), true), Ok(()));
     }
 

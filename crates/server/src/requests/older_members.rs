@@ -132,7 +132,8 @@ mod tests {
         let request = V2Request { id: 7, method: "PUT".to_owned(), path, value: "{}".to_owned() };
         let encoded = request.encode_to_vec();
         // All releases first decode an entry as this type, and use the old form only if that fails.
-        InternalRaftRequest::decode(&encoded[..]).expect_err("the path is no message");
+        InternalRaftRequest::decode(&encoded[..])
+            .expect_err("the path is not a valid protobuf message");
     }
 
     #[test]

@@ -177,18 +177,18 @@ mod tests {
     use std::sync::atomic::Ordering;
 
     #[test]
-    fn a_request_may_have_the_maximum_size() {
+    fn a_request_is_rejected_only_above_the_maximum_size() {
         // Returns the size of the request and its error.
         let submit = |max_request_bytes| {
             let config = Config { max_request_bytes, ..Config::default() };
             let mut single = SingleMember::start(config);
             let (sender, outcome) = std::sync::mpsc::sync_channel(1);
             let waiter = move |its: Outcome| {
-                sender.send((its.data.len(), its.answer.err())).expect("the test waits");
+                sender.send((its.data.len(), its.answer.err())).expect("the receiver is open");
             };
             single.member.submit(put("key", "value"), Box::new(waiter));
             single.settle();
-            outcome.try_recv().expect("it was applied or rejected")
+            outcome.try_recv().expect("the request was applied or rejected")
         };
         let (bytes, _) = submit(1000);
         assert_eq!(submit(bytes), (bytes, None));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_a_leader_has_another_error_than_one_that_was_proposed() {
+    fn a_timeout_is_reported_as_deadline_exceeded_only_if_there_was_never_a_leader() {
         let single = SingleMember::start(Config::default());
         let shared = single.member.shared();
         // Lets a request time out, and returns its error. `lead` is the leader when the request arrives, and
@@ -209,7 +209,10 @@ mod tests {
             }
             // The test does not run the member's stages, so the request is still waiting.
             shared.waiters.expire(shared.now() + shared.config.request_timeout());
-            result.try_recv().expect("it has timed out").expect_err("it was not applied")
+            result
+                .try_recv()
+                .expect("the request has timed out")
+                .expect_err("the request was not applied")
         };
         assert_eq!(time_out(0, 0), api::Error::DeadlineExceeded.into());
         assert_eq!(time_out(0, 7), api::Error::Timeout.into());
@@ -229,8 +232,11 @@ mod tests {
             single.advance_clock(APPLY_DELAY_MAX.get() * 2);
             let result = single.submit(put("key", "value"));
             single.settle();
-            first.try_recv().expect("it has a result").expect("it was applied");
-            result.try_recv().expect("it was applied or rejected").err()
+            first
+                .try_recv()
+                .expect("the first request has a result")
+                .expect("the first request is accepted");
+            result.try_recv().expect("the request was applied or rejected").err()
         };
         assert_eq!(submit(3), None);
         assert_eq!(submit(4), Some(api::Error::TooManyRequests.into()));

@@ -113,7 +113,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     #[tokio::test(start_paused = true)]
-    async fn streams_that_require_a_leader_end_after_the_limit() {
+    async fn leader_loss_is_reported_after_consecutive_election_timeouts_without_a_leader() {
         let _limit = LEADERLESS_TIMEOUTS_MAX.set(2);
         let single = SingleMember::start(Config { election_ticks: 20, ..Config::default() });
         let (shared, began) = (single.member.shared(), Instant::now());

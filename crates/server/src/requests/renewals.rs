@@ -134,16 +134,16 @@ mod tests {
         let received = Arc::clone(&requests);
         let leader = MockMember::start(move |path, body| {
             let (leases, reply) = if path == RENEWALS_PATH {
-                let ids = RenewBatchRequest::decode(body).expect("it is valid").ids;
+                let ids = RenewBatchRequest::decode(body).expect("the request body is valid").ids;
                 let ttls = vec![60; ids.len() - omitted];
                 (ids.len(), RenewBatchResponse { ttls }.encode_to_vec())
             } else if path == "/leases" {
-                let id = LeaseKeepAliveRequest::decode(body).expect("it is valid").id;
+                let id = LeaseKeepAliveRequest::decode(body).expect("the request body is valid").id;
                 (0, LeaseKeepAliveResponse { header: None, id, ttl: 60 }.encode_to_vec())
             } else {
                 return (404, Vec::new());
             };
-            received.lock().expect("no test panics with it").push(leases);
+            received.lock().expect("the lock is not poisoned").push(leases);
             (200, reply)
         });
         let (_dir, server) = leader.start_follower().await;
@@ -151,13 +151,13 @@ mod tests {
         let renewed = join_all((1..=5).map(|id| server.lease_renew(id))).await;
         assert_eq!(renewed, [(); 5].map(|()| Ok(60)));
         server.stop().await;
-        let mut requests = requests.lock().expect("no test panics with it").clone();
+        let mut requests = requests.lock().expect("the lock is not poisoned").clone();
         requests.sort_unstable();
         requests
     }
 
     #[tokio::test]
-    async fn leases_that_exceed_the_request_are_renewed_individually() {
+    async fn leases_beyond_the_batch_limits_are_renewed_individually() {
         let _limit = FORWARDED_RENEWALS_MAX.set(3);
         assert_eq!(renew_five(0).await, [0, 0, 3]);
         // The reply for three leases has 5 bytes: two for the field's tag and length, and one for each lease. With a
@@ -169,17 +169,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leases_that_the_reply_lacks_are_renewed_individually() {
+    async fn leases_missing_from_the_batch_reply_are_renewed_individually() {
         assert_eq!(renew_five(2).await, [0, 0, 5]);
     }
 
     #[tokio::test]
-    async fn each_client_receives_the_time_of_its_own_lease() {
+    async fn each_client_of_a_batch_receives_the_ttl_of_its_own_lease() {
         let leader = MockMember::start(|path, body| {
             if path != RENEWALS_PATH {
                 return (404, Vec::new());
             }
-            let ids = RenewBatchRequest::decode(body).expect("it is valid").ids;
+            let ids = RenewBatchRequest::decode(body).expect("the request body is valid").ids;
             // Lease 2 does not exist.
             let ttl = |id| u32::try_from(id * 10).expect("a small id");
             let ttls = ids.into_iter().map(|id| if id == 2 { 0 } else { ttl(id) }).collect();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_batch_renews_leases_whose_remaining_time_was_recorded() {
+    async fn a_batch_renewal_removes_lease_checkpoints() {
         let (_dir, server) = start_with_leases(&[60, 70, 80]).await;
         let recorded = server.propose(tasks::checkpoints([(2, 30)])).await;
         recorded.expect("the lease exists");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lease_that_cannot_be_renewed_in_a_batch_has_no_time_in_the_reply() {
+    async fn a_batch_reply_has_ttl_zero_for_unknown_leases_and_oversized_ttls() {
         // The time to live of lease 2 does not fit into the 32 bits of the reply, and lease 3 does not exist.
         let (_dir, server) = start_with_leases(&[60, 1 << 32]).await;
         assert_eq!(server.lease_renew_many_for_peer(&[1, 2, 3]).await, Ok(vec![60, 0, 0]));

@@ -287,7 +287,7 @@ mod tests {
 
     /// Blocks the store's thread until the returned sender is dropped: announces a new store, and never sends it.
     fn block_store(server: &Server) -> impl Sized + use<> {
-        let store = lock(&server.running).as_ref().expect("it runs").store.clone();
+        let store = lock(&server.running).as_ref().expect("the member is running").store.clone();
         let ((closed, is_closed), (next, next_store)) = (bounded(1), bounded(1));
         let replacing = Replacing { closed, next: next_store };
         assert!(store.try_send(StoreRequest::Replace(replacing)).is_ok());
@@ -296,14 +296,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_physical_compaction_does_not_wait_if_a_later_one_is_complete() {
+    async fn a_physical_compaction_of_a_compacted_revision_fails_without_waiting() {
         let (_dir, server) = start(Config::default()).await;
         let compact = |revision| {
             let compaction = CompactionRequest { revision, physical: true };
             tokio::time::timeout(Duration::from_secs(20), server.compact(compaction))
         };
-        let compacted = compact(8).await.expect("there is little to remove");
-        compacted.expect("there is such a revision");
+        let compacted = compact(8).await.expect("a small compaction does not time out");
+        compacted.expect("the revision exists");
         for revision in [5, 8] {
             assert_eq!(compact(revision).await, Ok(Err(api::Error::Compacted.into())));
         }
@@ -349,11 +349,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_defragmentation_that_never_starts_is_an_error() {
+    async fn a_defragmentation_fails_if_the_store_queue_is_full_or_the_member_has_stopped() {
         let _limit = STORE_REQUESTS_MAX.set(2);
         let (_dir, server) = start(Config::default()).await;
         let next = block_store(&server);
-        let store = lock(&server.running).as_ref().expect("it runs").store.clone();
+        let store = lock(&server.running).as_ref().expect("the member is running").store.clone();
         while store.try_send(StoreRequest::Sync(oneshot::channel().0)).is_ok() {}
         assert_eq!(server.defragment().await, Err(api::Error::TooManyRequests.into()));
         drop((store, next));
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_defragmentation_continues_in_the_background() {
+    async fn a_defragmentation_request_returns_at_its_timeout_if_the_store_is_blocked() {
         let limit = Duration::from_millis(70);
         let _limit = DEFRAGMENT_TIMEOUT.set(limit);
         let (_dir, server) = start(Config::default()).await;

@@ -281,7 +281,7 @@ mod tests {
     ) -> Receiver<RequestResult> {
         let (sender, result) = sync_channel(1);
         let waiter =
-            Box::new(move |its: Outcome| sender.send(its.answer).expect("the test listens"));
+            Box::new(move |its: Outcome| sender.send(its.answer).expect("the receiver is open"));
         waiters.register(id, kind, (Duration::ZERO, Duration::from_secs(deadline)), waiter);
         result
     }
@@ -305,14 +305,14 @@ mod tests {
             [None, None, Some(Ok(Reply::Done)), None, Some(Ok(Reply::Done)), None]
         );
         let late = [(); 2].map(|()| waiters.expire(Duration::from_secs(9)));
-        assert_eq!(late, [true, false], "a read was late");
+        assert_eq!(late, [true, false], "only the first call expires a read");
         assert_eq!(responses()[5], error(api::Error::Timeout));
     }
 
     /// A request that keeps waiting at the front of the deadline queue must not make the queue grow with the deadlines
     /// of the requests that complete after it.
     #[test]
-    fn completed_requests_need_no_memory() {
+    fn completed_requests_do_not_grow_the_deadline_queue() {
         let waiters = Waiters::new(Arc::default());
         let waiting = register(&waiters, 0, 9);
         for id in 1..1000 {
@@ -337,21 +337,24 @@ mod tests {
         assert_eq!(waiters.pending(), 3);
         waiters.complete(at(1), [(1, Ok(Reply::Done)), (77, Ok(Reply::Done))]);
         assert_eq!(
-            first.try_recv().expect("the waiter was called").expect("it succeeded"),
+            first.try_recv().expect("the waiter was called").expect("the request succeeded"),
             Reply::Done
         );
         assert!(!waiters.has_waiter(1));
         waiters.expire(Duration::from_secs(7));
-        assert!(second.try_recv().is_err(), "its time is not over");
+        assert!(second.try_recv().is_err(), "the second request's deadline has not passed");
         waiters.expire(Duration::from_secs(8));
-        let late = second.try_recv().expect("the waiter was called").expect_err("late");
+        let late =
+            second.try_recv().expect("the waiter was called").expect_err("the request timed out");
         assert!(matches!(late, Error::Api(api::Error::Timeout)));
         waiters.complete(at(8), [(2, Ok(Reply::Done))]);
         waiters.close(Duration::from_secs(8));
-        let stopped = third.try_recv().expect("the waiter was called").expect_err("stopped");
+        let stopped =
+            third.try_recv().expect("the waiter was called").expect_err("the waiters are closed");
         assert!(matches!(stopped, Error::Api(api::Error::Stopped)));
         let fourth = register(&waiters, 4, 9);
-        let stopped = fourth.try_recv().expect("the waiter was called").expect_err("stopped");
+        let stopped =
+            fourth.try_recv().expect("the waiter was called").expect_err("the waiters are closed");
         assert!(matches!(stopped, Error::Api(api::Error::Stopped)));
         // Compat: only a request that was rejected before it entered the log counts as `bad`. The three registered
         // requests took 1, 8 and 8 seconds. `proposals_failed` counts the timeout.

@@ -114,6 +114,6 @@ mod tests {
         after(Duration::ZERO, 5, 0).gather(&mut group, &receiver, |_| 1);
         assert_eq!(group, [1]);
         after(LONG, 5, 0).gather(&mut Vec::new(), &receiver, |_| 1);
-        assert_eq!(receiver.len(), 1, "without a request, there is no sync that could wait");
+        assert_eq!(receiver.len(), 1, "an empty group gathers no requests");
     }
 }

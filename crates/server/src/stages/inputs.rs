@@ -149,7 +149,7 @@ mod tests {
         let _limit = DRIVER_INPUTS_MAX.set(3);
         let mut single = SingleMember::start(Config::default());
         let results = ["a", "b", "c", "d"].map(|key| single.submit(put(key, "value")));
-        let rejected = results[3].try_recv().expect("there is no space");
+        let rejected = results[3].try_recv().expect("a full queue rejects the request immediately");
         assert_eq!(rejected, Err(api::Error::TooManyRequests.into()));
         single.settle();
         assert!(results[..3].iter().all(|result| matches!(result.try_recv(), Ok(Ok(_)))));

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_the_member_has_made_survives_a_crash() {
+    fn the_record_of_a_local_snapshot_survives_a_crash() {
         let disk = MemFs::new();
         let (mut log, results) = log_stage(&disk);
         let entries = (1..=5).map(|index| {

@@ -151,15 +151,19 @@ mod tests {
             retention.compactable_index(index, now, |_| Some(matched), entries_of_a_byte)
         };
         assert_eq!(compactable(50, 1, 0), 10, "the follower installs the snapshot");
-        assert_eq!(compactable(90, 2, 40), 40, "it lacks entries after the snapshot");
-        assert_eq!(compactable(120, 3, 130), 120, "it has caught up");
-        assert_eq!(compactable(150, 4, 130), 150, "from then on, no entries are retained for it");
+        assert_eq!(compactable(90, 2, 40), 40, "the follower lacks entries after the snapshot");
+        assert_eq!(compactable(120, 3, 130), 120, "the follower has caught up");
+        assert_eq!(
+            compactable(150, 4, 130),
+            150,
+            "retention ends after the follower has caught up"
+        );
     }
 
     /// During a transfer, entries are retained for any length of time. Afterwards, the follower must send a message
     /// every 30 ticks (3 election timeouts of 10 ticks). The arguments 50 to 90 are the indexes of compactions.
     #[test]
-    fn silence_after_a_transfer_ends_the_retention() {
+    fn retention_ends_if_the_follower_is_inactive_after_the_transfer() {
         const SILENT_MAX: u64 = 30;
         let _limit = SILENT_TIMEOUTS_MAX.set(3);
         let mut retention = LogRetention::new(10);
@@ -182,7 +186,7 @@ mod tests {
         assert_eq!(
             retention.compactable_index(90, 1, |_| None, entries_of_a_byte),
             90,
-            "another leads"
+            "a member that is not the leader retains no entries"
         );
     }
 
@@ -201,6 +205,10 @@ mod tests {
             |index| retention.compactable_index(index, 1, |_| Some(0), entries_of_a_byte);
         assert_eq!([compactable(50), compactable(110)], [10, 10], "100 bytes are kept");
         assert_eq!(compactable(111), 60, "the first follower needs another snapshot");
-        assert_eq!([compactable(150), compactable(151)], [60, 151], "and then the second one");
+        assert_eq!(
+            [compactable(150), compactable(151)],
+            [60, 151],
+            "the second follower exceeds the limit at index 151"
+        );
     }
 }

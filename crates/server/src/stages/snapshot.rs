@@ -228,7 +228,7 @@ mod tests {
         };
         // The arguments are the entries and the bytes since the last snapshot. One of them must exceed its limit.
         assert_eq!([is_due(7, 100), is_due(8, 0), is_due(1, 101)], [false, true, true]);
-        assert!(!is_due(0, 101), "there is nothing new");
+        assert!(!is_due(0, 101), "no snapshot is due without new entries");
         // A snapshot that the leader has sent must not be written again.
         let installed = &single.member.shared().installed;
         installed.store(last + 100, Ordering::Release);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_stay_in_memory_while_the_queue_of_the_driver_is_full() {
+    fn a_warning_is_logged_if_the_driver_queue_is_too_full_for_a_log_compaction() {
         let single = SingleMember::start(Config::default());
         let snapshot_writer = single.snapshot_writer();
         while single.member.shared().inbox.try_send(Input::Tick).is_ok() {}
@@ -265,11 +265,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_of_the_disk_while_unused_files_are_removed_is_logged() {
+    async fn a_disk_error_during_a_purge_is_logged() {
         let disk = MemFs::new();
         let config = Config { data_dir: "/data".into(), ..Config::default() };
         let Parts { snapshot_writer, task_ports, .. } = parts(config, &disk, NoPeers);
-        disk.remove_dir_all(&snapshot_writer.shared.dirs.snap).expect("it exists");
+        disk.remove_dir_all(&snapshot_writer.shared.dirs.snap)
+            .expect("the snapshot directory exists");
         let (store, wal) = (task_ports.store, task_ports.wal);
         let logs = Logs::record("quorate_server");
         SnapshotTask { snapshot_writer, store, wal }.purge().await;
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_that_fails_is_made_later() {
+    async fn a_failed_snapshot_is_retried() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
         let config = Config { data_dir, snapshot_count: 5, ..Config::default() };
@@ -289,17 +290,17 @@ mod tests {
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
         let snap = dir.path().join("member/snap");
-        std::fs::remove_dir_all(&snap).expect("it exists");
+        std::fs::remove_dir_all(&snap).expect("the snapshot directory exists");
         for _ in 0..10 {
-            server.propose(put("key", "value")).await.expect("the member works without it");
+            server.propose(put("key", "value")).await.expect("puts need no snapshot directory");
         }
         let is_error = |line: &String| line.starts_with("failed to make a snapshot");
         while !logs.take(Level::ERROR).iter().any(is_error) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        std::fs::create_dir(&snap).expect("there is space");
+        std::fs::create_dir(&snap).expect("the snapshot directory can be created");
         tokio::time::pause();
-        while std::fs::read_dir(&snap).expect("it exists").count() == 0 {
+        while std::fs::read_dir(&snap).expect("the snapshot directory exists").count() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         tokio::time::resume();

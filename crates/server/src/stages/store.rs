@@ -268,7 +268,7 @@ mod tests {
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
-        let store = lock(&server.running).as_ref().expect("it runs").store.clone();
+        let store = lock(&server.running).as_ref().expect("the member is running").store.clone();
         for _ in 0..3 {
             // After this sync, the thread has nothing to write and becomes idle.
             let (reply, synced) = oneshot::channel();
@@ -277,7 +277,10 @@ mod tests {
             server.propose(put("key", "value")).await.expect("the request is valid");
             let written = Instant::now();
             while server.shared.usage().overlay_bytes > 0 {
-                assert!(written.elapsed() < IDLE_PERIOD / 2, "the records are only in memory");
+                assert!(
+                    written.elapsed() < IDLE_PERIOD / 2,
+                    "the store thread did not write the records in time"
+                );
                 tokio::task::yield_now().await;
             }
         }
@@ -310,7 +313,9 @@ mod tests {
         }
         let view = single.member.view();
         // The puts start at revision 2. The limit of 9 changes includes all six.
-        let past = view.history(KeyRange::From(b""), 2, view.revision(), 9).expect("it is there");
+        let past = view
+            .history(KeyRange::From(b""), 2, view.revision(), 9)
+            .expect("the history is not compacted");
         // Each frame has one record, a head of 24 bytes and a trailer of 20 bytes.
         let frame = u64::from(past.changes[0].location.len) + 44;
         assert!(past.changes.iter().all(|change| u64::from(change.location.len) + 44 == frame));
@@ -357,6 +362,6 @@ mod tests {
             single.run(Stage::Store);
         }
         let after = file_bytes(&single);
-        assert!(after < before / 2, "{before} {after}");
+        assert!(after < before / 2, "{before} bytes before the defragmentation, {after} after it");
     }
 }

@@ -150,10 +150,10 @@ mod tests {
         let (failure, failed) = watch::channel(None);
         let shared = Arc::clone(single.member.shared());
         let reporter = FailureReporter::new(shared, failure);
-        reporter.thread("store", || Ok(())).join().expect("it returns");
+        reporter.thread("store", || Ok(())).join().expect("the thread exits normally");
         assert!(failed.borrow().is_none());
         reporter.thread("apply", || panic!("by the test")).join().expect("the panic is caught");
-        let error = failed.borrow().clone().expect("it is reported");
+        let error = failed.borrow().clone().expect("the panic is reported as a failure");
         assert!(matches!(*error, Fatal::Ended { stage: "apply" }), "{error}");
     }
 }

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_ticks_when_it_receives_messages() {
+    fn a_follower_that_receives_messages_postpones_its_wakeup_by_one_tick() {
         let (mut timer, at) = timer();
         assert_eq!((timer.take_due(at(99)), timer.take_due(at(100))), (0, 1));
         assert_eq!(timer.wake_at(true), at(200), "no message has arrived");
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_ticks_punctually() {
+    fn a_leader_does_not_postpone_its_wakeup() {
         let (mut timer, at) = timer();
         timer.message_received();
         assert_eq!(timer.take_due(at(130)), 1);

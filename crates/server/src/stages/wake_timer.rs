@@ -86,14 +86,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_kernel_timer_can_be_set_again() {
-        let mut timer = WakeTimer::from_kernel().expect("few files are open");
+        let mut timer =
+            WakeTimer::from_kernel().expect("a file descriptor is available for the timer");
         let start = Instant::now();
         let after = |millis| Some(start + Duration::from_millis(millis));
         // The timer expires while nothing waits for it, and is then set to a later time.
         let _ = timeout(Duration::ZERO, timer.wait_until(after(1))).await;
         sleep_until(start + Duration::from_millis(2)).await;
         timer.wait_until(after(5)).await;
-        assert!(Instant::now() >= after(5).expect("it has a time"));
+        assert!(Instant::now() >= after(5).expect("`after` always returns a deadline"));
         timer.wait_until(after(5)).await;
         assert!(timeout(Duration::from_millis(5), timer.wait_until(None)).await.is_err());
     }

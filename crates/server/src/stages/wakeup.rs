@@ -116,7 +116,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn each_item_and_the_end_wake_the_thread() {
+    fn each_send_and_the_disconnect_wake_the_receiver() {
         let (sender, receiver) = bounded(1);
         let parker = Parker::new();
         let sender = WakingSender::new(sender, &parker);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_ends_at_the_deadline() {
+    fn a_receive_times_out_at_the_deadline_unless_an_item_is_queued() {
         let (sender, receiver) = bounded::<u8>(1);
         let parker = Parker::new();
         let sender = WakingSender::new(sender, &parker);

@@ -114,7 +114,7 @@ mod tests {
     use tracing::Level;
 
     #[tokio::test]
-    async fn a_downgrade_is_possible_once_and_to_the_previous_version() {
+    async fn a_downgrade_requires_the_previous_minor_version_and_no_other_downgrade_in_progress() {
         let hour = Duration::from_secs(3600);
         // The leader does not complete the downgrade during the test.
         let _limits = (VERSION_CHECK_PERIOD.set(hour), DOWNGRADE_CHECK_PERIOD.set(hour));
@@ -201,7 +201,7 @@ mod tests {
         while server.cluster().version() != Version::parse("3.4.0").ok() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(requests(), before + 1, "etcd 3.4 does not know this request");
+        assert_eq!(requests(), before + 1, "the leader must use the v2 API for etcd 3.4");
         server.stop().await;
     }
 
@@ -277,7 +277,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = decide(server.clone()) => panic!("it runs until the member stops"),
+            () = decide(server.clone()) => panic!("the task runs until the member stops"),
             () = failed => {}
         }
         assert_eq!(server.cluster().version(), Some(own.major_minor()));
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_leader_ends_a_downgrade_and_repeats_that_after_an_error() {
+    async fn only_the_leader_ends_a_downgrade_and_retries_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, running) = other.start_follower().await;
         let mut single = SingleMember::start(Config::default());
@@ -299,7 +299,7 @@ mod tests {
             server.shared.raft.leads.store(leads, Ordering::Release);
             let two_checks = DOWNGRADE_CHECK_PERIOD.get() * 5 / 2;
             let ended = tokio::time::timeout(two_checks, end_downgrade(server.clone())).await;
-            assert!(ended.is_err(), "it runs until the member stops");
+            assert!(ended.is_err(), "the task runs until the member stops");
             let failed = "failed to cancel downgrade error=etcdserver: server stopped";
             assert_eq!(logs.take(Level::WARN), vec![failed; if leads { 2 } else { 0 }]);
         }

@@ -180,7 +180,7 @@ mod tests {
         let before = requests();
         assert_eq!(propose_attributes(&server, None).await, Ok(true));
         assert!(is_published(&server.shared));
-        assert_eq!(requests(), before, "etcd 3.4 does not know this request");
+        assert_eq!(requests(), before, "the member must use the v2 API for etcd 3.4");
         rename().await;
         tokio::join!(publish_again(&server), set_cluster_version(&server, "3.7.0"));
         assert!(is_published(&server.shared));
@@ -216,7 +216,7 @@ mod tests {
             let server = Server::start(config.clone()).await.expect("the disk works");
             assert!(server.ready().await);
             let cluster = server.cluster();
-            let own = cluster.member(server.id()).expect("it is a member");
+            let own = cluster.member(server.id()).expect("the cluster contains this member");
             assert_eq!(own.client_urls, config.advertise_client_urls);
             server.stop().await;
         }
@@ -225,7 +225,7 @@ mod tests {
     /// `run` waits for `PUBLISH_RETRY_PERIOD` after a failure, and `publish_again` waits for `UPGRADE_CHECK_PERIOD`
     /// before an attempt.
     #[tokio::test]
-    async fn a_member_publishes_its_name_again_after_the_limits() {
+    async fn publishing_waits_for_the_retry_and_upgrade_check_periods() {
         let [retry, upgrade] = [70, 90].map(Duration::from_millis);
         let _limits = (PUBLISH_RETRY_PERIOD.set(retry), UPGRADE_CHECK_PERIOD.set(upgrade));
         let dir = tempfile::tempdir().expect("a temporary directory");

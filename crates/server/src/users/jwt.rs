@@ -301,21 +301,21 @@ mod tests {
     }
 
     #[test]
-    fn the_options_identify_the_keys_and_no_key_is_printed() {
+    fn instances_with_equal_options_are_equal_and_debug_output_omits_the_key() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let key = dir.path().join("key");
-        std::fs::write(&key, "secret").expect("there is space");
+        std::fs::write(&key, "secret").expect("the key file is writable");
         let open =
             |method| Jwt::open(JwtOptions { private_key: Some(key.clone()), ..options(method) });
-        let [first, second, other] =
-            ["HS256", "HS256", "HS512"].map(|method| open(method).expect("it is a secret"));
+        let [first, second, other] = ["HS256", "HS256", "HS512"]
+            .map(|method| open(method).expect("any bytes are a valid HMAC key"));
         assert!(first == second && first != other);
         let text = format!("{first:?}");
         assert!(text.starts_with("Jwt(") && !text.contains("secret"), "{text}");
     }
 
     #[test]
-    fn a_token_has_the_content_of_etcds() {
+    fn a_token_has_the_same_header_and_claims_as_in_etcd() {
         let jwt = jwt("HS256", None, Some(b"secret"));
         let token = jwt.sign("ann", 7).unwrap();
         let parts: Vec<Value> = token
@@ -417,6 +417,6 @@ mod tests {
         };
         assert_eq!(cached("abcdef", ""), "abcdef");
         assert_eq!(cached("abcdefg", ""), "defg");
-        assert_eq!(cached("abcdefghij", "a"), "ahij", "a token that is used stays");
+        assert_eq!(cached("abcdefghij", "a"), "ahij", "a recently used token stays in the cache");
     }
 }

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn key_files_are_found_with_surrounding_text() {
+    fn keys_are_loaded_despite_surrounding_text_whitespace_and_other_encodings() {
         let ([_, sec1], public) = key_formats::ec();
         let key = pem::encode(&sec1).replace("\r\n", "\n");
         // The bytes are the object identifier of the curve P-256.

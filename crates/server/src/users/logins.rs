@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_user_can_log_in_to_a_member_without_tokens() {
+    async fn logins_and_tokens_are_rejected_if_tokens_are_disabled() {
         let (_dir, server) = start(AuthToken::None).await;
         let login = server.log_in(auth::ROOT, "word".to_owned()).await;
         assert_eq!(login, Err(api::Error::AuthFailed.into()));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_password_replaces_the_old_one_and_ends_its_logins() {
+    async fn a_password_change_invalidates_the_old_password_and_its_tokens() {
         let (_dir, server) = start(AuthToken::Simple).await;
         let log_in = async |password: &str| server.log_in(auth::ROOT, password.to_owned()).await;
         let failed = Err(api::Error::AuthFailed.into());
@@ -196,12 +196,12 @@ mod tests {
             assert_eq!(identity, Err(api::Error::InvalidAuthToken.into()));
         }
         assert_eq!(log_in("word").await, failed);
-        log_in("next").await.expect("it is the new password");
+        log_in("next").await.expect("the new password is accepted");
         server.stop().await;
     }
 
     #[tokio::test]
-    async fn a_password_waits_for_an_idle_processor_until_the_limit() {
+    async fn password_hashing_waits_for_an_idle_processor_until_the_timeout() {
         let idle_timeout = Duration::from_millis(70);
         let _limit = IDLE_PROCESSOR_TIMEOUT.set(idle_timeout);
         let (_dir, server) = start(AuthToken::default()).await;

@@ -268,7 +268,7 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn a_member_waits_until_it_has_applied_a_new_token() {
+    async fn identifying_a_token_waits_until_its_login_is_applied() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(server.check_names(&add("M\u{fc}ller".to_owned())), Ok(()));
         let rejected = server.check_names(&latin_1);
         assert_eq!(rejected, Err(api::Error::InvalidAuthMgmt.into()));
-        server.propose(latin_1.clone()).await.expect("an older member has accepted it");
+        server.propose(latin_1.clone()).await.expect("a direct proposal skips the name check");
         assert_eq!(server.check_names(&latin_1), Ok(()));
         server.stop().await;
     }
@@ -373,7 +373,8 @@ mod tests {
             let identify = |single: &SingleMember, token: Option<&str>| {
                 let (token, common_name) = (token.map(Into::into), Some("bob".into()));
                 let identity = single.member.identify(&Credentials { token, common_name });
-                let identity = identity.expect("all entries are applied").expect("it is valid");
+                let identity =
+                    identity.expect("all entries are applied").expect("the credentials are valid");
                 let AuthInfo { username, revision } = identity.info();
                 (username.to_owned(), revision)
             };
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_may_be_valid_until_its_entry_is_applied() {
+    fn an_unknown_token_is_rejected_unless_a_future_entry_could_issue_it() {
         let mut single = SingleMember::start(Config::default());
         for request in enable_auth() {
             single.propose(request).expect("authentication is disabled");

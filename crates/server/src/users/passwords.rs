@@ -190,7 +190,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     #[tokio::test]
-    async fn users_take_turns_and_abandoned_logins_are_skipped() {
+    async fn logins_are_scheduled_fairly_between_users_and_canceled_ones_are_skipped() {
         let passwords = Passwords::default();
         let order = Arc::new(Mutex::new(Vec::new()));
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_logins_of_one_user_are_limited_first() {
+    async fn pending_logins_are_limited_per_user_and_in_total() {
         let _limits = (LOGINS_OF_USER_MAX.set(3), LOGINS_MAX.set(5));
         let passwords = Passwords::default();
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
@@ -253,7 +253,11 @@ mod tests {
             }
             assert!(one.as_mut().poll(&mut context).is_pending(), "{at}");
         }
-        assert_eq!(user("eve").now_or_never(), rejected, "five wait");
+        assert_eq!(
+            user("eve").now_or_never(),
+            rejected,
+            "the total limit of five logins is reached"
+        );
         drop(go);
         let (first, all) = tokio::join!(first, futures_util::future::join_all(waiting));
         assert!(first.is_ok() && all.iter().all(Result::is_ok));

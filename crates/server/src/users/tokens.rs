@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_valid_while_it_is_used() {
+    fn each_use_of_a_token_extends_its_lifetime() {
         let tokens = Tokens::new(at(300));
         tokens.assign("a.7", "ann", at(0));
         tokens.assign("b.8", "bob", at(0));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn random_letters_are_unique() {
+    fn random_letters_are_alphabetic_and_differ_between_two_calls() {
         let (one, other) = (random_letters().unwrap(), random_letters().unwrap());
         assert!(
             one.len() == LETTERS && one.bytes().all(|byte| byte.is_ascii_alphabetic()),

@@ -134,12 +134,13 @@ mod tests {
         assert_eq!((accepted, outbox.has_room()), ([true, true, true, false], false));
         assert_eq!(items.try_recv().map(|item| item.bytes()), Ok(0));
         assert!(outbox.has_room() && outbox.try_send(events(5)).is_ok());
-        let rest = [(); 3].map(|()| items.try_recv().expect("it was accepted").bytes());
+        let rest =
+            [(); 3].map(|()| items.try_recv().expect("the response is in the queue").bytes());
         assert_eq!(rest, [7, 1, 5]);
     }
 
     #[test]
-    fn events_for_a_client_that_is_gone_use_no_space() {
+    fn events_for_a_disconnected_client_do_not_count_as_queued_bytes() {
         let (mut outbox, items) = outbox();
         drop(items);
         assert_eq!(outbox.try_send(events(5)).expect_err("the receiver is dropped").bytes(), 5);
@@ -151,16 +152,19 @@ mod tests {
         let _limit = WATCH_BYTES_MAX.set(10);
         let (mut outbox, _items) = outbox();
         assert!(outbox.try_send(events(4)).is_ok() && outbox.try_send(events(5)).is_ok());
-        assert!(outbox.has_room(), "9 of 10 bytes wait");
-        outbox.try_send(events(1)).expect("there is space");
-        assert!(!outbox.has_room(), "10 of 10 bytes wait");
-        assert_eq!(outbox.try_send(events(0)).expect_err("there is no space").events(), 1);
+        assert!(outbox.has_room(), "9 of 10 bytes are queued");
+        outbox.try_send(events(1)).expect("the queue is below its byte limit");
+        assert!(!outbox.has_room(), "10 of 10 bytes are queued");
+        assert_eq!(
+            outbox.try_send(events(0)).expect_err("the queue has reached its byte limit").events(),
+            1
+        );
         // An empty queue accepts a response that is larger than the limit. Otherwise, it could never be sent.
         let (mut outbox, mut items) = self::outbox();
         for _ in 0..2 {
-            outbox.try_send(events(99)).expect("nothing else waits");
+            outbox.try_send(events(99)).expect("an empty queue accepts a response of any size");
             assert!(!outbox.has_room());
-            let item = items.try_recv().expect("it was accepted");
+            let item = items.try_recv().expect("the response is in the queue");
             outbox.bytes.fetch_sub(item.bytes(), Ordering::Relaxed);
         }
     }
@@ -174,7 +178,7 @@ mod tests {
         let (watch_id, revision, fragment) = (0, 2, false);
         let events = WatchEvents::new(vec![event]);
         let item = WatchItem::Events { watch_id, revision, events, fragment };
-        outbox.try_send(item).expect("there is space");
-        assert!(!outbox.has_room(), "10 of 10 bytes wait");
+        outbox.try_send(item).expect("the queue is below its byte limit");
+        assert!(!outbox.has_room(), "10 of 10 bytes are queued");
     }
 }

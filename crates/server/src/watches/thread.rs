@@ -168,7 +168,7 @@ mod tests {
 
         fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem> {
             if self.has_room() {
-                self.responses.send(item).expect("the test listens");
+                self.responses.send(item).expect("the receiver is open");
                 return Ok(());
             }
             self.returned.fetch_add(1, Ordering::SeqCst);
@@ -197,7 +197,10 @@ mod tests {
             stream.commands().create(options);
             let deadline = Instant::now() + TIMEOUT;
             while returned.load(Ordering::SeqCst) == 0 {
-                assert!(Instant::now() < deadline, "the thread processes the request");
+                assert!(
+                    Instant::now() < deadline,
+                    "the thread did not process the request in time"
+                );
                 std::thread::yield_now();
             }
             reads.store(true, Ordering::SeqCst);
@@ -208,7 +211,7 @@ mod tests {
                 assert_eq!(item.events(), events);
             }
             watches.stop();
-            thread.join().expect("it does not panic");
+            thread.join().expect("the watch thread does not panic");
         }
     }
 
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_of_the_watches_takes_as_many_inputs_as_may_wait() {
+    fn one_call_of_take_drains_a_full_input_queue() {
         let _limit = WATCH_INPUTS_MAX.set(3);
         let single = SingleMember::start(crate::Config::default());
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);

@@ -104,7 +104,7 @@ mod tests {
     use std::io::Read;
 
     #[test]
-    fn only_large_files_without_names_are_freed() {
+    fn a_large_file_is_freed_only_after_its_last_link_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let mut content = io::repeat(1).take(3 * FREED_BYTES.get() + 1);
@@ -120,13 +120,13 @@ mod tests {
         free(&File::open(dir.path()).unwrap());
         let began = Instant::now();
         while file.metadata().unwrap().blocks() > 0 {
-            assert!(began.elapsed().as_secs() < 60, "it is not freed");
+            assert!(began.elapsed().as_secs() < 60, "the file was not freed in time");
             std::thread::yield_now();
         }
     }
 
     #[test]
-    fn files_are_freed_after_earlier_ones() {
+    fn the_freeing_thread_restarts_for_later_files() {
         let _limit = FREED_BYTES.set(10);
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
@@ -142,7 +142,7 @@ mod tests {
             let files: Vec<File> = (0..count).map(removed).collect();
             let began = Instant::now();
             while files.iter().any(|file| file.metadata().unwrap().len() > 0) || queue().is_some() {
-                assert!(began.elapsed().as_secs() < 60, "they are not freed");
+                assert!(began.elapsed().as_secs() < 60, "the files were not freed in time");
                 std::thread::yield_now();
             }
         }

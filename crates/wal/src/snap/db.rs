@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn two_receptions_at_once_do_not_mix_their_bytes() {
+    fn concurrent_saves_of_the_same_database_do_not_mix_their_bytes() {
         /// A reader that returns its parts, starting at the end of the list. Before the last part, it saves another
         /// database with the same index, as a second leader would.
         struct Interleaved<'a>(&'a Snapshotter, Vec<&'a [u8]>);

@@ -132,7 +132,7 @@ fn a_snapshot_is_readable_under_any_other_name() {
 }
 
 #[test]
-fn a_snapshot_that_the_disk_cannot_read_is_not_set_aside() {
+fn a_snapshot_is_not_renamed_as_broken_after_a_read_error() {
     let (fs, snapshotter) = snapshotter();
     snapshotter.save_snap(&snapshot(1, 5)).unwrap();
     snapshotter.save_snap(&snapshot(1, 9)).unwrap();
@@ -181,7 +181,7 @@ fn the_name_of_an_existing_database_is_synced() {
     assert_eq!(snapshotter.save_db_from(&mut &b"image"[..], 0x10).unwrap(), 5);
     for seed in 0..32 {
         let left = fs.crash(seed).read(&snapshotter.db_file_path(0x10).unwrap());
-        assert_eq!(left.expect("its name is durable"), b"image");
+        assert_eq!(left.expect("the database's directory entry is durable"), b"image");
     }
 }
 
@@ -193,7 +193,7 @@ fn databases_are_received_located_and_released() {
     assert_eq!(snapshotter.save_db_from(&mut &b"other"[..], 0x10).unwrap(), 5);
     snapshotter.save_db_from(&mut &image[..9], 0x20).unwrap();
     let path = snapshotter.db_file_path(0x10).unwrap();
-    assert_eq!(fs.read(&path).unwrap(), image, "the first one is kept");
+    assert_eq!(fs.read(&path).unwrap(), image, "the first database with this index is kept");
     assert!(matches!(snapshotter.db_file_path(3), Err(Error::NoDatabase { index: 3, .. })));
 
     struct Breaks;
@@ -229,14 +229,14 @@ fn a_snapshot_that_cannot_be_written_leaves_no_file() {
         let files = fs.read_dir(Path::new("/snap")).unwrap().len();
         assert_eq!(files, usize::from(saved.is_ok()), "operation {nth}");
         if saved.is_ok() {
-            assert!(nth > 4, "it is opened, written and synced, and so is its name");
+            assert!(nth > 4, "a save opens, writes and syncs the file, and syncs the directory");
             return;
         }
     }
 }
 
 #[test]
-fn only_leftovers_are_removed() {
+fn remove_leftovers_deletes_only_temporary_files() {
     let (fs, snapshotter) = snapshotter();
     let kept = ["0000000000000010.snap.db", "0000000000000001-0000000000000005.snap.broken", "db"];
     for name in kept.into_iter().chain(["db.tmp.123", "tmp.0000000000000010.snap.db", "tmp9"]) {
@@ -259,12 +259,12 @@ fn the_newest_snapshots_remain_after_a_purge() {
     assert_eq!(names(), 5);
     snapshotter.purge(2).unwrap();
     let records: Vec<_> = (1..=3).map(|index| record(1, index)).collect();
-    assert!(snapshotter.load_newest_available(&records).is_err(), "these are purged");
+    assert!(snapshotter.load_newest_available(&records).is_err(), "snapshots 1 to 3 were purged");
     assert_eq!((names(), snapshotter.load().unwrap()), (2, snapshot(1, 5)));
 }
 
 #[test]
-fn each_unreadable_snapshot_is_kept() {
+fn corrupt_snapshots_with_the_same_name_are_all_kept() {
     let (fs, snapshotter) = snapshotter();
     for content in [&b"first"[..], b"second"] {
         let name = "/snap/0000000000000001-0000000000000005.snap";
@@ -279,7 +279,7 @@ fn each_unreadable_snapshot_is_kept() {
 }
 
 #[test]
-fn longer_remains_of_an_interrupted_write_are_replaced() {
+fn a_save_replaces_a_longer_file_from_an_interrupted_write() {
     let (fs, snapshotter) = snapshotter();
     for name in ["0000000000000001-0000000000000005.snap", "tmp.0000000000000010.snap.db"] {
         let path = Path::new("/snap").join(name);

@@ -76,7 +76,7 @@ fn a_failed_preparation_of_a_segment_is_repeated_later() {
         let fs = Arc::new(MemFs::new());
         let mut wal = create(&fs, Options { segment_bytes: 1600, sync: true });
         fill_to(&mut wal, 800);
-        assert!(!wal.wants_segment(), "half of it is not more than half");
+        assert!(!wal.wants_segment(), "a segment that is exactly half full needs no successor yet");
         fill_to(&mut wal, 832);
         assert!(wal.wants_segment());
         fs.fail_nth(1);
@@ -103,7 +103,7 @@ fn a_full_segment_is_synced_if_the_next_one_cannot_be_created() {
 /// Opening the log erases remains. If they are within `LOG_REMAINS_BYTES` of the end of the log, it first logs a
 /// warning, and keeps a copy of the segment as a `.broken` file.
 #[test]
-fn remains_after_the_end_are_kept_if_they_are_close() {
+fn a_segment_with_remains_near_the_end_of_the_log_is_copied_before_they_are_erased() {
     let _limit = LOG_REMAINS_BYTES.set(600);
     for (distance, is_kept) in [(599, true), (600, false)] {
         let fs = Arc::new(MemFs::new());
@@ -210,7 +210,7 @@ fn a_repair_changes_only_torn_logs() {
 }
 
 #[test]
-fn a_log_without_locks_is_not_reported_as_locked() {
+fn a_failed_lock_call_is_reported_as_a_disk_error() {
     let (fs, dir) = (Arc::new(MemFs::new()), Path::new(DIR));
     drop(create(&fs, SMALL));
     fs.fail_locks();
@@ -320,7 +320,7 @@ fn a_crc_record_with_data_is_reported() {
 }
 
 #[test]
-fn applied_entries_lose_their_data_if_there_is_more_than_a_start_keeps() {
+fn replay_drops_the_data_of_applied_entries_above_the_memory_limit() {
     let _limits = (REPLAYED_BYTES_MAX.set(100), REPLAYED_SMALL_BYTES.set(5));
     // Each row has the data sizes of the entries 1 to 5, the applied index, the index up to which data can be missing,
     // and the data sizes after the start. Entries of up to 5 bytes, and entries that are not applied, keep their data.
@@ -404,7 +404,7 @@ fn a_lost_sector_of_the_last_record_counts_as_torn() {
 }
 
 #[test]
-fn ids_can_have_64_bits() {
+fn terms_and_votes_of_64_bits_survive_a_restart() {
     let fs = Arc::new(MemFs::new());
     for vote in [1 << 63, u64::MAX] {
         let state = HardState { term: Some(vote), vote: Some(vote), commit: Some(0) };
@@ -416,7 +416,7 @@ fn ids_can_have_64_bits() {
 }
 
 #[test]
-fn the_last_term_is_known_after_snapshots_and_restarts() {
+fn entries_of_an_earlier_term_are_rejected_after_snapshots_and_restarts() {
     let entry = |term, index| Entry { term: Some(term), ..entry_with(index, 1) };
     let snapshot = |index, term| {
         let conf_state = Some(raftpb::ConfState::default());
@@ -447,7 +447,7 @@ fn the_last_term_is_known_after_snapshots_and_restarts() {
 /// If the next segment cannot be created, the current one grows beyond its size until the next attempt. Here, that is
 /// after half a segment, at 4096 + 2048 = 6144 bytes.
 #[test]
-fn only_the_segment_without_a_successor_grows() {
+fn a_segment_exceeds_its_size_only_until_the_next_one_can_be_created() {
     let _limit = SEGMENT_RETRY_PARTS.set(2);
     let fs = Arc::new(MemFs::new());
     let mut wal = create(&fs, SMALL);

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_past_revisions_are_repeated_where_all_members_check_them() {
+    fn a_range_at_a_past_revision_is_repeated_as_a_count_in_a_nested_transaction() {
         let mut request = txn(vec![put(), range(3), range(0)]);
         let (client, response) = waiter();
         let waiter = add_checks(&mut request, client);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_transaction_has_as_many_responses_as_its_second_branch() {
+    fn responses_to_added_checks_are_removed_from_the_failure_branch() {
         let mut request = txn(vec![put()]);
         request.failure = txn(vec![range(3), range(0)]).success;
         let (client, response) = waiter();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn older_members_check_the_permission_of_a_nested_deletion() {
+    fn a_nested_deletion_is_copied_to_the_failure_branch_for_the_permission_check() {
         let (key, range_end) = ("d".into(), "e".into());
         let delete = DeleteRangeRequest { key, range_end, prev_kv: true };
         let nested = txn(vec![Request::RequestDeleteRange(delete.clone())]);
@@ -342,13 +342,13 @@ mod tests {
         }
         assert_eq!(server.status().committed, before);
         for request in [put_with("p", 7), revoke(7)] {
-            server.propose(request).await.expect("it is permitted");
+            server.propose(request).await.expect("the user may write the key `p`");
         }
         server.stop().await;
     }
 
     #[test]
-    fn nested_writes_alone_are_followed_by_one_that_is_never_executed() {
+    fn a_transaction_with_only_nested_writes_gets_a_deletion_in_its_unused_branch() {
         let nested = || Request::RequestTxn(txn(vec![range(0), put()]));
         let mut request = txn(vec![nested()]);
         add_auth_revision_check(&mut request);

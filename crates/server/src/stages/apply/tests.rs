@@ -43,7 +43,9 @@ fn requests_that_exceed_the_queue_of_the_apply_stage_are_rejected() {
 fn the_keys_of_a_lease_are_copied_only_if_they_are_requested() {
     let mut single = SingleMember::start(Config::default());
     let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
-    single.propose(InternalRaftRequest { lease_grant, ..Default::default() }).expect("it is new");
+    single
+        .propose(InternalRaftRequest { lease_grant, ..Default::default() })
+        .expect("the lease is new");
     let mut request = put("key", "value");
     request.put.get_or_insert_default().lease = 7;
     single.propose(request).expect("the lease exists");
@@ -71,7 +73,7 @@ fn a_compaction_pauses_after_a_few_steps() {
     while single.member.has_work(Stage::Driver) {
         single.run(Stage::Driver);
     }
-    result.try_recv().expect("it was applied").expect("there is such a revision");
+    result.try_recv().expect("the compaction was applied").expect("the revision exists");
     let pruned =
         |single: &SingleMember| single.member.with_machine(|machine| machine.mvcc().pruned_count());
     let mut counts = vec![pruned(&single)];
@@ -93,7 +95,8 @@ fn a_defragmentation_does_not_wait_for_the_compaction_of_a_replaced_store() {
     }
     let (mut image, term) = single.member.with_machine(|machine| (machine.image(), machine.term()));
     let mut database = Vec::new();
-    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).expect("it is valid");
+    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
+        .expect("the image is valid");
     let metadata = SnapshotMetadata {
         conf_state: None,
         index: Some(single.member.applied()),
@@ -123,10 +126,11 @@ fn the_time_to_install_a_snapshot_does_not_count_towards_the_next_entry() {
     single.put("key", "value");
     let (mut image, term) = single.member.with_machine(|machine| (machine.image(), machine.term()));
     let mut database = Vec::new();
-    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).expect("it is valid");
+    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
+        .expect("the image is valid");
     let index = single.member.applied();
     let metadata = SnapshotMetadata { conf_state: None, index: Some(index), term: Some(term) };
-    single.member.receive_database(&mut database.as_slice(), index).expect("it is valid");
+    single.member.receive_database(&mut database.as_slice(), index).expect("the database is valid");
     let started = Instant::now();
     let snapshot = Snapshot { data: None, metadata: Some(metadata) };
     single.member.apply().install(&snapshot).expect("the disk works");
@@ -161,7 +165,8 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     leader.settle();
     let (mut image, term) = leader.member.with_machine(|machine| (machine.image(), machine.term()));
     let mut database = Vec::new();
-    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).expect("it is valid");
+    bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
+        .expect("the image is valid");
     let index = leader.member.applied();
     let metadata = SnapshotMetadata { conf_state: None, index: Some(index), term: Some(term) };
 
@@ -185,7 +190,11 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     assert_eq!(shared.alarms().iter().map(|alarm| alarm.member_id).collect::<Vec<_>>(), [9]);
     assert_eq!(shared.auth().roles().collect::<Vec<_>>(), ["role"]);
     assert!(shared.cluster().member(learner.id).is_some_and(|member| member.is_learner));
-    assert_eq!(shared.tokens.user("letters.1", shared.now()), None, "the user may be deleted");
+    assert_eq!(
+        shared.tokens.user("letters.1", shared.now()),
+        None,
+        "a snapshot revokes all tokens"
+    );
     assert!(single.is_connected_to(learner.id) && !single.is_connected_to(removed.id));
 }
 
@@ -246,7 +255,7 @@ fn a_defragmentation_waits_for_the_end_of_a_compaction() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_applied_ends_the_member() {
+fn applying_an_invalid_entry_fails_with_its_index() {
     let mut single = SingleMember::start(Config::default());
     let index = single.member.applied() + 1;
     let mut apply = |kind: EntryType, data: &'static str| {
@@ -264,7 +273,7 @@ fn an_entry_that_cannot_be_applied_ends_the_member() {
 }
 
 #[test]
-fn only_requests_without_space_wait_for_the_alarm() {
+fn only_requests_rejected_by_the_quota_wait_for_the_nospace_alarm() {
     let mut single = SingleMember::start(Config { quota_bytes: Some(1), ..Config::default() });
     let delete_range = Some(DeleteRangeRequest { key: "key".into(), ..<_>::default() });
     let delete = InternalRaftRequest { delete_range, ..InternalRaftRequest::default() };
@@ -287,18 +296,20 @@ fn files_after_compaction(more: i64) -> usize {
     let view = single.member.view();
     let revision = view.revision();
     // The three replaced values. The first put has the revision 2, and 9 is a limit that is not reached.
-    let past = view.history(KeyRange::From(b""), 2, revision - 1, 9).expect("the past is there");
+    let past = view
+        .history(KeyRange::From(b""), 2, revision - 1, 9)
+        .expect("the history is not compacted");
     let unused: i64 = past.changes.iter().map(|change| i64::from(change.location.len)).sum();
     drop(view);
     let _limit = UNUSED_BYTES_MIN.set((unused + more).unsigned_abs());
     single.compact();
     single.put("other", "value");
     single.sync_store();
-    usize::try_from(single.member.shared().usage().files).expect("there are few")
+    usize::try_from(single.member.shared().usage().files).expect("the file count fits in usize")
 }
 
 #[test]
-fn a_compaction_starts_a_new_file_if_enough_of_the_present_one_is_unused() {
+fn a_compaction_starts_a_new_file_if_the_current_one_has_enough_unused_bytes() {
     assert_eq!(files_after_compaction(0), 2);
     assert_eq!(files_after_compaction(1), 1);
 }
@@ -306,7 +317,7 @@ fn a_compaction_starts_a_new_file_if_enough_of_the_present_one_is_unused() {
 /// etcd 3.6 panics at an entry that sets version 3.7, even if it joins after the cluster was downgraded to 3.6. So a
 /// downgrade must create a snapshot and drop the earlier entries, so that a new member never receives them.
 #[test]
-fn after_a_downgrade_new_members_start_with_a_snapshot() {
+fn a_downgrade_creates_a_snapshot_and_drops_earlier_entries() {
     let mut single = SingleMember::start(Config::default());
     // Returns whether the change has created a snapshot, and whether the start of the log is still in memory.
     let mut set_version = |version: &str| {
@@ -336,7 +347,7 @@ fn a_compaction_that_is_requested_during_another_one_is_completed() {
     let results = [last - 1, last].map(|revision| single.submit(compaction(revision)));
     single.settle();
     for result in results {
-        result.try_recv().expect("it was applied").expect("there is such a revision");
+        result.try_recv().expect("the compaction was applied").expect("the revision exists");
     }
     single.member.with_machine(|machine| {
         assert!(!machine.mvcc().is_compacting());

@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(spare(&[3, 5, LEADER]), [5, 8]);
         assert_eq!(spare(&[3, 5, LEADER, 9]), [5, 8]);
         assert_eq!(spare(&[1, 3, 5, LEADER, 9]), [3, 5, 8]);
-        assert!(!is_spare(&follower(4, &[3, 5, LEADER])), "it is no member yet");
+        assert!(!is_spare(&follower(4, &[3, 5, LEADER])), "a non-member is not spare");
     }
 
     #[test]
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_do_not_wait_if_the_others_do_not_commit_them() {
+    fn appends_are_synced_promptly_after_the_commit_wait_times_out() {
         let _limits = (COMMIT_WAIT.set(at(4)), FIRST_PROMPT_SYNC_PERIOD.set(at(100)));
         let (raw, mut late_sync) = (follower(5, &[3, 5, LEADER]), LateSync::default());
         let mut holds =
@@ -264,7 +264,7 @@ mod tests {
     /// While a needed follower is down, one request is delayed at the end of each prompt period. The periods must grow,
     /// so that such delays become rare.
     #[test]
-    fn the_time_without_a_delay_grows_while_the_others_need_this_member() {
+    fn the_prompt_sync_period_grows_while_the_quorum_needs_this_member() {
         let _limits = (
             COMMIT_WAIT.set(at(4)),
             FIRST_PROMPT_SYNC_PERIOD.set(at(10)),
@@ -295,7 +295,7 @@ mod tests {
 
     /// If the prompt period never shrank, rare pauses of a busy machine would disable delayed writes for a long time.
     #[test]
-    fn the_time_without_a_delay_is_short_again_after_the_others_have_committed() {
+    fn the_prompt_sync_period_is_reset_after_a_commit_without_this_member() {
         let _limits = (COMMIT_WAIT.set(at(4)), FIRST_PROMPT_SYNC_PERIOD.set(at(10)));
         let (mut raw, mut late_sync) = (follower(5, &[3, 5, LEADER]), LateSync::default());
         let mut holds = |raw: &RawNode<MemoryStorage>, index, millis| {
@@ -315,7 +315,7 @@ mod tests {
 
     /// On a slow disk or network, all commits take longer, which must not be mistaken for a failed member.
     #[test]
-    fn the_wait_for_the_commit_index_depends_on_its_usual_time() {
+    fn the_commit_wait_scales_with_the_commit_latency_within_bounds() {
         let _limits = (COMMIT_WAIT.set(at(4)), COMMIT_WAIT_MAX.set(at(40)));
         for (usual, wait) in [(0, 4), (1, 8), (3, 24), (9, 40)] {
             let late_sync = LateSync { commit_time: at(usual), ..LateSync::default() };
@@ -336,7 +336,7 @@ mod tests {
         assert!(holds(vec![append(1), response(MessageType::MsgAppResp)]));
         assert!(!holds(vec![append(1), response(MessageType::MsgVoteResp)]));
         assert!(!holds(vec![Message { snapshot: Some(<_>::default()), ..append(1) }]));
-        assert!(!holds(vec![Message::default()]), "a new commit index or vote");
+        assert!(!holds(vec![Message::default()]), "a hard state update is not delayed");
         assert!(!holds((1..=3).map(append).collect()));
     }
 }

@@ -44,9 +44,16 @@ mod tests {
         activity.message_received(3, 5);
         assert_eq!(activity.take_inactive(9).count(), 0);
         assert!(activity.take_inactive(10).eq([2]));
-        assert_eq!(activity.take_inactive(11).count(), 0, "each is returned once");
+        assert_eq!(
+            activity.take_inactive(11).count(),
+            0,
+            "an inactive member is returned only once"
+        );
         activity.message_received(2, 12);
         assert!(activity.take_inactive(15).eq([3]));
-        assert!(activity.take_inactive(22).eq([2]), "it has sent another message");
+        assert!(
+            activity.take_inactive(22).eq([2]),
+            "member 2 became active and then inactive again"
+        );
     }
 }

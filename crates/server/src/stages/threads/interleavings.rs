@@ -71,7 +71,7 @@ impl RunningMember {
         let driver =
             run_driver(driver_loop, ports, Stages { log, apply }, shared.config.heartbeat_interval);
         let mut threads = vec![watches::spawn(hub), reporter.thread("raft", || block_on(driver))];
-        let store = parts.store.expect("no other code has taken it");
+        let store = parts.store.expect("the store stage has not been taken");
         let receivers = (parts.receivers, task_ports.store.clone());
         threads.extend(start(&reporter, stages, store, receivers));
         let snapshot_writer = parts.snapshot_writer;
@@ -176,7 +176,7 @@ fn watch_new_events(watches: &Watches) {
         let (created, revisions) = wait_for(&mut received, |(created, revisions)| {
             !revisions.is_empty() || *created == Some(LAST_REVISION)
         });
-        last = created.expect("it precedes the events");
+        last = created.expect("the Created response precedes the events");
         for revision in revisions {
             last += 1;
             assert_eq!(revision, last, "an event is missing");
@@ -231,7 +231,9 @@ fn a_member_loses_no_request_and_no_event() {
         let is_complete = |(_, revisions): &Received| revisions.last() == Some(&LAST_REVISION);
         let (_, revisions) = wait_for(&mut received, is_complete);
         assert_eq!(revisions, [2, 3, 4, LAST_REVISION]);
-        clients.into_iter().for_each(|client| client.join().expect("it does not panic"));
+        clients
+            .into_iter()
+            .for_each(|client| client.join().expect("the client thread does not panic"));
         compact(&member.shared, LAST_REVISION);
         make_snapshot(&mut member);
         member.stop();
@@ -267,7 +269,10 @@ impl Peers for LeaderConnection {
         for ack in messages.iter().filter(is_ack) {
             assert!(!ack.reject(), "{ack:?}");
             for index in self.first..=ack.index() {
-                assert!(is_durable(&self.disk, &value(index)), "{index} before the sync");
+                assert!(
+                    is_durable(&self.disk, &value(index)),
+                    "entry {index} was acknowledged before the sync"
+                );
             }
             self.acknowledged.send_replace(ack.index());
         }
@@ -315,7 +320,7 @@ impl Follower {
         let (r#type, to) = (Some(kind.into()), Some(self.member.shared.id));
         let (from, term) = (Some(self.leader), Some(2));
         let received = self.member.shared.receive(Message { r#type, to, from, term, ..message });
-        received.expect("there is space");
+        received.expect("the driver's queue has capacity");
     }
 
     /// Receives the entries up to `last`, one per message, and waits until all are applied. `previous` is the index and

@@ -252,10 +252,10 @@ fn past_events(transactions: &[usize]) -> Vec<usize> {
 }
 
 #[test]
-fn a_watcher_that_lags_receives_a_number_of_changes_at_once() {
+fn catch_up_responses_are_limited_by_the_number_of_changes() {
     let _limit = WATCH_CATCH_UP_CHANGES.set(4);
     assert_eq!(past_events(&[3, 1, 2, 4, 1]), [4, 6, 1]);
-    assert_eq!(past_events(&[2, 3, 1, 1, 2]), [5, 4], "transactions stay whole");
+    assert_eq!(past_events(&[2, 3, 1, 1, 2]), [5, 4], "a transaction is never split");
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn no_event_is_lost_if_both_limits_of_a_response_are_exceeded() {
 }
 
 #[test]
-fn a_watcher_that_lags_receives_a_number_of_bytes_at_once() {
+fn catch_up_responses_are_limited_by_their_size() {
     // Returns the bytes that these transactions count towards the limit, with the same values as in `past_events`.
     let bytes = |transactions: &[usize]| {
         let mut watching = Watching::start();
@@ -273,7 +273,9 @@ fn a_watcher_that_lags_receives_a_number_of_bytes_at_once() {
             watching.write(&["a", "b", "c", "d"].map(|key| (key, bytes))[..*count]);
         }
         let view = watching.stage.views.latest();
-        let past = view.history(KeyRange::From(b""), 2, view.revision(), 99).expect("it is there");
+        let past = view
+            .history(KeyRange::From(b""), 2, view.revision(), 99)
+            .expect("the history is not compacted");
         let lengths = past.changes.iter().map(|change| {
             u64::from(change.location.len)
                 + change.previous.map_or(0, |previous| u64::from(previous.len))
@@ -289,7 +291,7 @@ fn a_watcher_that_lags_receives_a_number_of_bytes_at_once() {
 }
 
 #[test]
-fn the_stage_without_a_thread_sends_the_same_responses() {
+fn a_watch_stage_without_a_thread_sends_the_events_of_watched_keys() {
     let mut watching = Watching::start();
     let mut stage = WatchStage::new(watching.mvcc.revision());
     stage.open(7, Box::new(watching.client.clone()));

@@ -18,7 +18,7 @@ fn first_entry(leader: u64, term: u64, index: u64) -> Input {
 
 /// The leader changes twice before this member applies an entry. One report then covers the proposals for both leaders.
 #[test]
-fn proposals_are_lost_with_the_second_of_two_leaders() {
+fn proposals_lost_in_two_leader_changes_are_reported_together() {
     let _limit = lost_proposals::FORWARDING_TICKS.set(1);
     let mut driver = follower_of_third();
     step(&mut driver, Input::Propose { id: 7, data: "for the first leader".into() });
@@ -89,7 +89,7 @@ fn lost_proposals_fail_after_the_next_leader_commits() {
     assert_eq!(
         lost_proposals_after_election(false),
         [None, None, Some(7), None, None],
-        "the previous leader may forward them"
+        "a deposed leader may still forward its proposals"
     );
 }
 

@@ -52,7 +52,7 @@ fn proposals_up_to_the_limit_wait_for_a_leader() {
     driver.step(&mut inputs.collect(), &mut out);
     assert_eq!(rejected(&out), [4, 5]);
     assert_eq!(find_leader(&mut driver), proposals[..3]);
-    assert_eq!(find_leader(&mut driver), [""; 0], "each is sent once");
+    assert_eq!(find_leader(&mut driver), [""; 0], "each proposal is forwarded only once");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn membership_changes_up_to_the_limit_wait_for_a_leader() {
 }
 
 #[test]
-fn no_request_takes_effect_after_its_client_has_received_a_timeout() {
+fn requests_that_wait_for_a_leader_are_dropped_after_the_request_timeout() {
     // A request times out after 7 s, which are 70 ticks. `left` is the number of requests that still reach the leader.
     for (ticks, left) in [(70, 3), (71, 0)] {
         let mut driver = driver();
@@ -158,7 +158,7 @@ fn a_slow_log_receives_appends_up_to_the_limit() {
     let mut propose = |id| entries(&step(&mut driver, Input::Propose { id, data: "put".into() }));
     assert_eq!([7, 8, 9, 10].map(&mut propose), [vec![1], vec![1], vec![], vec![]]);
     let out = step(&mut driver, Input::Appended(Box::new(first)));
-    assert_eq!(entries(&out), [1], "the next append follows");
+    assert_eq!(entries(&out), [1], "a completed append releases the next one");
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn entries_before_a_snapshot_stay_in_memory_up_to_a_number_of_bytes() {
         (last + 1 - raft::Storage::first_index(driver.raw.storage_mut()).unwrap(), bytes)
     }
     let (all, three) = compact();
-    assert_eq!(all, 7, "with the first entry of the leader's term");
+    assert_eq!(all, 7, "the six proposals and the first entry of the leader's term remain");
     for (bytes_max, left) in [(three, 3), (three - 1, 2)] {
         for limit in [COMPACTED_LOG_BYTES_MAX, CAUGHT_UP_LOG_BYTES_MAX] {
             let _limit = limit.set(bytes_max);
@@ -260,7 +260,7 @@ fn entries_that_a_follower_lacks_stay_in_memory() {
 }
 
 #[test]
-fn a_read_without_a_reply_is_repeated_after_the_limit() {
+fn the_read_index_retry_interval_is_rounded_down_to_at_least_one_tick() {
     let _limit = read_index::READ_RETRY.set(Duration::from_millis(30));
     // The heartbeat interval in milliseconds is the length of a tick. The limit is rounded down to whole ticks, but is
     // at least one.

@@ -11,7 +11,7 @@ fn requested(out: &Outbox) -> Vec<u64> {
     let requests =
         out.to_peers.iter().filter(|message| message.r#type() == MessageType::MsgReadIndex);
     let context = |message: &Message| message.entries[0].data().try_into().map(u64::from_be_bytes);
-    requests.map(|message| context(message).expect("it has eight bytes")).collect()
+    requests.map(|message| context(message).expect("the context has eight bytes")).collect()
 }
 
 fn heartbeat() -> Input {
@@ -19,7 +19,7 @@ fn heartbeat() -> Input {
 }
 
 #[test]
-fn a_read_without_a_leader_is_sent_to_the_next_one_at_once() {
+fn a_waiting_read_is_sent_once_as_soon_as_a_leader_is_known() {
     let mut driver = driver();
     assert_eq!(requested(&step(&mut driver, Input::Read(7))), [0; 0]);
     assert_eq!(requested(&step(&mut driver, heartbeat())), [7]);
@@ -27,7 +27,7 @@ fn a_read_without_a_leader_is_sent_to_the_next_one_at_once() {
 }
 
 #[test]
-fn a_request_for_the_read_index_ends_when_its_clients_receive_a_timeout() {
+fn the_next_read_index_request_is_sent_when_the_previous_one_times_out() {
     let mut driver = driver();
     for input in [heartbeat(), Input::Read(7), Input::Read(8)] {
         step(&mut driver, input);

@@ -247,7 +247,8 @@ impl Client {
     fn check(&mut self, item: WatchItem, history: &[Event], compacted: i64) {
         match item {
             WatchItem::Created { watch_id, revision } => {
-                let options = self.requested.pop_front().flatten().expect("it was requested");
+                let options =
+                    self.requested.pop_front().flatten().expect("the client requested the watcher");
                 let start = options.start_revision;
                 let from = if start == 0 { revision + 1 } else { start };
                 let complete_to = from - 1;
@@ -256,14 +257,19 @@ impl Client {
                 self.watchers.insert(watch_id, watcher);
             }
             WatchItem::Events { watch_id, events: items, .. } => {
-                let watcher = self.watchers.get_mut(&watch_id).expect("it was created before");
-                assert!(!watcher.is_canceled, "events of a canceled watcher");
+                let watcher =
+                    self.watchers.get_mut(&watch_id).expect("the watcher was created before");
+                assert!(!watcher.is_canceled, "a canceled watcher received events");
                 let expected = watcher.events(history);
                 let events: Vec<Event> = items.list().iter().map(event).collect();
                 let end = watcher.received + events.len();
                 assert_eq!(expected.get(watcher.received..end), Some(&events[..]));
                 let (next, last) = (expected.get(end).map(|next| next.0), events.last());
-                assert_ne!(next, last.map(|last| last.0), "a transaction was divided");
+                assert_ne!(
+                    next,
+                    last.map(|last| last.0),
+                    "a transaction was split across responses"
+                );
                 for (change, event) in expected[watcher.received..end].iter().zip(items.list()) {
                     watcher.check_previous(change, event, history, compacted);
                 }
@@ -271,11 +277,15 @@ impl Client {
                 watcher.received = end;
             }
             WatchItem::Canceled { watch_id, compact_revision, .. } => {
-                let watcher = self.watchers.get_mut(&watch_id).expect("it was created before");
+                let watcher =
+                    self.watchers.get_mut(&watch_id).expect("the watcher was created before");
                 // `compact_revision` is 0 if the client canceled. Otherwise, the next revision that the watcher needs
                 // must have been compacted.
                 let is_compacted = watcher.complete_to + 1 < compact_revision;
-                assert!(compact_revision == 0 || is_compacted, "its events still exist");
+                assert!(
+                    compact_revision == 0 || is_compacted,
+                    "a watcher was canceled although its events are not compacted"
+                );
                 watcher.is_canceled = true;
             }
             WatchItem::Progress { watch_id, revision } => {
@@ -288,7 +298,10 @@ impl Client {
                         "progress up to {revision} before the events of {next:?}"
                     );
                     let start = watcher.options.start_revision;
-                    assert!(watcher.is_canceled || revision >= start, "{revision}, before {start}");
+                    assert!(
+                        watcher.is_canceled || revision >= start,
+                        "progress at {revision} precedes the start revision {start}"
+                    );
                     watcher.complete_to = watcher.complete_to.max(revision);
                 }
             }

@@ -107,10 +107,13 @@ fn watchers_that_resume_at_the_same_revision_share_their_events() {
     }
     let counts = |id: i64| events[&id].iter().map(|events| events.list().len()).collect::<Vec<_>>();
     assert_eq!([0, 1, 2, 3].map(counts), [vec![2, 2], vec![2, 2], vec![2, 2], vec![2, 1]]);
-    assert!(Arc::ptr_eq(&events[&0][0], &events[&1][0]), "the second watcher reads nothing");
+    assert!(
+        Arc::ptr_eq(&events[&0][0], &events[&1][0]),
+        "the second watcher shares the events of the first"
+    );
     assert!(watching.stage.hub.past.is_some());
     watching.stage.hub.flush();
-    assert!(watching.stage.hub.past.is_none(), "no watcher lags");
+    assert!(watching.stage.hub.past.is_none(), "past events are dropped once no watcher lags");
 }
 
 #[test]
@@ -144,7 +147,7 @@ fn automatic_ids_skip_those_that_the_client_uses() {
 }
 
 #[test]
-fn closed_streams_and_canceled_watchers_leave_nothing() {
+fn closed_streams_and_canceled_watchers_are_removed_from_the_hub() {
     // The store is at revision 5 and was never compacted, so the watchers that start at revision 2 lag.
     let mut hub = Hub::new(5, 0);
     for id in [7, 8] {
