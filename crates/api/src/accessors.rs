@@ -99,7 +99,7 @@ mod tests {
     use crate::etcdserverpb::ResponseOp;
 
     #[test]
-    fn responses_of_a_transaction_by_position_and_kind() {
+    fn txn_accessors_return_a_response_only_if_position_and_kind_match() {
         let of = |response| ResponseOp { response: Some(response) };
         let inner = TxnResponse { succeeded: true, ..TxnResponse::default() };
         let deletion = DeleteRangeResponse { deleted: 3, ..DeleteRangeResponse::default() };
@@ -116,13 +116,13 @@ mod tests {
         assert!(txn.put(1).is_some());
         assert_eq!(txn.delete(2).map(|deletion| deletion.deleted), Some(3));
         assert_eq!(txn.txn(3).map(|inner| inner.succeeded), Some(true));
-        assert!(txn.get(1).is_none(), "it is a put");
+        assert!(txn.get(1).is_none(), "response 1 is a put, not a range");
         assert!(txn.put(0).is_none() && txn.delete(0).is_none() && txn.txn(0).is_none());
-        assert!(txn.get(4).is_none(), "there is no such request");
+        assert!(txn.get(4).is_none(), "the transaction has only four responses");
     }
 
     #[test]
-    fn kinds_of_events() {
+    fn an_event_is_exactly_one_of_create_modify_and_delete() {
         let event = |kind: EventType, create_revision, mod_revision| Event {
             r#type: kind.into(),
             kv: Some(KeyValue { create_revision, mod_revision, ..KeyValue::default() }),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_keys_and_values() {
+    fn key_str_and_value_str_require_valid_utf8() {
         let kv =
             KeyValue { key: "k\u{e4}se".into(), value: vec![0xff].into(), ..KeyValue::default() };
         assert_eq!(kv.key_str(), Ok("k\u{e4}se"));

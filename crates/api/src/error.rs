@@ -124,7 +124,7 @@ mod tests {
     use super::Error;
 
     #[test]
-    fn codes_and_texts() {
+    fn error_codes_and_messages_match_the_recorded_table() {
         let table: Vec<String> =
             Error::ALL.iter().map(|e| format!("{} {e:?}: {e}", i32::from(e.code()))).collect();
         expect_test::expect_file!["error_table.txt"].assert_eq(&(table.join("\n") + "\n"));
@@ -132,7 +132,7 @@ mod tests {
 
     #[cfg(feature = "tonic")]
     #[test]
-    fn clients_made_with_tonic_receive_the_same_codes_and_texts() {
+    fn conversion_to_a_tonic_status_keeps_the_code_and_message() {
         for error in Error::ALL {
             let status = tonic::Status::from(*error);
             assert_eq!((status.code(), status.message()), (error.code(), error.text()));

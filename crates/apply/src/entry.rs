@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_older_releases_keep_their_bytes() {
+    fn non_utf8_user_names_keep_their_bytes_when_encoded_and_stored() {
         // Field 1100 adds the user "J\xf6rg", and field 100 contains "\xe4" as the name of the
         // requesting user.
         let header = [&[0xa2, 0x06, 5, 0x08, 7, 0x12, 1][..], b"\xe4"].concat();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn only_invalid_names_are_replaced() {
+    fn decoding_escapes_only_names_that_are_not_utf8() {
         // Field 1 with the id, unknown fields with 8 and with 4 bytes, and field 1301: the
         // attributes of member 1 with the name "b\xfcro", and a client URL.
         let attributes = [&[0x0a, 4][..], b"b\xfcro", &[0x12, 3], b"u:1"].concat();
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn membership_changes_that_stop_all_members_are_rejected() {
+    fn malformed_or_unsupported_conf_changes_are_rejected() {
         let member = Member::new("a", vec!["http://h:1".to_owned()], "", None);
         let change = |kind: ConfChangeType, node_id, context: &str| ConfChange {
             r#type: Some(kind.into()),
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn all_requests_about_users_keep_the_bytes_of_names() {
+    fn auth_requests_with_non_utf8_names_round_trip() {
         // The name consists of the byte 0xff, which is not valid UTF-8.
         let name = || "\u{10ffff}".to_owned();
         let (user, role) = (name, name);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_from_the_snapshot_and_earlier_entries() {
+    fn members_are_rebuilt_from_the_snapshot_and_entries_up_to_the_consistent_index() {
         let dump = v2_store_json(&Cluster::with_members(vec![member(1), member(2), member(3)]));
         let entries = [change(11, 2), change(12, 3)];
         let mut opened = database(11);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_in_the_log_that_is_not_text_is_applied() {
+    fn a_non_utf8_member_name_is_imported_with_replacement_characters() {
         let dump = v2_store_json(&Cluster::with_members(vec![member(1)]));
         // Field 1301 contains the attributes of member 1: the name "b\xfcro", and a client URL.
         let start = [0xaa, 0x51, 15, 0x08, 1, 0x12, 11, 0x0a, 4];

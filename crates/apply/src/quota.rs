@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_costs_its_larger_branch() {
+    fn the_quota_cost_of_a_transaction_is_that_of_its_larger_branch() {
         let put = |value: &'static [u8]| RequestOp {
             request: Some(Request::RequestPut(PutRequest {
                 key: "k".into(),

@@ -82,7 +82,10 @@ pub(crate) mod tests {
         // Field 1 is the id of the request. The fields 2 to 4 are the texts, and all later fields are zero or empty.
         let mut data = vec![0x08, 0x85, 0x01];
         for (tag, text) in [(0x12, method), (0x1a, path), (0x22, value)] {
-            data.extend([tag, u8::try_from(text.len()).expect("short")]);
+            data.extend([
+                tag,
+                u8::try_from(text.len()).expect("the text is shorter than 256 bytes"),
+            ]);
             data.extend(text.as_bytes());
         }
         data.extend([0x28, 0, 0x32, 0, 0x38, 0, 0x48, 0, 0x50, 0, 0x58, 0, 0x60, 0, 0x68, 0]);
@@ -93,7 +96,7 @@ pub(crate) mod tests {
     fn apply(machine: &mut StateMachine, data: Vec<u8>) -> Result<(), ApplyError> {
         let entry = machine.next_entry(data);
         let applied = machine.apply(&entry, |_| true)?;
-        assert_eq!(applied, None, "nobody waits for it");
+        assert_eq!(applied, None, "a v2 request has no reply");
         machine.commit(entry.index(), entry.term());
         Ok(())
     }

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_end_before_their_first_key_are_permitted_like_in_etcd() {
+    fn range_checks_match_etcd_even_for_reversed_ranges() {
         let key = |key: u8| Bytes::copy_from_slice(&[b'a' + key]);
         let mut granted = Intervals::default();
         // Inserts 30 overlapping intervals in an irregular order. After each one, checks all ranges between 48 keys,
@@ -319,8 +319,8 @@ mod tests {
     }
 
     #[test]
-    fn single_keys_are_found_in_whatever_order_they_were_granted() {
-        let key = |nth: usize| [b'a' + u8::try_from(nth).expect("a letter")];
+    fn single_keys_are_found_regardless_of_insertion_order() {
+        let key = |nth: usize| [b'a' + u8::try_from(nth).expect("the key number fits in a byte")];
         // Each step is coprime to 11, so every key is granted once.
         for step in 1..11 {
             let mut granted = Intervals::default();
@@ -345,7 +345,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_result_equals_a_check_of_each_key(
+        fn contains_key_and_contains_range_match_a_brute_force_check(
             granted in prop::collection::vec((0u8..40, 1u8..12), 0..40),
             requested in (0u8..50, 1u8..20),
         ) {

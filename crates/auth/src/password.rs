@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_of_other_programs_are_accepted_like_in_go() {
+    fn bcrypt_hash_variants_are_accepted_like_in_go() {
         let hash = hash_password("secret", 4).unwrap();
         let matches = |hash: &str| verify_password("secret", hash.as_bytes());
         for version in ["$2y$", "$2b$", "$2$"] {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_from_entries_are_equal_on_all_members() {
+    fn hash_from_entry_is_deterministic_and_depends_on_the_user() {
         let hash = hash_from_entry("u", "pw", 3).unwrap();
         assert_eq!(hash_from_entry("u", "pw", 3).unwrap(), hash);
         assert_ne!(hash_from_entry("v", "pw", 3).unwrap(), hash);

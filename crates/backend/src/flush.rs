@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_contains_frames_up_to_a_size() {
+    fn frames_are_batched_into_one_write_up_to_the_group_size() {
         let _limit = STORE_GROUP_BYTES.set(300);
         for (second, writes) in [(101, vec![300, 90]), (100, vec![299 + 90])] {
             let mut store = TestStore::new(crate::Options::default());
@@ -462,7 +462,10 @@ mod tests {
             let fs = Arc::new(store.fs.crash(seed));
             TestStore::reopen(fs, crate::Options::default()).opened.store.consistent_index()
         };
-        assert!((0..50).any(|seed| index_after_crash(seed) == 0), "it is not synced yet");
+        assert!(
+            (0..50).any(|seed| index_after_crash(seed) == 0),
+            "a crash can lose the unsynced frame"
+        );
         std::thread::scope(|scope| scope.spawn(|| tail.sync()).join().unwrap()).unwrap();
         assert!((0..50).all(|seed| index_after_crash(seed) == 1));
         store.fs.fail_nth_sync(1);

@@ -442,7 +442,7 @@ mod tests {
     use vfs::{Fs as _, OpenMode, Operation};
 
     #[test]
-    fn a_segment_is_read_in_parts_unless_a_frame_is_larger() {
+    fn a_scan_exceeds_the_read_size_only_for_a_larger_frame() {
         let _limit = SCAN_READ_BYTES.set(100);
         let mut store = TestStore::new(crate::Options::default());
         for bytes in [100, 90, 150, 80] {
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_truncated_since_the_start_of_a_scan_is_damaged() {
+    fn a_scan_reports_damage_if_the_file_is_shorter_than_expected() {
         let mut store = TestStore::new(crate::Options::default());
         store.frame(100);
         store.flush();
@@ -498,7 +498,9 @@ mod tests {
         {
             file.set_len(len).unwrap();
             let mut scan = FrameScan::new(&*file, 0, FIRST_FRAME as u64, end);
-            let ScanResult::Damage(found) = scan.next().unwrap() else { panic!("it is cut") };
+            let ScanResult::Damage(found) = scan.next().unwrap() else {
+                panic!("the scan must report the truncated frame")
+            };
             assert_eq!(found, expected);
             scan.seek(FIRST_FRAME as u64 + 1);
             assert_eq!(scan.search().unwrap(), None);

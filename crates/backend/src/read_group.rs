@@ -47,6 +47,10 @@ mod tests {
         ] {
             assert_eq!(first_group([(1000, 10), next]), expected, "{next:?}");
         }
-        assert_eq!(first_group([(1000, 300)]), (1, 300), "one record may be larger");
+        assert_eq!(
+            first_group([(1000, 300)]),
+            (1, 300),
+            "a single record may exceed the size limit"
+        );
     }
 }

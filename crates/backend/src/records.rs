@@ -266,7 +266,7 @@ mod tests {
         let next_group = |order: &[usize]| records.next_group(&records.locations, order);
         let len = |index: usize| wanted[index].len as usize;
         assert_eq!(next_group(&[0, 2]), (2, len(0) + len(1) + len(2)));
-        assert_eq!(next_group(&[2, 4]), (1, len(2)), "what lies between is not read");
+        assert_eq!(next_group(&[2, 4]), (1, len(2)), "the large record in the gap is not read");
         assert_eq!(next_group(&[2, 3, 4]), (3, len(2) + len(3) + len(4)));
     }
 

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_segments_stay_below_the_limit_of_the_format() {
+    fn the_segment_size_grows_with_the_checkpoint_up_to_3_gib() {
         const GIB: u32 = 1 << 30;
         assert_eq!(full_bytes(64 << 20, 16 << 20), 64 << 20);
         assert_eq!(full_bytes(64 << 20, 17 << 20), 68 << 20);
@@ -294,7 +294,7 @@ mod tests {
         );
         let mut store = TestStore::new(Options::default());
         store.put(100);
-        assert!(!store.opened.store.end_segment(0, 0), "it has no unused records");
+        assert!(!store.opened.store.end_segment(0, 0), "the segment has no unused records");
     }
 
     #[test]

@@ -191,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn values_are_cached_up_to_two_limits() {
+    fn values_are_cached_up_to_the_record_limit_and_the_total_limit() {
         let _limits = (CACHED_RECORD_BYTES_MAX.set(70), CACHED_BYTES_MAX.set(100));
         let value_cache = ValueCache::default();
         assert!(!is_cached(&value_cache, at(64, 71)));
         assert!(is_cached(&value_cache, at(200, 70)));
         assert!(
             is_cached(&value_cache, at(300, 30)),
-            "together they have as many bytes as all may have"
+            "the two values exactly reach the total limit"
         );
         assert!(!is_cached(&value_cache, at(400, 1)));
         assert!(is_cached(&value_cache, at(200, 70)) && is_cached(&value_cache, at(300, 30)));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_never_returned_for_the_record_that_replaces_it() {
+    fn a_lookup_never_returns_another_value_during_concurrent_evictions() {
         let value_cache = ValueCache::default();
         let all = in_one_set(&value_cache, &[10; 8]);
         std::thread::scope(|scope| {
@@ -279,7 +279,10 @@ mod tests {
             let began = Instant::now();
             // Wait until the reader has found the tag of its value and blocks on the lock. Then replace the value.
             while !is_asleep(&thread) {
-                assert!(began.elapsed().as_secs() < 30, "it does not wait for the lock");
+                assert!(
+                    began.elapsed().as_secs() < 30,
+                    "the reader did not block on the lock within 30 s"
+                );
                 std::thread::yield_now();
             }
             set.tags[0].store(tag(all[4]), Ordering::Relaxed);
@@ -290,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn cached_values_equal_the_stored_ones() {
+    fn random_reads_return_correct_values_and_keep_the_byte_count_exact() {
         for seed in 0..100 {
             let _limits = (CACHED_BYTES_MAX.set(700), CACHED_RECORD_BYTES_MAX.set(300));
             let (value_cache, mut random) = (ValueCache::default(), testkit::Rng::new(seed));
@@ -307,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_no_more_memory_than_it_may() {
+    fn the_cache_stays_within_its_memory_limit() {
         let value_cache = ValueCache::default();
         for _ in 0..3 {
             for number in 0..10_000 {
@@ -323,7 +326,7 @@ mod tests {
         assert!(kept > CACHED_BYTES_MAX.get() / 2, "{kept}");
         assert!(
             (0..3).all(|_| read(&value_cache, at(7, CACHED_RECORD_BYTES_MAX.get() + 1))),
-            "too large"
+            "a record above the size limit is never cached"
         );
     }
 }

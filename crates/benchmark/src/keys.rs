@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_keys_are_encoded_as_gos_varints() {
+    fn key_numbers_are_encoded_as_go_varints() {
         assert_eq!(key("", 8, 0), vec![0; 8]);
         assert_eq!(key("", 4, 1), [2, 0, 0, 0][..]);
         assert_eq!(key("p", 4, 100), [b'p', 0xc8, 1, 0, 0][..]);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_seeds_give_equal_numbers() {
+    fn the_rng_is_deterministic_for_a_seed() {
         let mut rng = Rng::new(1);
         let mut equal = Rng::new(1);
         assert_eq!(rng.bytes(13), equal.bytes(13));

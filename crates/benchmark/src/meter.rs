@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn without_servers_their_figures_are_missing() {
+    fn server_metrics_are_absent_without_server_processes() {
         let mut meter = Meter::new(&[]).unwrap();
         let from = meter.read().unwrap();
         let to = meter.read().unwrap();

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_summary_equals_etcds() {
+    fn the_summary_has_the_format_of_etcds_benchmark() {
         let mut recorder = recorder(Style::default());
         recorder.failed(&Failure::new(Code::Unavailable, "gone"));
         recorder.failed(&Failure::new(Code::Unavailable, "gone"));

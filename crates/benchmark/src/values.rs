@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_in_gos_format_or_in_seconds() {
+    fn durations_are_parsed_in_go_syntax_or_as_seconds() {
         assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("0.5"), Ok(Duration::from_millis(500)));

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_length_is_reported() {
+    fn a_failure_to_get_the_file_length_is_reported() {
         struct Removed;
         impl ReadAt for Removed {
             fn byte_len(&self) -> std::io::Result<u64> {
@@ -262,7 +262,7 @@ mod tests {
             }
 
             fn read_exact_at(&self, _: &mut [u8], _: u64) -> std::io::Result<()> {
-                panic!("its length is unknown")
+                panic!("a file of unknown length must not be read")
             }
         }
         let error = newest(&Removed).unwrap_err().to_string();

@@ -373,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn structures_round_trip() {
+    fn headers_and_elements_round_trip() {
         let page = Header { id: 0x0102_0304_0506_0708, flags: 0x02, count: 9, overflow: 77 };
         assert_eq!(page.encode(), *b"\x08\x07\x06\x05\x04\x03\x02\x01\x02\0\x09\0\x4d\0\0\0");
         assert_eq!(Header::decode(&page.encode()), page);

@@ -75,13 +75,13 @@ mod tests {
     use super::CommandQueue;
 
     #[test]
-    fn a_task_runs_while_there_are_commands() {
+    fn only_one_task_starts_and_it_stops_only_if_the_queue_is_empty() {
         let commands = CommandQueue::default();
         commands.push(1);
         assert!(commands.try_start());
         commands.push(2);
         assert!(!commands.try_start(), "a task runs already");
-        assert!(!commands.try_stop(), "there are commands");
+        assert!(!commands.try_stop(), "the queue is not empty");
         assert_eq!(commands.drain(), [1, 2]);
         assert!(commands.try_stop());
         assert!(commands.try_start(), "the task has stopped");

@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     #[expect(deprecated, reason = "released programs use this name")]
-    fn the_old_name_of_a_setting_has_the_same_effect() {
+    fn the_deprecated_trust_anybody_sets_insecure_skip_verify() {
         assert!(Tls::default().trust_anybody().0.insecure_skip_verify);
     }
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints() {
+    fn endpoints_are_normalized_and_invalid_ones_are_rejected() {
         let check = |endpoint, secure, url| {
             assert_eq!(parse(endpoint, secure).expect(endpoint).to_string(), url);
         };
@@ -241,11 +241,14 @@ mod tests {
         check("HTTP://etcd-1:2379", true, "http://etcd-1:2379");
         check("https://etcd-1:2379/v3?a=b", false, "https://etcd-1:2379");
         check("etcd-1:2379/v3", false, "http://etcd-1:2379");
-        let error = parse("etcd-1", false).expect_err("no port").to_string();
+        let error = parse("etcd-1", false).expect_err("the endpoint has no port").to_string();
         assert_eq!(error, "endpoint \"http://etcd-1\": must contain a host and a port");
-        let all = parse_all(["", "a:1", " ", "b:2"], false).expect("two endpoints");
+        let all = parse_all(["", "a:1", " ", "b:2"], false).expect("blank endpoints are skipped");
         assert_eq!(all.len(), 2);
-        assert_eq!(parse_all(["a:1,b:2,"], false).expect("two in one text").len(), 2);
-        parse_all(["", ""], false).expect_err("no endpoint");
+        assert_eq!(
+            parse_all(["a:1,b:2,"], false).expect("a comma-separated list is valid").len(),
+            2
+        );
+        parse_all(["", ""], false).expect_err("all endpoints are blank");
     }
 }

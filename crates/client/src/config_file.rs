@@ -171,29 +171,32 @@ mod tests {
              dial-keep-alive-time: 1.5m\nmax-unary-retries: 3\nMaxCallSendMsgSize: 7\n\
              ca-file: old.pem\ncert-file: c.pem\nkey-file: k.pem\nauto-sync-interval: 0\n",
         );
-        let config = config.expect("it is valid");
+        let config = config.expect("the configuration is valid");
         assert_eq!(config.endpoints, ["a:1", "https://b:2"]);
         assert_eq!(config.connect_timeout, Duration::from_secs(2));
         assert_eq!(config.pings.interval, Duration::from_secs(90));
         assert_eq!(config.user, Some(("ann".to_owned(), "x".to_owned())));
         assert_eq!((config.request_max, config.sync_interval), (7, None));
-        let tls = config.tls.expect("it is secure if nothing is said").0;
+        let tls = config.tls.expect("TLS is enabled by default").0;
         assert_eq!(tls.trusted_ca_file.as_deref(), Some("old.pem".as_ref()));
         assert_eq!(tls.key_file.as_deref(), Some("k.pem".as_ref()));
         let config = read("{\"endpoints\": [\"a:1\"], \"insecure-transport\": true}");
         assert!(config.expect("JSON is YAML").tls.is_none());
-        assert!(read("").expect("an empty file is valid").connect().is_err(), "no endpoint");
+        assert!(
+            read("").expect("an empty file is valid").connect().is_err(),
+            "an empty file has no endpoint"
+        );
     }
 
     #[test]
-    fn newer_keys_precede_older_ones_and_empty_values_select_the_defaults() {
+    fn newer_keys_override_older_ones_and_empty_values_select_the_defaults() {
         let config = read(
             "ca-file: old.pem\ntrusted-ca-file: new.pem\ncert-file: ''\nkey-file: ''\nusername: ''\n\
              password: x\ntoken: ''\nMaxCallSendMsgSize: 0\nMaxCallRecvMsgSize: 9\n\
              dial-keep-alive-time: 0\ndial-keep-alive-timeout: 3s\nendpoints:\n\
              insecure-skip-tls-verify: yes\ninsecure-transport: off\n",
         );
-        let config = config.expect("it is valid");
+        let config = config.expect("the configuration is valid");
         assert_eq!((config.user, config.token), (None, None));
         assert_eq!((config.request_max, config.response_max), (usize::MAX, 9));
         let pings = (config.pings.interval, config.pings.timeout);
@@ -210,7 +213,7 @@ mod tests {
             assert!(config.endpoints.is_empty() && config.user.is_none(), "{text}");
             assert!(!config.tls.expect("the transport is secure").0.insecure_skip_verify);
         }
-        read("endpoints: [").expect_err("the list has no end");
+        read("endpoints: [").expect_err("the YAML list is not closed");
     }
 
     #[test]
@@ -236,11 +239,14 @@ mod tests {
             assert!(error.contains(&format!("client.yaml: {expected}")), "{error}");
         }
         std::fs::write(&path, "endpoints: [a:1]").expect("the directory is writable");
-        assert_eq!(Config::from_file(&path).expect("it is valid").endpoints, ["a:1"]);
+        assert_eq!(
+            Config::from_file(&path).expect("the configuration is valid").endpoints,
+            ["a:1"]
+        );
     }
 
     #[test]
-    fn durations() {
+    fn durations_are_parsed_as_nanoseconds_or_with_units() {
         // `want` is the interval in seconds, or `None` if the text must be rejected.
         let check = |text: &str, want: Option<u64>| {
             let config = read(&format!("auto-sync-interval: {text}")).ok();
@@ -256,7 +262,7 @@ mod tests {
         check("-5s", None);
         check("-5", None);
         check("5 minutes", None);
-        let zero = read("auto-sync-interval: 0s").expect("Go accepts it");
+        let zero = read("auto-sync-interval: 0s").expect("0s is valid, as in Go");
         assert_eq!(zero.sync_interval, None);
     }
 

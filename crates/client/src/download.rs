@@ -71,13 +71,15 @@ mod tests {
     async fn a_download_does_not_start_again_after_its_first_message() {
         let (mut snapshot, mut stream, _connection) = download().await;
         let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
-        stream.send_data(encode(&part).expect("it is short"), false).expect("the client reads");
+        stream
+            .send_data(encode(&part).expect("the message is small enough to encode"), false)
+            .expect("the client reads");
         let mut trailers = HeaderMap::new();
         let error = EtcdError::AuthOldRevision;
         trailers.insert("grpc-status", HeaderValue::from(i32::from(error.code())));
         trailers.insert("grpc-message", HeaderValue::from_static(error.text()));
         stream.send_trailers(trailers).expect("the client reads");
-        assert_eq!(snapshot.next().await.expect("the first part"), Some(part));
+        assert_eq!(snapshot.next().await.expect("the first part arrives"), Some(part));
         let next =
             timeout(millis(10_000), snapshot.next()).await.expect("the server has responded");
         let error = next.expect_err("the permissions have changed");

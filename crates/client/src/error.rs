@@ -153,7 +153,7 @@ mod tests {
     use api::Error as E;
 
     #[test]
-    fn only_errors_that_can_disappear_are_temporary() {
+    fn is_temporary_and_is_compacted_classify_errors() {
         let invalid = Error::InvalidResponse { code: Code::Internal, message: String::new() };
         assert!(invalid.is_uncertain() && !invalid.is_temporary());
         for (error, is_temporary) in
@@ -174,7 +174,7 @@ mod tests {
     /// The list of uncertain errors must be complete, because programs assume that a change had no effect after any
     /// other error, and may repeat it.
     #[test]
-    fn a_change_may_have_been_applied_after_errors_without_a_result() {
+    fn only_errors_with_an_unknown_outcome_are_uncertain() {
         let all = E::ALL.iter().copied();
         let uncertain = all.filter(|error| Error::Refused(*error).is_uncertain());
         let expected = [

@@ -128,7 +128,10 @@ mod tests {
         for limit in 1..=6 {
             let (mut from, mut revision, mut found) = (String::new(), 0, Vec::new());
             loop {
-                let page = objects.list("/pods/", &from, limit, revision).await.expect("a page");
+                let page = objects
+                    .list("/pods/", &from, limit, revision)
+                    .await
+                    .expect("the server returns a page");
                 let remaining = keys.len() - found.len();
                 assert_eq!(usize::try_from(page.count).ok(), Some(remaining));
                 revision = if revision == 0 { page.revision } else { revision };
@@ -138,9 +141,10 @@ mod tests {
                 }
                 server.put("/pods/b", "new");
                 let last = found.last().expect("a page has objects");
-                from = format!("{}\0", last.key_str().expect("a text"));
+                from = format!("{}\0", last.key_str().expect("the key is UTF-8"));
             }
-            let names: Vec<&str> = found.iter().map(|kv| kv.key_str().expect("a text")).collect();
+            let names: Vec<&str> =
+                found.iter().map(|kv| kv.key_str().expect("the key is UTF-8")).collect();
             assert_eq!(names, keys);
             assert!(found.iter().all(|kv| kv.mod_revision <= revision));
         }
@@ -148,12 +152,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn changes_of_an_object_that_was_changed_before_return_its_present_state() {
+    async fn a_put_or_delete_with_a_stale_revision_fails_and_returns_the_current_object() {
         let server = FakeServer::default();
         let objects = Kubernetes::new(connect(&server));
         let created = objects.put("a", "1", 0, 0).await.expect("the server responds");
         assert!(created.succeeded && created.present.is_none());
-        let changed = objects.put("a", "2", created.revision, 0).await.expect("it responds");
+        let changed =
+            objects.put("a", "2", created.revision, 0).await.expect("the server responds");
         assert!(changed.succeeded && changed.revision > created.revision);
         let is_latest = |present: Option<KeyValue>| {
             present.is_some_and(|kv| kv.value == "2" && kv.mod_revision == changed.revision)

@@ -31,18 +31,23 @@ fn database(lengths: &[usize]) -> (Vec<u8>, u32) {
 /// Returns the number of bytes that an import counts for a put with a key of one byte and a value of `value` bytes.
 fn record_bytes(value: usize) -> usize {
     let (file, _) = database(&[value]);
-    let database = Reader::open(&file[..]).expect("it is a database");
-    let mut cursor =
-        database.bucket(KEY_BUCKET).expect("valid").expect("it exists").cursor().expect("valid");
-    let (key, value) = cursor.next_item().expect("valid").expect("one key");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
+    let mut cursor = database
+        .bucket(KEY_BUCKET)
+        .expect("the bucket list is valid")
+        .expect("the key bucket exists")
+        .cursor()
+        .expect("the bucket is valid");
+    let (key, value) =
+        cursor.next_item().expect("the page is valid").expect("the bucket has one key");
     key.len() + value.len()
 }
 
 #[test]
-fn parts_are_written_when_they_have_enough_bytes() {
+fn an_import_writes_a_part_when_it_reaches_the_size_limit() {
     let (first, second) = (record_bytes(5), record_bytes(30));
     let (file, _) = database(&[5, 30, 5, 30, 5]);
-    let database = Reader::open(&file[..]).expect("it is a database");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
     // The size of a part in bytes, and the number of complete parts. `copy_database` does not write an incomplete part.
     for (part, expected) in [(1, 5), (first + second, 2), (first + second + 1, 1), (999, 0)] {
         let mut into = open(&Arc::new(MemFs::new()));
@@ -52,7 +57,8 @@ fn parts_are_written_when_they_have_enough_bytes() {
             Ok(())
         };
         // `(0, 0)`: the store gets the index and the term of the database.
-        copy_database(&database, &mut into.store, (0, 0), (part, &mut write)).expect("it is valid");
+        copy_database(&database, &mut into.store, (0, 0), (part, &mut write))
+            .expect("the import succeeds");
         assert_eq!(parts, expected, "parts of {part} bytes");
     }
 }
@@ -60,16 +66,17 @@ fn parts_are_written_when_they_have_enough_bytes() {
 #[test]
 fn a_database_in_parts_is_imported_completely_and_durably() {
     let (file, hash) = database(&[5, 0, 3000, 1, 700, 20, 20, 20, 4000, 1]);
-    let database = Reader::open(&file[..]).expect("it is a database");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
     for part in [1, 25, 800, 8000] {
         let _limit = IMPORT_PART_BYTES.set(part);
         let disk = Arc::new(MemFs::new());
-        import_at_start(&database, &mut open(&disk)).expect("it is valid");
+        import_at_start(&database, &mut open(&disk)).expect("the import succeeds");
         // 7 is an arbitrary seed for the simulated power failure.
         let disk = Arc::new(disk.crash(7));
-        let restored = crate::StateMachine::restore(open(&disk), SETTINGS).expect("it is valid");
+        let restored = crate::StateMachine::restore(open(&disk), SETTINGS)
+            .expect("the imported store is valid");
         assert_eq!(
-            restored.machine.image().hash().expect("it is readable"),
+            restored.machine.image().hash().expect("the store is readable"),
             hash,
             "parts of {part}"
         );
@@ -79,7 +86,7 @@ fn a_database_in_parts_is_imported_completely_and_durably() {
 #[test]
 fn an_import_fails_if_the_disk_fails() {
     let (file, _) = database(&[5, 0, 3000, 1, 700]);
-    let database = Reader::open(&file[..]).expect("it is a database");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
     for seed in 0..40 {
         // With some of the random limits, the store writes each part at once. The write of the first part then fails,
         // and the import notices this error when it passes on the second part.
@@ -89,7 +96,7 @@ fn an_import_fails_if_the_disk_fails() {
         let mut into = open(&disk);
         // All disk operations after the first 0 to 3 fail, while the import still reads further parts.
         disk.fail_power_after(operations);
-        import_at_start(&database, &mut into).expect_err("the database is not durable");
+        import_at_start(&database, &mut into).expect_err("the import fails after a disk error");
     }
 }
 
@@ -118,8 +125,9 @@ fn a_database_without_an_index_has_index_zero() {
         (One(b"meta", CONSISTENT_INDEX, b"value"), None),
     ] {
         let mut file = Vec::new();
-        bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file).expect("in memory");
-        let index = database_index(&Reader::open(&file[..]).expect("it is a database"));
+        bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file)
+            .expect("memory is writable");
+        let index = database_index(&Reader::open(&file[..]).expect("the file is a valid database"));
         assert_eq!(index.ok(), expected);
     }
 }
@@ -127,18 +135,19 @@ fn a_database_without_an_index_has_index_zero() {
 /// A record that is not a valid `mvccpb.KeyValue` makes the import of a database fail, and also the reading of an image
 /// of a store that contains the record.
 #[test]
-fn records_that_are_not_messages_are_neither_imported_nor_written() {
+fn an_undecodable_record_fails_both_import_and_export() {
     let mut file = Vec::new();
     let mut source = One(KEY_BUCKET, SECOND, b"value");
-    bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file).expect("in memory");
-    let database = Reader::open(&file[..]).expect("it is a database");
+    bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file)
+        .expect("memory is writable");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
     let error = import(&database, &mut open(&Arc::new(MemFs::new())), (1, 1));
     let expected = "bucket key: revision 2/0 has no sound record";
-    assert_eq!(error.expect_err("it is invalid").to_string(), expected);
+    assert_eq!(error.expect_err("the record is not a KeyValue").to_string(), expected);
     let mut machine = machine();
     machine.store.put(Revision { main: 2, sub: 0 }, false, b"value");
     machine.commit(1, 1);
-    let error = machine.image().hash().expect_err("it is invalid");
+    let error = machine.image().hash().expect_err("the record is not a KeyValue");
     assert!(format!("{error:?}").contains("revision 2/0 has no sound record"), "{error:?}");
     let error = machine.image().visit(b"none", &mut |_, _| Ok(()));
     assert!(matches!(error, Err(bolt::Error::Source(_))), "{error:?}");
@@ -147,7 +156,7 @@ fn records_that_are_not_messages_are_neither_imported_nor_written() {
 #[test]
 fn the_progress_of_an_import_is_logged() {
     let (file, _) = database(&[5, 5, 5, 5]);
-    let database = Reader::open(&file[..]).expect("it is a database");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
     let record = record_bytes(5) as u64;
     // The size of a part, the bytes between two log lines, and the number of copied records in each expected line. Only
     // complete parts count as copied.
@@ -158,10 +167,11 @@ fn the_progress_of_an_import_is_logged() {
         (2 * record, 1, vec![2, 4]),
         (2 * record + 1, 1, vec![3]),
     ] {
-        let part = usize::try_from(part).expect("it is small");
+        let part = usize::try_from(part).expect("the part size fits in usize");
         let _limits = (IMPORT_PART_BYTES.set(part), IMPORT_REPORT_BYTES.set(report));
         let logs = Logs::record("quorate_apply");
-        import_at_start(&database, &mut open(&Arc::new(MemFs::new()))).expect("it is valid");
+        import_at_start(&database, &mut open(&Arc::new(MemFs::new())))
+            .expect("the import succeeds");
         let line = |records: &u64| {
             let (copied, all) = (records * record, database.used_bytes());
             format!("taking in a database copied_bytes={copied} database_bytes={all}")
@@ -172,7 +182,7 @@ fn the_progress_of_an_import_is_logged() {
 }
 
 #[test]
-fn a_database_contains_the_users_and_the_auth_revision() {
+fn users_and_the_auth_revision_survive_export_and_import() {
     let mut machine = machine();
     for name in ["ann", "ben"] {
         let options = Some(api::authpb::UserAddOptions { no_password: true });
@@ -184,16 +194,20 @@ fn a_database_contains_the_users_and_the_auth_revision() {
     bolt::write_image(&mut machine.image(), bolt::PageBytes::default(), &mut file)
         .expect("memory is writable");
     let disk = Arc::new(MemFs::new());
-    import_at_start(&Reader::open(&file[..]).expect("it is a database"), &mut open(&disk))
-        .expect("it is valid");
-    let restored = crate::StateMachine::restore(open(&disk), SETTINGS).expect("it is valid");
+    import_at_start(
+        &Reader::open(&file[..]).expect("the file is a valid database"),
+        &mut open(&disk),
+    )
+    .expect("the import succeeds");
+    let restored =
+        crate::StateMachine::restore(open(&disk), SETTINGS).expect("the imported store is valid");
     let auth = restored.machine.auth();
     // The auth revision starts at 1, and each new user increases it.
     assert_eq!((auth.revision(), auth.users().collect::<Vec<_>>()), (3, vec!["ann", "ben"]));
 }
 
 #[test]
-fn the_storage_version_is_that_of_the_cluster() {
+fn the_storage_version_of_an_image_follows_the_cluster_version() {
     let mut machine = machine();
     // An imported database can contain an older version.
     machine.store.set(Bucket::Meta, STORAGE_VERSION, b"3.5.0");
@@ -207,10 +221,10 @@ fn the_storage_version_is_that_of_the_cluster() {
             if key == STORAGE_VERSION {
                 stored = Some(String::from_utf8_lossy(value).into_owned());
             }
-            assert_ne!(key, PERMISSIONS_CHECKED, "it concerns only this member");
+            assert_ne!(key, PERMISSIONS_CHECKED, "an image must omit this member's local marker");
             Ok(())
         };
-        machine.image().visit(b"meta", &mut visit).expect("it is readable");
+        machine.image().visit(b"meta", &mut visit).expect("the store is readable");
         found.push(stored);
     }
     // etcd 3.5 has no storage version, so the image of such a cluster omits the key.
@@ -230,18 +244,19 @@ fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
     let mut file = Vec::new();
     bolt::write_image(&mut machine.image(), bolt::PageBytes::default(), &mut file)
         .expect("memory is writable");
-    let database = Reader::open(&file[..]).expect("it is a database");
+    let database = Reader::open(&file[..]).expect("the file is a valid database");
     let disk = Arc::new(MemFs::new());
-    import(&database, &mut open(&disk), (9, term)).expect("it is valid");
-    let restored = crate::StateMachine::restore(open(&disk), SETTINGS).expect("it is valid");
-    restored.machine.lessor().get(7).expect("it is in the database").remaining_ttl
+    import(&database, &mut open(&disk), (9, term)).expect("the import succeeds");
+    let restored =
+        crate::StateMachine::restore(open(&disk), SETTINGS).expect("the imported store is valid");
+    restored.machine.lessor().get(7).expect("lease 7 was imported").remaining_ttl
 }
 
 /// An import removes the lease checkpoints that another cluster has written: all of them if the database's term is 1,
 /// as after a restore, and otherwise those of later terms. If they remained, a leader of the restored cluster could
 /// mistake one for a checkpoint of its predecessor, and the lease would expire although its client has renewed it.
 #[test]
-fn a_restored_cluster_has_no_checkpoints_of_leases() {
+fn an_import_removes_the_lease_checkpoints_of_another_cluster() {
     // Quorate's checkpoints are negative, with the term above 40 bits for the remaining milliseconds. This one says
     // that one millisecond remained in term 3. etcd's checkpoints are positive numbers of seconds, without a term.
     let by_term_3 = -((3 << 40) | 1);

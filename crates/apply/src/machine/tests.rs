@@ -45,7 +45,7 @@ fn pending_changes_and_events_are_discarded_with_the_previous_state() {
     }
     let pending = (machine.changes.len(), machine.lease_events.len(), machine.token_events.len());
     assert_eq!((pending, machine.no_space), ((1, 1, 1), true));
-    machine.replace(open(&Arc::new(MemFs::new()))).expect("an empty store");
+    machine.replace(open(&Arc::new(MemFs::new()))).expect("an empty store is valid");
     assert!(machine.take_changes().is_empty() && machine.take_lease_events().is_empty());
     assert!(machine.take_token_events().is_empty() && !machine.take_no_space());
     machine.apply_request(&request(|its| its.put = Some(put("b"))));
@@ -54,7 +54,7 @@ fn pending_changes_and_events_are_discarded_with_the_previous_state() {
 }
 
 #[test]
-fn entries_that_no_member_writes_are_errors() {
+fn invalid_entries_fail_with_their_index_and_the_reason() {
     let version = |ver: &str| Some(ClusterVersionSetRequest { ver: ver.to_owned() });
     let mut machine = machine();
     for (request, reason) in [
@@ -86,7 +86,7 @@ fn entries_that_no_member_writes_are_errors() {
 }
 
 #[test]
-fn some_requests_change_nothing() {
+fn a_downgrade_test_and_a_range_without_a_waiting_client_are_no_ops() {
     let mut machine = machine();
     machine.apply_request(&request(|its| its.put = Some(put("a"))));
     let before = (machine.mvcc.revision(), machine.operations());
@@ -97,7 +97,10 @@ fn some_requests_change_nothing() {
     let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
     let range = request(|its| its.range = Some(range));
     let entry = machine.next_entry(range.encode_to_vec());
-    let applied = machine.apply(&entry, |id| id != 7).expect("it is valid").expect("a request");
+    let applied = machine
+        .apply(&entry, |id| id != 7)
+        .expect("the entry is valid")
+        .expect("the entry has a request");
     assert_eq!((applied.id, applied.reply), (7, Ok(Reply::Done)));
     assert_eq!((machine.mvcc.revision(), machine.operations()), before);
 }
@@ -110,7 +113,7 @@ fn another_cluster_version_cancels_a_downgrade() {
     assert!(machine.cluster().downgrade().target.is_some());
     let version = member::Version { major: 3, minor: 5, patch: 0 };
     for _ in 0..2 {
-        machine.set_cluster_version(version).expect("an older version");
+        machine.set_cluster_version(version).expect("an older cluster version is accepted");
         assert_eq!(machine.cluster().version(), Some(version));
         assert_eq!(machine.cluster().downgrade().target, None);
     }
@@ -122,7 +125,7 @@ fn disk() -> Arc<MemFs> {
     let disk = Arc::new(MemFs::new());
     let opened = open(&disk);
     let RestoredMachine { mut machine, mut flusher, .. } =
-        StateMachine::restore(opened, SETTINGS).expect("an empty store");
+        StateMachine::restore(opened, SETTINGS).expect("an empty store is valid");
     let mut txn = machine.mvcc.begin(&mut machine.store);
     txn.put("a".into(), b"value", 9);
     txn.end();
@@ -136,19 +139,19 @@ fn disk() -> Arc<MemFs> {
 #[test]
 fn keys_of_missing_leases_and_unreadable_alarms_do_not_prevent_a_start() {
     let logs = Logs::record("quorate_apply");
-    let restored = StateMachine::restore(open(&disk()), SETTINGS).expect("a valid store");
+    let restored = StateMachine::restore(open(&disk()), SETTINGS).expect("the store is valid");
     assert_eq!(logs.take(Level::WARN), ["keys have leases that do not exist keys=1"]);
     assert_eq!(restored.machine.lessor().lease_of(b"a"), 0);
     assert_eq!(restored.machine.alarms(), &Alarms::default());
 }
 
 #[test]
-fn a_member_stops_if_it_cannot_read_its_store() {
+fn store_read_errors_fail_apply_read_and_hash() {
     let disk = disk();
-    let restored = StateMachine::restore(open(&disk), SETTINGS).expect("a valid store");
+    let restored = StateMachine::restore(open(&disk), SETTINGS).expect("the store is valid");
     let RestoredMachine { mut machine, views, .. } = restored;
     let folder = Path::new("/store");
-    let names = disk.read_dir(folder).expect("it exists");
+    let names = disk.read_dir(folder).expect("the store's directory exists");
     names.iter().for_each(|name| disk.fail_reads(&folder.join(name)));
     let read_previous = request(|its| its.put = Some(PutRequest { prev_kv: true, ..put("a") }));
     let entry = machine.next_entry(read_previous.encode_to_vec());

@@ -79,7 +79,7 @@ fn write_g() -> [InternalRaftRequest; 1] {
 }
 
 #[test]
-fn stored_users_and_roles_equal_etcds() {
+fn users_and_roles_are_stored_in_etcds_format() {
     let machine = with_guest(write_g());
     let stored = |bucket, key: &str| machine.store.buckets().get(bucket, key.as_bytes()).unwrap();
     // Name, password hash, role, and empty options.
@@ -217,7 +217,7 @@ fn operations_without_a_request_need_no_permission() {
 }
 
 #[test]
-fn only_root_manages_users() {
+fn auth_management_requests_of_a_non_root_user_are_denied() {
     let mut machine = with_guest(write_g());
     let requests = [
         request!(auth_enable: Default::default()),

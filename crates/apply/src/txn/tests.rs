@@ -19,10 +19,10 @@ fn read_key(key: &'static str) -> RequestOp {
 /// The estimate of a response's size needs a lookup for each key. To save these, it ignores reads of single keys if no
 /// branch has more than `UNCOUNTED_READS_MAX` operations.
 #[test]
-fn a_few_reads_of_single_keys_are_not_counted() {
+fn the_response_size_estimate_ignores_a_few_single_key_reads() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     let put =
         PutRequest { key: "a".into(), value: vec![b'v'; 500].into(), ..PutRequest::default() };
     let request = InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() };
@@ -39,7 +39,7 @@ fn a_few_reads_of_single_keys_are_not_counted() {
 #[test]
 fn operations_without_a_request_have_an_empty_response() {
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     let empty = RequestOp { request: None };
     let txn = TxnRequest { success: vec![empty.clone(), read_key("a")], ..TxnRequest::default() };
     let request = InternalRaftRequest { txn: Some(txn.clone()), ..InternalRaftRequest::default() };
@@ -47,12 +47,12 @@ fn operations_without_a_request_have_an_empty_response() {
     assert_eq!(applied.responses[0], ResponseOp { response: None });
     assert!(applied.responses[1].response.is_some());
     let read_view = |txn| read(&views.latest(), txn, &mut Operations::default());
-    assert_eq!(read_view(&txn).expect("it only reads"), applied);
+    assert_eq!(read_view(&txn).expect("the read from the view succeeds"), applied);
     // A view cannot be changed, so operations that write are not executed.
     let put = PutRequest { key: "a".into(), lease: 9, ..PutRequest::default() };
     let put = RequestOp { request: Some(Request::RequestPut(put)) };
     let txn = TxnRequest { success: vec![put, read_key("a")], ..TxnRequest::default() };
-    assert_eq!(read_view(&txn).expect("it only reads"), applied);
+    assert_eq!(read_view(&txn).expect("the read from the view succeeds"), applied);
 }
 
 fn put_key(key: &'static str, value: &'static str) -> RequestOp {
@@ -64,7 +64,7 @@ fn put_key(key: &'static str, value: &'static str) -> RequestOp {
 fn apply_txn(machine: &mut StateMachine, txn: TxnRequest, has_waiting_client: bool) -> TxnResponse {
     let request = InternalRaftRequest { txn: Some(txn), ..InternalRaftRequest::default() };
     let entry = machine.next_entry(prost::Message::encode_to_vec(&request));
-    let applied = machine.apply(&entry, |_| has_waiting_client).expect("it is valid");
+    let applied = machine.apply(&entry, |_| has_waiting_client).expect("the entry is valid");
     machine.commit(entry.index(), entry.term());
     let Some(Ok(Reply::Txn(response))) = applied.map(|applied| applied.reply) else { panic!() };
     response
@@ -115,7 +115,7 @@ fn a_compare_of_a_range_must_hold_for_each_key() {
 }
 
 #[test]
-fn a_compare_can_select_keys_by_their_lease() {
+fn a_lease_compare_holds_only_for_the_lease_of_the_key() {
     let mut machine = machine();
     let lease_grant = Some(LeaseGrantRequest { id: 5, ttl: 60 });
     machine.apply_request(&InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() });
@@ -133,7 +133,7 @@ fn a_compare_can_select_keys_by_their_lease() {
 fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     let put = |key: &'static str, prev_kv| {
         let value = vec![b'v'; 500].into();
         let put = PutRequest { key: key.into(), value, prev_kv, ..PutRequest::default() };
@@ -144,7 +144,11 @@ fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
     // Returns how many values of 500 bytes the estimate includes.
     let values = |ops| response_bytes(&views.latest(), &txn(ops)) / 500;
     let nested = |ops| RequestOp { request: Some(Request::RequestTxn(txn(ops))) };
-    assert_eq!(values(vec![put("a", true), put("b", true)]), 0, "it has few operations");
+    assert_eq!(
+        values(vec![put("a", true), put("b", true)]),
+        0,
+        "two operations are too few to be counted"
+    );
     assert_eq!(values(vec![put("a", true), put("b", true), put("c", true)]), 2);
     assert_eq!(values(vec![put("a", false), put("b", true), put("c", true)]), 1);
     let pair = || nested(vec![put("a", true), read_key("b")]);
@@ -216,14 +220,15 @@ fn members_without_a_waiting_client_make_the_same_changes() {
         let Some(Response::ResponseDeleteRange(deletion)) = &deletion.response else { panic!() };
         assert_eq!((deletion.deleted, deletion.prev_kvs.len()), (1, usize::from(has_client)));
     }
-    let hashes = [&proposer, &other].map(|machine| machine.image().hash().expect("it is readable"));
+    let hashes =
+        [&proposer, &other].map(|machine| machine.image().hash().expect("the store is readable"));
     assert_eq!(hashes[0], hashes[1]);
 }
 
 #[test]
-fn a_transaction_that_only_reads_is_rejected_for_the_same_revisions_as_a_range() {
+fn a_read_only_transaction_fails_at_compacted_and_future_revisions() {
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     for value in ["1", "2", "3"] {
         let success = vec![put_key("a", value)];
         apply_txn(&mut machine, TxnRequest { success, ..TxnRequest::default() }, true);
@@ -244,7 +249,10 @@ fn a_transaction_that_only_reads_is_rejected_for_the_same_revisions_as_a_range()
         })
     };
     assert!(matches!(read_at(2), Err(mvcc::Error::Compacted)));
-    assert_eq!([3, 4, 0].map(|revision| read_at(revision).expect("it exists")), ["2", "3", "3"]);
+    assert_eq!(
+        [3, 4, 0].map(|revision| read_at(revision).expect("the revision is readable")),
+        ["2", "3", "3"]
+    );
     assert!(matches!(read_at(5), Err(mvcc::Error::FutureRev)));
     let write_in_failure = TxnRequest { failure: vec![put_key("a", "")], ..TxnRequest::default() };
     assert!(!is_read_only(&write_in_failure));

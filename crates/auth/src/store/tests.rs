@@ -16,7 +16,7 @@ use vfs::MemFs;
 
 fn store() -> Store {
     let opened = backend::open(Arc::new(MemFs::new()), Path::new("/store"), Options::default());
-    opened.expect("an empty disk").store
+    opened.expect("a store opens on an empty disk").store
 }
 
 /// Adds a user without a password, and grants `role` to the user.
@@ -100,14 +100,22 @@ fn unexpected_results() -> Vec<String> {
     expect("root".into(), auth.check_admin(root).and(auth.check_write(root, &b, &none)), Ok(()));
 
     let no_user = AuthInfo::default();
-    expect("stranger".into(), auth.check_read(no_user, &b, &none), Err(Error::UserEmpty));
-    expect("stranger".into(), auth.check_admin(no_user), Err(Error::UserEmpty));
+    expect("no user".into(), auth.check_read(no_user, &b, &none), Err(Error::UserEmpty));
+    expect("no user".into(), auth.check_admin(no_user), Err(Error::UserEmpty));
     let outdated = AuthInfo { username: "guest", revision: revision - 1 };
-    expect("late".into(), auth.check_read(outdated, &b, &none), Err(Error::AuthOldRevision));
+    expect(
+        "old auth revision".into(),
+        auth.check_read(outdated, &b, &none),
+        Err(Error::AuthOldRevision),
+    );
     auth.user_delete(&mut store, &AuthUserDeleteRequest { name: "guest".to_owned() }).unwrap();
     let deleted = AuthInfo { username: "guest", revision: auth.revision() };
-    expect("gone".into(), auth.check_read(deleted, &b, &none), Err(Error::PermissionDenied));
-    expect("gone".into(), auth.check_admin(deleted), Err(Error::UserNotFound));
+    expect(
+        "deleted user".into(),
+        auth.check_read(deleted, &b, &none),
+        Err(Error::PermissionDenied),
+    );
+    expect("deleted user".into(), auth.check_admin(deleted), Err(Error::UserNotFound));
     unexpected_results
 }
 
@@ -122,7 +130,7 @@ fn the_readable_ranges_are_those_of_the_permissions() {
     auth.role_add(&mut store, &AuthRoleAddRequest { name: "guests".to_owned() }).unwrap();
     add(&mut auth, &mut store, ROOT, ROOT);
     add(&mut auth, &mut store, "guest", "guests");
-    assert_eq!(auth.readable_ranges(AuthInfo::default()), Ok(None), "there is no authentication");
+    assert_eq!(auth.readable_ranges(AuthInfo::default()), Ok(None), "authentication is disabled");
     let granted = [(Type::Read, "b", "d"), (Type::Readwrite, "h", ""), (Type::Read, "s", "\0")];
     for (kind, key, end) in granted {
         permit(&mut auth, &mut store, kind, key, end);

@@ -53,7 +53,7 @@ fn a_segment_is_rewritten_if_enough_of_it_is_unused() {
 }
 
 #[test]
-fn a_failed_compaction_skips_some_steps() {
+fn the_compactor_backs_off_after_a_failed_rewrite() {
     let _limit = COMPACTION_REST_STEPS.set(3);
     let mut store = TestStore::new(OPTIONS);
     store.put(900);
@@ -133,7 +133,7 @@ fn a_thorough_rewrite_is_finished_after_the_mode_has_changed() {
 /// A rewrite keeps an unused deletion while an older file can contain the deleted value. A sweep removes these
 /// deletions by rewriting the files from the oldest on. It is due if they use `SWEEP_PERCENT` of the store.
 #[test]
-fn kept_deletions_are_swept_if_they_are_enough_of_the_store() {
+fn retained_tombstones_are_swept_when_they_reach_the_sweep_percentage() {
     let _limit = SWEEP_PERCENT.set(10);
     for (kept_bytes, is_due) in [(99, false), (100, true)] {
         let mut store = TestStore::new(OPTIONS);
@@ -155,7 +155,7 @@ fn kept_deletions_are_swept_if_they_are_enough_of_the_store() {
             assert_eq!(
                 compactor.next_of_sweep(&files, 6),
                 None,
-                "and is not repeated for the same revision"
+                "the sweep is not repeated for the same revision"
             );
             assert_eq!(compactor.next_of_sweep(&files, 7), Some(1));
         }
@@ -221,7 +221,7 @@ fn unused_bytes(store: &TestStore) -> BTreeMap<u32, u64> {
 }
 
 #[test]
-fn records_that_become_unused_at_any_time_are_counted_once() {
+fn unused_bytes_are_counted_exactly_under_random_puts_and_rewrites() {
     let mut rewrites = 0;
     for seed in 0..200 {
         let _limits = limits::draw(seed);
@@ -305,7 +305,7 @@ fn a_joined_file_replaces_all_its_inputs() {
 }
 
 #[test]
-fn records_are_found_after_any_number_of_rewrites() {
+fn live_records_are_found_after_repeated_rewrites() {
     let mut store = TestStore::new(Options { segment_bytes: 1500, rewrite_percent: 1, ..OPTIONS });
     let segments = [0; 11].map(|_| store.put(100).segment);
     assert_eq!(segments, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);

@@ -24,7 +24,7 @@ fn a_commit_that_fills_the_segment_starts_the_next_one() {
 /// On a file system that does not support locks, the error is a disk error. It must not claim that another process uses
 /// the store.
 #[test]
-fn a_store_without_locks_is_not_reported_as_locked() {
+fn unsupported_file_locks_are_reported_as_a_disk_error() {
     let fs = MemFs::new();
     fs.fail_locks();
     let error = open(Arc::new(fs), Path::new("/store"), Options::default()).unwrap_err();
@@ -62,7 +62,7 @@ fn a_store_continues_after_an_unreadable_last_segment() {
 }
 
 #[test]
-fn a_damaged_footer_is_logged_and_not_needed() {
+fn a_damaged_footer_is_logged_and_revisions_are_read_from_the_frames() {
     let options = Options { segment_bytes: 500, ..Options::default() };
     let mut store = TestStore::new(options);
     assert_eq!([600, 100].map(|bytes| store.frame(bytes).segment), [0, 1]);
@@ -96,7 +96,11 @@ fn zeros_after_the_last_frame_are_removed_without_a_copy() {
     let expected =
         format!("cutting a torn write path={} offset={}", path.display(), FIRST_FRAME + 100);
     assert_eq!(logs.take(Level::INFO), [expected]);
-    assert_eq!(store.fs.read_dir(Path::new("/store")).unwrap().len(), 2, "a segment and the lock");
+    assert_eq!(
+        store.fs.read_dir(Path::new("/store")).unwrap().len(),
+        2,
+        "only the segment and the lock file exist"
+    );
 }
 
 /// Returns the disk of a store with one complete commit and a part of a second one, as after a power failure, and the
@@ -131,7 +135,11 @@ fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
         assert_eq!(fs.read(&path).unwrap().len(), FIRST_FRAME + 100, "{nth}");
         let (failed, fs) = start(nth, ErrorKind::Other);
         assert!(matches!(failed, Err(Error::Disk(_))), "{nth}");
-        assert_eq!(fs.read(&path).unwrap().len(), 300, "{nth}: nothing is cut without a copy");
+        assert_eq!(
+            fs.read(&path).unwrap().len(),
+            300,
+            "{nth}: the segment is unchanged if the copy fails"
+        );
     }
 }
 
@@ -191,7 +199,7 @@ fn a_very_large_deletion_continues_in_the_next_segments() {
 
 /// `open` removes the earlier parts of a commit whose last frame is missing, so that the entry can be applied again.
 #[test]
-fn a_very_large_deletion_is_repeated_if_its_last_part_is_missing() {
+fn a_multi_segment_commit_is_rolled_back_if_its_last_part_is_missing() {
     let mut store = TestStore::new(SMALL_PARTS);
     store.frame(100);
     store.flush();

@@ -47,20 +47,20 @@ fn the_total_does_not_include_the_warmup() {
 /// `IDLE_TIMEOUT` ends a run if the server does not respond. It must not end a run whose rate is so low that the pause
 /// between two requests (here 1.5 s) is longer than the timeout.
 #[test]
-fn a_run_does_not_stop_between_slow_requests() {
+fn the_idle_timeout_ignores_pauses_between_rate_limited_requests() {
     let _timeout = IDLE_TIMEOUT.set(Duration::from_secs(1));
     // On a busy machine, a response may need more than a second, so one success in 10 attempts is enough.
     assert!((0..10).any(|_| run_puts(2, Some(1.0 / 1.5), Duration::ZERO) == 2));
 }
 
 #[test]
-fn a_run_stops_as_soon_as_the_time_without_a_response_has_passed() {
+fn a_run_stops_when_the_idle_timeout_expires() {
     let run_put = || run_puts(1, None, Duration::ZERO);
     {
         let _timeout = IDLE_TIMEOUT.set(Duration::ZERO);
-        assert_eq!(run_put(), 0, "the time has passed before the first request");
+        assert_eq!(run_put(), 0, "a zero timeout expires before the first request");
     }
     let _timeout = IDLE_TIMEOUT.set(Duration::from_millis(1));
     // On a busy machine, some responses need more than a millisecond, so one success in 100 attempts is enough.
-    assert!((0..100).any(|_| run_put() == 1), "there is time for a request");
+    assert!((0..100).any(|_| run_put() == 1), "a put can complete within a timeout of 1 ms");
 }

@@ -110,7 +110,7 @@ mod tests {
     use fake_server::FakeServer;
 
     #[test]
-    fn measurements_without_writes_need_no_compaction() {
+    fn compacting_an_already_compacted_revision_succeeds() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
             let address = FakeServer::default().listen().await.to_string();

@@ -82,7 +82,7 @@ mod tests {
     use api::etcdserverpb::LeaseKeepAliveResponse;
 
     #[test]
-    fn renewal_with_the_minimum_ttl_of_the_server_succeeds() {
+    fn a_renewal_succeeds_with_a_raised_ttl_and_fails_with_ttl_zero() {
         let mut load = KeepAlives { ttl: 1, ids: vec![7], next: 0, kind: CallKind::Once };
         let mut renew = |ttl| {
             let response = LeaseKeepAliveResponse { header: None, id: 7, ttl }.encode_to_vec();

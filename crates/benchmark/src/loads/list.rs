@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn large_lists_can_come_from_members_with_ids_of_different_lengths() {
+    fn the_list_size_check_tolerates_a_longer_member_id_but_not_a_missing_key() {
         // As varints, the member id `1 << 62` takes 9 bytes, and `1 << 63` takes 10.
         let bytes = response_bytes(1 << 62, 3);
         let mut lists = Lists { request: Vec::new(), keys: 3, bytes, is_large: true };

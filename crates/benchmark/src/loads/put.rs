@@ -194,7 +194,7 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn transactions_stay_large_after_the_total() {
+    fn batch_sizes_repeat_after_the_total_is_reached() {
         let flags = Cli::parse_from(["", "put", "--total=150", "--batch=100"]);
         let Load::Put(flags) = flags.load else { unreachable!() };
         let mut puts = Puts::new(&flags);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_formatted_as_gos() {
+    fn sizes_are_formatted_like_in_go() {
         assert_eq!([9, 82, 20_480, 1_234_567].map(format_size), ["9 B", "82 B", "20 kB", "1.2 MB"]);
     }
 }

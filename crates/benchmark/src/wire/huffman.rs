@@ -70,7 +70,7 @@ mod tests {
     use super::decode;
 
     #[test]
-    fn texts_are_decoded() {
+    fn example_strings_of_the_rfc_are_decoded() {
         // RFC 7541, C.4.
         let encoded = [0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff];
         assert_eq!(decode(&encoded).unwrap(), b"www.example.com");

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_calls_return_gos_error_text() {
+    fn a_failed_call_has_the_error_text_of_grpc_go() {
         let mut stream = Stream::new(1, 0, false, false);
         let message = "etcdserver: no%20space%2".into();
         stream.head(&Head { http: Some(200), grpc: Some(8), message });

@@ -203,7 +203,7 @@ fn an_overflow_beyond_the_file_or_the_limit_is_reported() {
 /// The list of buckets must contain only valid buckets, and a bucket only items. The cases are an item in that list, a
 /// bucket with a truncated value, an inline bucket without its page, and a nested bucket.
 #[test]
-fn buckets_are_buckets_and_items_are_not() {
+fn malformed_and_nested_buckets_are_reported() {
     let intact = file();
     let root = intact.len() / PAGE - 1;
     let mut plain = intact.clone();
@@ -225,7 +225,7 @@ fn buckets_are_buckets_and_items_are_not() {
     let error = cursor.next_item().unwrap_err();
     assert!(matches!(&error, Error::Nested { bucket, key } if bucket == b"b" && key == &[0; 4]));
     assert_eq!(error.to_string(), "key \\x00\\x00\\x00\\x00 of bucket b is a bucket");
-    assert!(cursor.next_item().unwrap().is_none(), "after an error it is at its end");
+    assert!(cursor.next_item().unwrap().is_none(), "the cursor is exhausted after an error");
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn chain(branches: u64, inline: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn an_inline_page_is_a_leaf() {
+fn an_inline_branch_page_is_rejected() {
     let mut branch = page::header(0, PageKind::Branch, 1, 0).encode().to_vec();
     branch.extend(page::BranchElement { pos: 16, ksize: 1, child: 2 }.encode());
     branch.push(b'k');
@@ -299,7 +299,7 @@ fn a_tree_may_be_as_deep_as_the_limit() {
 }
 
 #[test]
-fn an_endless_tree_is_reported() {
+fn a_chain_of_branches_beyond_the_default_depth_limit_is_reported() {
     // Each branch has one child, which is the next branch.
     let count = 60_u64;
     let mut file = Meta { page_bytes: 1024, root: 2, mark: 2 + count, txid: 0 }.encode(0);
@@ -393,7 +393,7 @@ fn free_pages_are_not_read() {
 }
 
 #[test]
-fn the_buckets_end_after_an_error() {
+fn the_bucket_iterator_ends_after_an_error() {
     let mut file = two_buckets();
     // The bucket `a` becomes an item.
     write_at(&mut file, 4 * PAGE + element_at(0), &0_u32.to_le_bytes());

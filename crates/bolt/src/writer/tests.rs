@@ -65,7 +65,7 @@ fn small_and_empty_buckets_are_inline() {
 }
 
 #[test]
-fn no_buckets_make_an_empty_root() {
+fn a_source_without_buckets_produces_an_empty_root_leaf() {
     let file = written(&mut List::default());
     assert_eq!(file.len(), 3 * 4096);
     assert_eq!(header_of(&file, 2), header(2, PageKind::Leaf, 0, 0));
@@ -109,7 +109,7 @@ fn a_very_large_item_has_a_leaf_of_its_own() {
 }
 
 #[test]
-fn every_branch_has_two_children_and_their_first_keys() {
+fn every_branch_has_at_least_two_children_and_their_first_keys() {
     let long = |n: usize| format!("{n:04}{}", "k".repeat(1500));
     let longest = |n: usize| format!("{n:04}{}", "k".repeat(30_000));
     for leaves in 1..40 {
@@ -209,7 +209,7 @@ fn invalid_input_is_reported() {
 }
 
 #[test]
-fn a_value_may_have_as_many_bytes_as_in_bbolt() {
+fn a_value_above_the_size_limit_of_bbolt_is_rejected() {
     /// An item with a value of zeros, which take no memory until they are read.
     struct Large;
     impl Source for Large {
@@ -249,7 +249,7 @@ fn a_changed_source_is_an_error() {
 }
 
 #[test]
-fn a_missing_bucket_is_named() {
+fn the_error_for_a_missing_bucket_contains_its_name() {
     let mut reader = Reader::open(written(&mut list(&[("k", 1)]))).unwrap();
     let error = reader.visit(b"other", &mut |_, _| Ok(())).unwrap_err().to_string();
     assert_eq!(error, "the source of the database failed: there is no bucket other");
@@ -294,7 +294,7 @@ fn items_share_no_more_pages_than_the_limit() {
 }
 
 #[test]
-fn a_new_file_has_a_page_size_that_bbolt_supports() {
+fn only_page_sizes_that_bbolt_supports_are_accepted() {
     for (bytes, is_supported) in
         [(512, false), (1024, true), (3000, false), (16 << 20, true), (32 << 20, false)]
     {

@@ -94,23 +94,25 @@ async fn the_revision_of_a_cache_does_not_decrease() {
     // The first connection goes to `server`, and all later ones to `lagging`.
     let members = std::sync::Mutex::new(vec![lagging, server.clone()]);
     let client = Config::in_process(move || {
-        let mut members = members.lock().expect("no panic");
+        let mut members = members.lock().expect("the mutex is not poisoned");
         if members.len() > 1 { members.pop() } else { members.last().cloned() }
             .expect("there is always a member")
             .open()
     });
     let cache = Cache::new(client.connect().expect("valid settings"), "k/").await;
     let cache = cache.expect("the server responds");
-    assert_eq!(cache.revision().expect("it is up to date"), revision);
+    assert_eq!(cache.revision().expect("the cache is up to date"), revision);
     server.stop();
     // The member that lags behind responds to the progress requests of this call.
-    timeout(millis(5000), cache.wait_for(revision + 1)).await.expect_err("there is no change");
-    assert_eq!(cache.revision().expect("it is up to date"), revision);
+    timeout(millis(5000), cache.wait_for(revision + 1))
+        .await
+        .expect_err("the store never reaches the revision");
+    assert_eq!(cache.revision().expect("the cache is up to date"), revision);
     assert_eq!(cache.list("").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_follows_the_keys_until_its_last_clone_is_dropped() {
+async fn a_cache_cancels_its_watch_when_its_last_clone_is_dropped() {
     let server = FakeServer::default();
     let client = connect(&server);
     // This watch keeps the stream open.
@@ -153,15 +155,17 @@ async fn a_failed_copy_is_repeated_after_a_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_waits_requests_the_progress_after_each_interval() {
+async fn wait_for_sends_a_progress_request_after_each_interval() {
     let _limit = CACHE_PROGRESS_INTERVAL.set(millis(70));
     let server = FakeServer::default();
     let cache = Cache::new(connect(&server), "k/").await.expect("the server responds");
     // The watch starts.
     sleep(millis(10)).await;
     let (before, start) = (server.times("Watch").len(), Instant::now());
-    let revision = cache.revision().expect("it is up to date") + 1;
-    timeout(millis(230), cache.wait_for(revision)).await.expect_err("there is no change");
+    let revision = cache.revision().expect("the cache is up to date") + 1;
+    timeout(millis(230), cache.wait_for(revision))
+        .await
+        .expect_err("the store never reaches the revision");
     assert_eq!(times(&server, "Watch", start)[before..], [70, 140, 210]);
 }
 
@@ -186,7 +190,7 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_starts_again_if_its_revision_is_compacted_and_ends_after_other_errors() {
+async fn the_initial_copy_restarts_after_a_compaction_and_fails_on_other_errors() {
     let server = FakeServer::default();
     server.put("k/a", "1");
     // A copy first sends a range request for the current revision. `read` lets that request succeed, so that the error
@@ -200,7 +204,8 @@ async fn a_copy_starts_again_if_its_revision_is_compacted_and_ends_after_other_e
     for outcome in [read(), Outcome::Fail(EtcdError::PermissionDenied)] {
         server.set_next_outcome("Range", outcome);
     }
-    let error = Cache::new(connect(&server), "k/").await.expect_err("the user may not read it");
+    let error =
+        Cache::new(connect(&server), "k/").await.expect_err("the user may not read the prefix");
     assert!(matches!(error, Error::Refused(EtcdError::PermissionDenied)), "{error}");
 }
 

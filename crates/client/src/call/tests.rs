@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn reads_are_repeated_up_to_the_limit_of_attempts() {
+async fn reads_are_retried_up_to_the_attempt_limit() {
     let _limit = CALL_ATTEMPTS_MAX.set(3);
     let server = FakeServer::default();
     server.put("a", "1");
@@ -32,7 +32,7 @@ async fn reads_are_repeated_up_to_the_limit_of_attempts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_calls_pause_once_half_of_the_endpoints_have_failed() {
+async fn retries_back_off_once_more_than_half_of_the_endpoints_have_failed() {
     let _delay = CALL_RETRY_DELAY.set(millis(7));
     let _jitter = RETRY_JITTER_PERCENT.set(0);
     // `expected` has the time of each of the four attempts, in milliseconds.
@@ -51,7 +51,7 @@ async fn repeated_calls_pause_once_half_of_the_endpoints_have_failed() {
 }
 
 #[test]
-fn pauses_differ_by_a_tenth() {
+fn jitter_varies_the_retry_delay_by_up_to_ten_percent() {
     let _jitter = RETRY_JITTER_PERCENT.set(10);
     let pauses: Vec<u128> = (0..10_000).map(|_| jittered(millis(1000)).as_millis()).collect();
     assert_eq!((pauses.iter().min(), pauses.iter().max()), (Some(&900), Some(&1100)));
@@ -60,7 +60,7 @@ fn pauses_differ_by_a_tenth() {
 /// A put that the server may have processed fails with an uncertain result instead of being repeated, because an error
 /// is better than a change that is applied twice.
 #[tokio::test(start_paused = true)]
-async fn puts_are_repeated_only_if_the_server_has_not_processed_them() {
+async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
     // `puts` is the number of times that the server applies the put.
     for (outcome, puts, result) in [
         (Outcome::RejectStream, 1, "done"),
@@ -86,7 +86,7 @@ async fn puts_are_repeated_only_if_the_server_has_not_processed_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_passes_reads_to_the_next_endpoint() {
+async fn a_read_that_a_learner_rejects_is_retried_at_the_next_endpoint() {
     let server = FakeServer::default();
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
     let alone = connect(&server).get("a").await;
@@ -109,37 +109,40 @@ async fn a_call_that_times_out_reports_the_last_error() {
     assert_eq!(error.to_string(), "no answer within 200ms: etcdserver: no leader");
     assert_eq!(start.elapsed(), millis(200));
     let client = config(&server).timeout(Duration::ZERO).connect().expect("valid settings");
-    let error = client.put("a", "1").await.expect_err("there is no time");
+    let error = client.put("a", "1").await.expect_err("the timeout is zero");
     assert_eq!(error.to_string(), "no answer within 0ns");
     assert!(server.requests::<PutRequest>("Put").is_empty());
 }
 
 #[tokio::test]
-async fn messages_have_the_length_that_the_settings_permit() {
+async fn requests_and_responses_above_the_size_limits_are_rejected() {
     let server = FakeServer::default();
     server.put("a", "12345");
     let limited = |request, response| {
         config(&server).limits(request, response).connect().expect("valid settings")
     };
     // With a key of one byte, an encoded put is five bytes longer than its value.
-    limited(10, 0).put("a", "123456").await.expect_err("it has 11 bytes");
+    limited(10, 0).put("a", "123456").await.expect_err("the request has 11 bytes");
     assert!(server.requests::<PutRequest>("Put").is_empty());
-    limited(10, 100).put("a", "12345").await.expect("it has 10 bytes");
-    let error = limited(10, 100).put("a", "123456").await.expect_err("it has 11 bytes");
+    limited(10, 100).put("a", "12345").await.expect("the request has 10 bytes");
+    let error = limited(10, 100).put("a", "123456").await.expect_err("the request has 11 bytes");
     assert_eq!(error.to_string(), "trying to send message larger than max (11 vs. 10)");
     assert_eq!(error.code(), Code::ResourceExhausted);
-    let length =
-        prost::Message::encoded_len(&limited(10, 100).get("a").await.expect("it is short"));
-    limited(10, length).get("a").await.expect("it has the greatest length");
-    let error = limited(10, length - 1).get("a").await.expect_err("it is one byte too long");
+    let length = prost::Message::encoded_len(
+        &limited(10, 100).get("a").await.expect("the response is below the limit"),
+    );
+    limited(10, length).get("a").await.expect("the response is exactly at the limit");
+    let error =
+        limited(10, length - 1).get("a").await.expect_err("the response is one byte too long");
     let expected = format!("grpc: received message larger than max ({length} vs. {})", length - 1);
     assert_eq!(error.to_string(), expected);
-    let error = limited(10, 5).delete("a").prev_kv().await.expect_err("the response is longer");
+    let error =
+        limited(10, 5).delete("a").prev_kv().await.expect_err("the response exceeds the limit");
     assert!(error.is_uncertain(), "the key was deleted");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_with_an_id_is_not_repeated() {
+async fn a_lease_grant_with_an_id_is_not_retried_after_a_lost_response() {
     let server = FakeServer::default();
     server.set_next_outcome("LeaseGrant", Outcome::LoseResponse);
     let grant = connect(&server).grant_request(LeaseGrantRequest { ttl: 10, id: 7 }).await;
@@ -200,7 +203,7 @@ async fn logins_survive_lost_connections_and_fail_with_a_wrong_password() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     server.set_next_outcome("Authenticate", Outcome::LoseResponse);
-    ann(&server).put("a", "1").await.expect("it is not sent before the login succeeds");
+    ann(&server).put("a", "1").await.expect("the put is sent after the login succeeds");
     server.set_next_outcome("Authenticate", Outcome::LoseRequest);
     ann(&server).log_in().await.expect("the second attempt succeeds");
     assert_eq!(logins(&server), 3);
@@ -219,7 +222,7 @@ async fn a_client_with_a_user_works_before_and_after_logins_are_required() {
     for _ in 0..2 {
         client.put("a", "1").await.expect("no login is required");
     }
-    assert_eq!(logins(&server), 1, "the client remembers that");
+    assert_eq!(logins(&server), 1, "the client remembers that authentication is disabled");
     server.require_login("ann", "secret");
     client.put("a", "2").await.expect("the client logs in");
     // A client with a token from its settings cannot get another one.
@@ -286,7 +289,7 @@ async fn a_download_renews_an_expired_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_grant_is_repeated_unless_the_caller_has_chosen_the_id() {
+async fn a_lease_grant_without_an_id_is_retried_after_a_lost_response() {
     let server = FakeServer::default();
     let client = connect(&server);
     server.set_next_outcome("LeaseGrant", Outcome::LoseResponse);
@@ -297,7 +300,7 @@ async fn a_lost_grant_is_repeated_unless_the_caller_has_chosen_the_id() {
 /// `AuthOldRevision` means that users or roles changed while the server processed the call. A client without a token,
 /// such as one with a client certificate, repeats the call. A client with a fixed token cannot renew it, and fails.
 #[tokio::test(start_paused = true)]
-async fn only_clients_without_a_token_repeat_a_call_with_old_permissions() {
+async fn an_old_auth_revision_is_retried_without_a_token_but_not_with_a_fixed_one() {
     let server = FakeServer::default();
     for (token, is_repeated) in [(None, true), (Some("0"), false)] {
         server.set_next_outcome("Put", Outcome::Fail(EtcdError::AuthOldRevision));
@@ -363,7 +366,7 @@ async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn streams_report_a_failed_login_unless_another_member_can_accept_it() {
+async fn streams_retry_a_login_without_a_leader_and_report_a_wrong_password() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
@@ -395,17 +398,17 @@ async fn a_compacted_watch_of_a_user_does_not_end_the_others() {
     let first = server.put("a", "1");
     server.compact(server.put("a", "2"));
     let client = ann(&server);
-    let mut other = client.watch("b").await.expect("it starts");
-    let mut compacted = client.watch("a").revision(first).await.expect("it starts");
+    let mut other = client.watch("b").await.expect("the watch starts");
+    let mut compacted = client.watch("a").revision(first).await.expect("the watch starts");
     let ended = timeout(millis(10_000), compacted.next()).await.expect("the watch ends");
     assert!(matches!(ended, Err(Error::Compacted(_))), "{ended:?}");
     server.put("b", "1");
-    let response = timeout(millis(10_000), other.next()).await.expect("there is an event");
+    let response = timeout(millis(10_000), other.next()).await.expect("an event arrives in time");
     assert_eq!(response.expect("the watch continues").events.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_download_with_old_permissions_starts_again() {
+async fn a_download_is_retried_after_an_old_auth_revision() {
     let server = FakeServer::default();
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
     server.set_next_outcome("Snapshot", Outcome::Fail(EtcdError::AuthOldRevision));
@@ -415,7 +418,7 @@ async fn a_download_with_old_permissions_starts_again() {
 }
 
 #[tokio::test]
-async fn a_login_that_is_not_required_is_not_repeated_by_concurrent_calls() {
+async fn concurrent_calls_attempt_one_login_if_authentication_is_disabled() {
     let server = FakeServer::default();
     let client = ann(&server);
     let puts = ["a", "b", "c", "d"].map(|key| client.put(key, "1").into_future());
@@ -426,7 +429,7 @@ async fn a_login_that_is_not_required_is_not_repeated_by_concurrent_calls() {
 }
 
 #[tokio::test]
-async fn credentials_that_no_request_can_contain_are_errors() {
+async fn conflicting_credentials_and_malformed_tokens_are_rejected() {
     let error = |config: Config| config.connect().expect_err("invalid settings").to_string();
     let config = || Config::new(["http://a.test:1"]);
     assert!(error(config().token("a").user("ann", "secret")).contains("a token and a user"));
@@ -440,9 +443,9 @@ async fn credentials_that_no_request_can_contain_are_errors() {
 }
 
 #[tokio::test]
-async fn a_response_without_a_message_has_no_result() {
+async fn a_response_without_a_message_is_an_uncertain_internal_error() {
     let server = FakeServer::default();
     server.set_next_outcome("Put", Outcome::Respond(Vec::new()));
-    let error = connect(&server).put("a", "1").await.expect_err("there is no result");
+    let error = connect(&server).put("a", "1").await.expect_err("the response has no message");
     assert!(error.is_uncertain() && error.code() == Code::Internal, "{error}");
 }

@@ -35,7 +35,9 @@ async fn only_started_voters_become_endpoints() {
         members.push(member("b", "http://b.test:1", false));
     }
     let before = urls(&client);
-    client.set_endpoints(["http://c.test:1", "no-port"]).expect_err("one of them is not valid");
+    client
+        .set_endpoints(["http://c.test:1", "no-port"])
+        .expect_err("the second endpoint has no port");
     assert_eq!(urls(&client), before);
     client.put("a", "1").await.expect("the client can use the new endpoints");
     let single = client.at("http://c.test:1").expect("a valid endpoint");
@@ -45,7 +47,7 @@ async fn only_started_voters_become_endpoints() {
 /// With `sync_every`, a background task updates the endpoints from the member list. The clients that `with_token`
 /// derives share this task, which must run until the last of them is dropped.
 #[tokio::test(start_paused = true)]
-async fn endpoints_follow_the_members_while_a_client_uses_them() {
+async fn endpoint_sync_runs_until_the_last_derived_client_is_dropped() {
     let server = FakeServer::default();
     let first = config(&server).sync_every(millis(1000)).connect().expect("valid settings");
     let second = first.with_token("1").expect("a valid token");
@@ -62,7 +64,7 @@ async fn endpoints_follow_the_members_while_a_client_uses_them() {
     let updates = || server.requests::<MemberListRequest>("MemberList").len();
     let before = updates();
     sleep(millis(5000)).await;
-    assert_eq!(updates(), before, "the endpoints have no user any more");
+    assert_eq!(updates(), before, "the sync stops after the last client is dropped");
 }
 
 /// Runs `call` against a fake server, and returns the request that the server has received for the gRPC method
@@ -135,21 +137,21 @@ async fn requests_for_maintenance_contain_all_arguments() {
 }
 
 #[tokio::test]
-async fn the_revisions_of_a_key_are_requested() {
+async fn a_history_request_is_sent_unchanged() {
     let expected = HistoryRequest { key: "a".into(), before: 9, ..HistoryRequest::default() };
     let history = async |client: Client| client.history(&expected).await;
     assert_eq!(request::<HistoryRequest, _>("History", history).await, expected);
 }
 
 #[test]
-fn endpoints_can_follow_the_members_only_within_a_runtime() {
+fn endpoint_sync_requires_a_tokio_runtime() {
     let config = Config::new(["http://a.test:1"]).sync_every(millis(1000));
     let error = config.connect().expect_err("there is no runtime").to_string();
     assert!(error.contains("Tokio runtime"), "{error}");
 }
 
 #[tokio::test]
-async fn a_unix_socket_can_have_a_name_that_is_no_host_name() {
+async fn a_unix_socket_path_need_not_be_a_valid_host_name() {
     let server = FakeServer::default();
     let endpoints = vec!["unix:///run/my etcd.sock".to_owned()];
     let client = Config { endpoints, ..config(&server) }.connect().expect("valid settings");

@@ -32,13 +32,14 @@ async fn a_lock_is_released_although_the_server_is_overloaded() {
     // The test clock is paused, so the server has rejected the release after this pause.
     sleep(millis(1)).await;
     let lock = timeout(millis(10_000), second.lock("a")).await;
-    let _lock = lock.expect("the first session has released it").expect("the server responds");
+    let _lock =
+        lock.expect("the first session has released the lock").expect("the server responds");
     // The release was repeated after `REPEAT_PAUSE`.
     assert_eq!(start.elapsed(), millis(70));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_has_stopped_waiting_can_wait_again() {
+async fn a_session_can_lock_after_a_canceled_attempt() {
     let server = FakeServer::default();
     let client = connect(&server);
     let first = Session::new(&client, 60).await.expect("the server responds");
@@ -106,7 +107,7 @@ impl Owners {
         let is_shared = access == Access::Shared && !self.present.contains(&Access::Exclusive);
         assert!(self.present.is_empty() || is_shared, "{access:?} with {:?}", self.present);
         let before = if access == Access::Shared { self.last_exclusive } else { self.last_any };
-        assert!(number > before, "a lock has the number {number} after {before}");
+        assert!(number > before, "the lock revision {number} does not exceed {before}");
         self.present.push(access);
         self.last_any = self.last_any.max(number);
         if access == Access::Exclusive {
@@ -115,7 +116,11 @@ impl Owners {
     }
 
     fn remove(&mut self, access: Access) {
-        let index = self.present.iter().position(|owner| *owner == access).expect("it is there");
+        let index = self
+            .present
+            .iter()
+            .position(|owner| *owner == access)
+            .expect("the owner was added before");
         self.present.swap_remove(index);
     }
 }
@@ -203,8 +208,10 @@ async fn a_lock_that_could_not_be_released_is_released_later() {
     // The client repeats the release after the first error, and `unlock` returns the second error.
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoLeader));
     server.set_next_outcome("Txn", Outcome::FailWith(crate::Code::Cancelled, "a proxy stops"));
-    lock.unlock().await.expect_err("the server does not respond to this request");
-    let lock = timeout(millis(1000), second.lock("a")).await.expect("the first session lives");
+    lock.unlock().await.expect_err("the release fails with Cancelled");
+    let lock = timeout(millis(1000), second.lock("a"))
+        .await
+        .expect("the release is retried in the background");
     lock.expect("the lock is free").unlock().await.expect("the session has the lock");
 }
 
@@ -234,7 +241,7 @@ async fn a_lease_that_expires_during_the_wait_gets_no_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_end_although_responses_are_lost() {
+async fn closing_a_session_releases_its_lock_despite_a_lost_revoke_response() {
     let server = FakeServer::default();
     let client = connect(&server);
     let session = Session::new(&client, 60).await.expect("the server responds");
@@ -243,7 +250,7 @@ async fn sessions_end_although_responses_are_lost() {
     assert!(other.try_lock("a").await.expect("the server responds").is_none());
     assert_eq!(client.get("a/").prefix().await.expect("the server responds").count, 1);
     server.set_next_outcome("LeaseRevoke", Outcome::LoseResponse);
-    session.close().await.expect("the lease does not exist any more");
+    session.close().await.expect("close succeeds if the lease is already revoked");
     assert!(other.try_lock("a").await.expect("the server responds").is_some());
 }
 
@@ -343,7 +350,7 @@ impl Store for StoppingStore {
 }
 
 #[tokio::test]
-async fn a_wait_ends_with_its_watch() {
+async fn observers_and_lock_waiters_fail_with_lost_watch_if_the_watch_ends() {
     let server = FakeServer::default();
     let client = connect(&server);
     let lease = client.grant(10).await.expect("the server responds").id;

@@ -111,7 +111,7 @@ async fn renewals_continue_after_a_pause_if_their_stream_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_errors_that_concern_all_leases_end_all_of_them() {
+async fn keep_alive_survives_another_expiry_and_a_lost_leader_but_not_permission_denied() {
     let server = FakeServer::default();
     let client = connect(&server);
     let leases = [grant(&client, 10).await, grant(&client, 10).await];
@@ -204,7 +204,7 @@ async fn a_lease_without_a_first_response_lasts_for_its_time_to_live() {
 /// `keep_alive_once` (`own`), or once the time has passed, because another client may have renewed the lease
 /// (`shared`).
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_was_renewed_otherwise_does_not_end_with_its_first_time_to_live() {
+async fn a_lease_renewed_outside_keep_alive_outlives_its_initial_expiry() {
     let server = FakeServer::default();
     let (client, other) = (connect(&server), connect(&server));
     let (own, shared) = (grant(&client, 3).await, grant(&client, 3).await);
@@ -245,7 +245,7 @@ async fn a_late_response_counts_although_the_renewal_was_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_continue_after_responses_that_end_or_cannot_be_read() {
+async fn renewals_continue_after_ended_streams_and_undecodable_responses() {
     let server = FakeServer::default();
     let client = connect(&server);
     let id = grant(&client, 3).await;
@@ -276,7 +276,8 @@ async fn renewals_continue_after_responses_that_end_or_cannot_be_read() {
 #[test]
 fn a_lease_is_lost_when_the_runtime_that_renews_it_ends() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (first, second) = (runtime().expect("it starts"), runtime().expect("it starts"));
+    let (first, second) =
+        (runtime().expect("the runtime starts"), runtime().expect("the runtime starts"));
     let mut lease = first.block_on(async {
         let client = connect(&FakeServer::default());
         let mut lease = client.keep_alive(grant(&client, 60).await);

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_of_prefixes() {
+    fn prefix_end_increments_the_last_byte_below_0xff() {
         assert_eq!(prefix_end(b"ab"), "ac");
         assert_eq!(&prefix_end(b"a\xff\xff")[..], b"b");
         assert_eq!(&prefix_end(b"\xff")[..], b"\0");

@@ -30,7 +30,11 @@ fn requests_contain_all_options() {
     let sorted = read.sort(SortTarget::Key, SortOrder::Descend);
     assert_eq!(sorted.clone().into_request(), expected);
     let by_value = sorted.sort(SortTarget::Value, SortOrder::Ascend).into_request();
-    assert_eq!(by_value.sort_order(), SortOrder::Ascend, "the server's own order is by key");
+    assert_eq!(
+        by_value.sort_order(),
+        SortOrder::Ascend,
+        "the order is sent, because the server's default is by key"
+    );
     let put = Put::new("a", "1").lease(7).prev_kv().ignore_value().ignore_lease();
     let expected = pb::PutRequest {
         key: "a".into(),
@@ -68,7 +72,7 @@ async fn watches_contain_all_options() {
 }
 
 #[test]
-fn conditions_name_the_property_and_the_operator() {
+fn compare_builders_set_the_target_and_the_operator() {
     let number = |target: CompareTarget, result: CompareResult, union| pb::Compare {
         result: result.into(),
         target: target.into(),
@@ -112,7 +116,7 @@ fn conditions_name_the_property_and_the_operator() {
 
 #[test]
 #[expect(deprecated, reason = "released programs use these names")]
-fn old_names_of_conditions_have_the_same_meaning() {
+fn deprecated_compare_methods_equal_their_replacements() {
     let value = || Compare::value("a");
     for (old, new) in [
         (value().equals("5"), value().equal("5")),

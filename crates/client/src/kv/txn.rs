@@ -108,7 +108,7 @@ mod tests {
     use crate::{Get, Put};
 
     #[test]
-    fn what_only_reads() {
+    fn a_transaction_is_read_only_unless_a_nested_branch_writes() {
         let reads = Txn::new().then(Get::new("a")).or_else(Txn::new().then(Get::new("b")));
         assert!(only_reads(&reads.clone().into_request()));
         let writes = reads.or_else(Txn::new().or_else(Put::new("b", "c")));

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn obsolete_values_are_not_cached() {
+    fn values_that_race_with_a_change_are_not_cached() {
         let (mut keys, key) = (OwnedKeys::default(), Bytes::from("a"));
         let one = [(key.clone(), Bytes::new())];
         let all = [(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))];
@@ -318,7 +318,7 @@ mod tests {
         let _pause = RELEASED_KEY_PAUSE.set(millis(100));
         let (mut keys, key) = (OwnedKeys::default(), Bytes::from("a"));
         keys.release(&key, false);
-        assert!(keys.can_acquire(&key), "no other client has requested it");
+        assert!(keys.can_acquire(&key), "no other client has requested the key");
         keys.release(&key, true);
         advance(millis(100)).await;
         assert!(!keys.can_acquire(&key));
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn old_released_keys_are_removed() {
+    async fn released_keys_are_pruned_after_their_pause() {
         let _spare = RELEASED_KEYS_SPARE.set(3);
         let mut keys = OwnedKeys::default();
         let mut release = |name: &str| {

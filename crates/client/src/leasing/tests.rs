@@ -112,8 +112,8 @@ async fn all_reads_of_a_view_equal_those_of_the_store() {
                     sleep(millis(21_000)).await;
                 }
                 _ => {
-                    let now = direct.get("a").await.expect("it responds").header;
-                    let get = read(&mut random, now.expect("it has a header").revision);
+                    let now = direct.get("a").await.expect("the server responds").header;
+                    let get = read(&mut random, now.expect("the response has a header").revision);
                     let request = get.into_request();
                     let found = view.range(request.clone()).await.expect("the server responds");
                     let expected = direct.range(request).await.expect("the server responds");
@@ -126,7 +126,7 @@ async fn all_reads_of_a_view_equal_those_of_the_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disconnected_client_reads_no_cached_values_after_its_lease() {
+async fn a_disconnected_client_stops_serving_cached_values_when_its_lease_expires() {
     let server = FakeServer::default();
     server.put("a", "1");
     let client = config(&server).timeout(millis(100)).connect().expect("valid settings");
@@ -157,7 +157,7 @@ async fn a_requested_key_is_owned_again_after_a_pause() {
     owner.get("a").await.expect("the server responds");
     other.put("a", "1").await.expect("the owner releases the key");
     let owners =
-        async || connect(&server).get("owners/").prefix().await.expect("it responds").count;
+        async || connect(&server).get("owners/").prefix().await.expect("the server responds").count;
     owner.get("a").await.expect("the server responds");
     assert_eq!(owners().await, 0);
     sleep(RELEASED_KEY_PAUSE.get() + millis(1)).await;
@@ -165,7 +165,7 @@ async fn a_requested_key_is_owned_again_after_a_pause() {
     assert_eq!(owners().await, 1);
     let reads = server.requests::<pb::TxnRequest>("Txn").len();
     for _ in 0..3 {
-        assert_eq!(owner.get("a").await.expect("it is cached").kvs[0].value, "1");
+        assert_eq!(owner.get("a").await.expect("the value is cached").kvs[0].value, "1");
     }
     assert_eq!(server.requests::<pb::TxnRequest>("Txn").len(), reads);
 }
@@ -176,7 +176,7 @@ async fn owners(server: &FakeServer) -> i64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_reads_after_a_lost_lease_share_the_next_one() {
+async fn concurrent_reads_after_a_lost_lease_share_one_new_lease() {
     let server = FakeServer::default();
     Leasing::new(&connect(&server), "", 60).await.expect_err("owner keys need a prefix");
     let view = view(&server).await;
@@ -238,7 +238,7 @@ async fn an_owner_key_is_released_if_its_watch_fails() {
 
 /// Only the value `REVOKE` in the owner key asks the owner to release the key.
 #[tokio::test(start_paused = true)]
-async fn other_changes_of_an_owner_key_do_not_release_it() {
+async fn only_the_value_revoke_releases_an_owner_key() {
     let server = FakeServer::default();
     let (view, direct) = (view(&server).await, connect(&server));
     view.get("a").await.expect("the server responds");
@@ -254,7 +254,7 @@ async fn other_changes_of_an_owner_key_do_not_release_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_waits_for_the_owner_despite_compactions_and_ends_with_its_watch() {
+async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed_watch() {
     let server = FakeServer::default();
     let client = connect(&server);
     let view = Leasing::new(&client, "owners/", 60).await.expect("the server responds");
@@ -313,7 +313,7 @@ async fn a_response_that_does_not_match_its_request_is_an_error() {
 /// The client loses its first lease, and owns `a` again with a second one. The task that still watches the first owner
 /// key must not release the key.
 #[tokio::test(start_paused = true)]
-async fn the_end_of_an_old_lease_releases_no_key_of_the_next_one() {
+async fn the_expiry_of_an_old_lease_does_not_release_keys_of_the_new_lease() {
     let server = FakeServer::default();
     let view = view(&server).await;
     view.get("a").await.expect("the server responds");
@@ -334,7 +334,7 @@ async fn the_end_of_an_old_lease_releases_no_key_of_the_next_one() {
 
 /// If the change continued after its caller has dropped the future, it could overwrite a newer value.
 #[tokio::test(start_paused = true)]
-async fn a_change_that_waits_for_an_owner_ends_with_its_caller() {
+async fn a_write_that_waits_for_an_owner_is_canceled_when_its_future_is_dropped() {
     let server = FakeServer::default();
     let view = view(&server).await;
     // The owner is a program that does not respond to requests.
@@ -492,9 +492,11 @@ async fn the_watch_of_an_uncertain_key_ends_with_the_lease() {
     let view = view(&server).await;
     let (key, keep_alive) = (Bytes::from_static(b"a"), view.state().keep_alive.clone());
     let mut watch = Box::pin(view.clone().watch_uncertain_key(key, Arc::clone(&keep_alive)));
-    timeout(millis(1000), &mut watch).await.expect_err("the lease exists");
+    timeout(millis(1000), &mut watch)
+        .await
+        .expect_err("the watch continues while the lease exists");
     server.expire(keep_alive.lease());
-    timeout(millis(61_000), watch).await.expect("the lease is lost");
+    timeout(millis(61_000), watch).await.expect("the watch ends when the lease is lost");
     assert!(!keep_alive.is_alive());
 }
 

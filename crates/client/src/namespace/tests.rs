@@ -86,7 +86,8 @@ async fn fill(client: &Client, keys: &[Vec<u8>], delete: bool) {
 async fn events(mut watcher: Watcher) -> Vec<crate::pb::Event> {
     let mut all = Vec::new();
     loop {
-        let response = timeout(millis(1000), watcher.next()).await.expect("there is an event");
+        let response =
+            timeout(millis(1000), watcher.next()).await.expect("an event arrives in time");
         all.extend(response.expect("the watch continues").events);
         if all.iter().any(|event| event.kv.as_ref().is_some_and(|kv| kv.key == "last")) {
             return all;
@@ -106,7 +107,10 @@ async fn a_namespace_behaves_like_a_store_of_its_own() {
         fill(&own, &others, true).await;
         let view = Namespace::new(shared.clone(), prefix);
         let watches = (view.watch("").prefix().prev_kv(), own.watch("").prefix().prev_kv());
-        let watchers = (watches.0.await.expect("it starts"), watches.1.await.expect("it starts"));
+        let watchers = (
+            watches.0.await.expect("the watch starts"),
+            watches.1.await.expect("the watch starts"),
+        );
         for step in 0..30 {
             let seed = random.next_u64();
             let (found, expected) = (send(&view, seed).await, send(&own, seed).await);
@@ -151,12 +155,12 @@ async fn requests_without_a_key_are_rejected_anywhere_in_a_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_in_a_namespace_within_another_one_have_neither_prefix() {
+async fn nested_namespaces_strip_both_prefixes_from_events() {
     let server = FakeServer::default();
     let view = Namespace::new(Namespace::new(connect(&server), "outer/"), "n/");
-    let mut watcher = view.watch("a").await.expect("it starts");
+    let mut watcher = view.watch("a").await.expect("the watch starts");
     server.put("outer/n/a", "1");
-    let response = timeout(millis(1000), watcher.next()).await.expect("there is an event");
+    let response = timeout(millis(1000), watcher.next()).await.expect("an event arrives in time");
     let event = response.expect("the watch continues").events.remove(0);
     assert_eq!(event.kv.expect("an event has a key").key, "a");
 }

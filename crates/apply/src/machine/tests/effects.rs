@@ -68,7 +68,7 @@ fn a_revocation_deletes_only_the_keys_whose_last_put_had_the_lease() {
 /// The timers that expire leases are outside the state machine, and depend on its `LeaseEvent`s. A grant reports the
 /// TTL after it was raised to the minimum, and a failed revocation reports nothing.
 #[test]
-fn the_clock_of_leases_receives_all_their_changes() {
+fn grants_checkpoints_and_revocations_emit_lease_events() {
     let mut machine = machine();
     machine.settings.min_lease_ttl = 5;
     let checkpoints =
@@ -104,8 +104,9 @@ fn the_clock_of_leases_receives_all_their_changes() {
 #[test]
 fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
     let stored = |machine: &StateMachine| {
-        let (lessor, _) = Lessor::load(machine.store.buckets(), 1, []).expect("valid leases");
-        lessor.get(1).expect("it is granted").remaining_ttl
+        let (lessor, _) =
+            Lessor::load(machine.store.buckets(), 1, []).expect("the stored leases are valid");
+        lessor.get(1).expect("lease 1 exists").remaining_ttl
     };
     for (version, persist, expected) in
         [("3.5.0", true, 0), ("3.6.0", true, 40), ("3.7.0", true, 40), ("3.6.0", false, 0)]
@@ -122,7 +123,7 @@ fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
             [request(|its| its.cluster_version_set = set_version), grant(1, 60), checkpoint(40)],
         );
         assert_eq!(stored(&machine), expected, "{version} {persist}");
-        assert_eq!(machine.lessor().get(1).expect("it is granted").remaining_ttl, 40);
+        assert_eq!(machine.lessor().get(1).expect("lease 1 exists").remaining_ttl, 40);
         // An earlier setting or version can have stored the checkpoint.
         machine.lessor.checkpoint(&mut machine.store, 1, 40, true);
         apply_all(&mut machine, [checkpoint(0)]);
@@ -153,7 +154,8 @@ fn the_stored_raft_configuration_includes_the_last_change() {
     for (id, voters) in [(1, "[1]"), (2, "[1,2]")] {
         let urls = vec![format!("http://h:{id}")];
         machine.add_member(&Member { id, ..Member::new("", urls, "", None) });
-        let stored = machine.store.buckets().get(Bucket::Meta, b"confState").expect("it is set");
+        let stored =
+            machine.store.buckets().get(Bucket::Meta, b"confState").expect("confState is stored");
         let stored = String::from_utf8_lossy(stored);
         assert!(stored.starts_with(&format!("{{\"voters\":{voters},")), "{stored}");
     }
@@ -220,10 +222,10 @@ fn tokens_are_assigned_and_revoked_by_entries() {
 }
 
 #[test]
-fn users_and_alarms_come_from_the_store_of_a_received_snapshot() {
+fn installing_a_snapshot_replaces_users_and_alarms() {
     let disk = Arc::new(MemFs::new());
     let RestoredMachine { machine: mut leader, mut flusher, .. } =
-        StateMachine::restore(open(&disk), SETTINGS).expect("an empty store");
+        StateMachine::restore(open(&disk), SETTINGS).expect("an empty store is valid");
     apply_all(&mut leader, enable_auth());
     flusher.step(Duration::ZERO, u64::MAX).expect("the disk works");
     flusher.sync().expect("the disk works");
@@ -238,7 +240,7 @@ fn users_and_alarms_come_from_the_store_of_a_received_snapshot() {
     apply_all(&mut follower, [alarm(AlarmType::Nospace)]);
     let mut published = None;
     let publish = |auth: &Arc<AuthStore>| published = Some(auth.revision());
-    follower.replace_and_publish_auth(open(&disk), publish).expect("a valid store");
+    follower.replace_and_publish_auth(open(&disk), publish).expect("the store is valid");
     assert_eq!((published, follower.auth().revision()), (Some(4), 4));
     assert!(follower.auth().is_enabled() && !follower.alarms().is_active(AlarmType::Nospace));
     // The put succeeds only if the user exists and the alarm is gone.
@@ -265,7 +267,7 @@ fn an_alarm_of_one_member_remains_when_that_of_another_is_deactivated() {
 }
 
 #[test]
-fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
+fn the_id_in_the_header_overrides_the_id_in_the_request() {
     let mut machine = machine();
     // `request` sets the id 7 in the request itself. The id in a header takes precedence.
     let headers = [None, Some(RequestHeader { id: 9, ..RequestHeader::default() })];
@@ -277,7 +279,7 @@ fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
             waiting.set(id);
             true
         });
-        let applied = applied.expect("it is valid").expect("a request");
+        let applied = applied.expect("the entry is valid").expect("the entry has a request");
         assert_eq!((applied.id, waiting.get()), (id, id));
     }
 }
@@ -285,14 +287,17 @@ fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
 /// The first version of Quorate did not check permissions, so its keys can differ from those of other members. Later
 /// versions write a mark to the bucket `meta`. A store with authentication and without the mark must be recognized.
 #[test]
-fn keys_of_a_store_without_checked_permissions_can_differ() {
+fn a_store_with_auth_and_without_the_marker_may_lack_permission_checks() {
     let mut machine = machine();
     apply_all(&mut machine, [put_with_lease("a", 0)]);
     assert!(!machine.may_lack_permission_checks(), "authentication is disabled");
     apply_all(&mut machine, enable_auth());
     assert!(!machine.may_lack_permission_checks(), "all later requests are checked");
     let mut keys = machine.store.buckets().bucket(Bucket::Meta).keys();
-    let mark = keys.find(|key| key.starts_with(b"quorate")).cloned().expect("the mark");
+    let mark = keys
+        .find(|key| key.starts_with(b"quorate"))
+        .cloned()
+        .expect("the meta bucket has the marker");
     machine.store.delete(Bucket::Meta, &mark);
     assert!(machine.may_lack_permission_checks());
     machine.mark_permissions_checked();

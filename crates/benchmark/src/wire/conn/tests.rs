@@ -93,7 +93,7 @@ fn a_queued_call_starts_when_another_is_refused() {
 }
 
 #[test]
-fn a_server_that_goes_away_completes_earlier_calls() {
+fn goaway_fails_only_the_calls_after_its_last_stream_id() {
     let mut peer = Peer::connect(&[(MAX_CONCURRENT_STREAMS, 2)]);
     for token in 1..=3 {
         peer.start(token, b"");
@@ -111,7 +111,7 @@ fn a_server_that_goes_away_completes_earlier_calls() {
 }
 
 #[test]
-fn a_larger_initial_window_releases_messages() {
+fn a_larger_flow_control_window_unblocks_pending_data() {
     let mut peer = Peer::connect(&[(INITIAL_WINDOW_SIZE, 10)]);
     peer.start(1, &[b'x'; 20]);
     assert_eq!(peer.sent_data(), [(1, 10, 0)]);

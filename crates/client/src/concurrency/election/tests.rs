@@ -11,13 +11,15 @@ use tokio::time::{sleep, timeout};
 
 /// Waits for the next value of a leader that the observer reports.
 async fn value(observer: &mut Observer<Client>) -> String {
-    let next = timeout(millis(10_000), observer.next()).await.expect("there is a value");
+    let next = timeout(millis(10_000), observer.next())
+        .await
+        .expect("the observer reports a leader in time");
     let (_, kv) = next.expect("the server responds");
-    kv.value_str().expect("it is a text").to_owned()
+    kv.value_str().expect("the value is UTF-8").to_owned()
 }
 
 #[tokio::test(start_paused = true)]
-async fn observers_receive_the_first_values_of_a_leader_in_order() {
+async fn an_observer_receives_the_values_of_successive_leaders_in_order() {
     let server = FakeServer::default();
     server.put("e/0", "an earlier leader");
     server.delete("e/0");
@@ -94,7 +96,7 @@ async fn a_candidate_that_stops_waiting_leaves_no_key() {
     assert_eq!(keys.iter().map(|kv| &kv.key).collect::<Vec<_>>(), [&first.key]);
     // A second campaign of the leader only replaces its value.
     let again = campaign(&client, &prefix, leases[0], "three".into(), never()).await;
-    assert_eq!(again.expect("it is the leader already").0, first);
+    assert_eq!(again.expect("the candidate is already the leader").0, first);
     let (_, kv) = leader(&client, &prefix).await.expect("there is a leader");
     assert_eq!((kv.value, kv.key), ("three".into(), entry_key(&prefix, leases[0])));
     resign(&client, &first).await.expect("the server responds");
@@ -109,7 +111,9 @@ async fn a_candidate_whose_new_value_is_rejected_resigns() {
     let client = connect(&server);
     let (prefix, never) = (queue::prefix(b"e"), pending::<CancelReason>);
     let lease = client.grant(10).await.expect("the server responds").id;
-    campaign(&client, &prefix, lease, "one".into(), never()).await.expect("there is no other");
+    campaign(&client, &prefix, lease, "one".into(), never())
+        .await
+        .expect("there is no other candidate");
     // The first transaction of the campaign succeeds and finds the existing key. The second one, which replaces the
     // value, fails.
     server.set_next_outcome("Txn", Outcome::Delay(std::time::Duration::ZERO));

@@ -14,7 +14,7 @@ async fn keys(server: &FakeServer) -> i64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_release_is_rejected_ends_with_its_session() {
+async fn a_lock_whose_release_is_rejected_is_held_until_its_session_closes() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
@@ -30,7 +30,7 @@ async fn a_lock_whose_release_is_rejected_ends_with_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_without_a_response_ends_with_the_lease() {
+async fn a_release_without_a_response_is_retried_until_the_lease_expires() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
@@ -55,9 +55,10 @@ async fn a_lock_that_is_dropped_on_a_thread_outside_the_runtime_is_released() {
 }
 
 #[test]
-fn a_lock_that_is_dropped_without_a_runtime_ends_with_its_lease() {
+fn a_lock_dropped_at_runtime_shutdown_is_held_until_its_lease_expires() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (first, second) = (runtime().expect("it starts"), runtime().expect("it starts"));
+    let (first, second) =
+        (runtime().expect("the runtime starts"), runtime().expect("the runtime starts"));
     let server = FakeServer::default();
     let (session, lock) = first.block_on(async {
         let session = Session::new(&connect(&server), 60).await.expect("the server responds");
@@ -68,14 +69,16 @@ fn a_lock_that_is_dropped_without_a_runtime_ends_with_its_lease() {
     drop((lock, first));
     second.block_on(async {
         assert_eq!(keys(&server).await, 1);
-        timeout(millis(10_000), session.lost()).await.expect("nothing renews the lease");
+        timeout(millis(10_000), session.lost())
+            .await
+            .expect("the lease is lost once its renewal task has stopped");
         server.expire(session.lease());
         assert_eq!(keys(&server).await, 0);
     });
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
+async fn a_guard_created_outside_a_runtime_keeps_its_key_until_the_lease_is_revoked() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let put = connect(&server).put("a/1", "").lease(session.lease()).await;
@@ -93,7 +96,7 @@ async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
 /// If the session locked `a` again before the release was complete, it would reuse the old key. The release would then
 /// delete that key, and another session could acquire the same lock.
 #[tokio::test(start_paused = true)]
-async fn all_requests_of_a_session_wait_for_a_slow_release() {
+async fn a_session_waits_for_a_slow_release_before_it_locks_again() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let other = Session::new(&connect(&server), 60).await.expect("the server responds");

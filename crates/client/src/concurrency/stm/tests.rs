@@ -154,7 +154,7 @@ async fn transactions_notice_all_conflicts_and_see_one_revision() {
 
 /// The response to a conflict contains the present values, so the next attempt needs no further reads.
 #[tokio::test]
-async fn an_attempt_after_a_conflict_needs_one_request() {
+async fn a_retry_after_a_conflict_sends_no_range_requests() {
     let server = FakeServer::default();
     let client = connect(&server);
     let attempts = RefCell::new(0);
