@@ -168,7 +168,7 @@ mod tests {
     use tracing::Level;
 
     #[test]
-    fn errors_describe_the_content() {
+    fn key_file_errors_report_an_encrypted_or_missing_key() {
         let pair = Authority::new("root").sign("leaf", &[]);
         let check = |file: &str, want: &str| {
             let error = private_key(file.as_bytes()).expect_err(want);
@@ -179,17 +179,18 @@ mod tests {
         let older = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n";
         check(&pair.key.replacen("KEY-----\n", older, 1), "`openssl pkey`");
         check(&pair.cert, "(the file has only: CERTIFICATE)");
-        private_key(format!("{}{}", pair.cert, pair.key).as_bytes()).expect("a key after others");
+        private_key(format!("{}{}", pair.cert, pair.key).as_bytes())
+            .expect("a key after a certificate is found");
     }
 
     #[test]
-    fn keys_are_recognized_by_their_type_and_in_der() {
+    fn the_key_format_is_detected_from_the_pem_label_or_the_der_content() {
         let pair = Authority::new("root").sign("leaf", &[]);
         let type_of = |file: &[u8]| match private_key(file) {
             Ok(PrivateKeyDer::Pkcs8(_)) => "PKCS#8".to_owned(),
             Ok(PrivateKeyDer::Pkcs1(_)) => "PKCS#1".to_owned(),
             Ok(PrivateKeyDer::Sec1(_)) => "SEC1".to_owned(),
-            other => format!("{:?}", other.expect_err("a known type")),
+            other => format!("{:?}", other.expect_err("the key has no other format")),
         };
         for (label, want) in [("", "PKCS#8"), ("RSA ", "PKCS#1"), ("EC ", "SEC1")] {
             let file = pair.key.replace("PRIVATE KEY", &format!("{label}PRIVATE KEY"));
@@ -203,12 +204,13 @@ mod tests {
 
     #[test]
     fn a_handshake_without_a_valid_file_fails_and_is_logged() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let (cert, key) = Authority::new("root").sign("leaf", &[]).write(folder.path(), "leaf");
         let provider = Arc::new(default_provider());
-        let files = KeyPairFiles::open((&cert, &key), provider).expect("a pair");
+        let files = KeyPairFiles::open((&cert, &key), provider)
+            .expect("the certificate and the key are valid");
         assert!(files.current("client").is_some());
-        std::fs::remove_file(&cert).expect("it exists");
+        std::fs::remove_file(&cert).expect("the certificate file exists");
         let logs = Logs::record("quorate_net");
         assert!(files.current("client").is_none());
         let log = logs.take(Level::WARN).concat();
@@ -218,37 +220,46 @@ mod tests {
 
     #[test]
     fn a_renewed_certificate_can_have_the_same_key() {
-        let (folder, root) = (tempfile::tempdir().expect("a folder"), Authority::new("root"));
-        let key = KeyPair::generate().expect("a key");
+        let (folder, root) = (
+            tempfile::tempdir().expect("a temporary folder can be created"),
+            Authority::new("root"),
+        );
+        let key = KeyPair::generate().expect("a key pair can be generated");
         let path = |name| folder.path().join(name);
         let renew = |common_name: &str| {
-            let cert = params(common_name, &[]).signed_by(&key, root.issuer()).expect("signed");
-            std::fs::write(path("cert"), cert.pem()).expect("a file");
+            let cert = params(common_name, &[])
+                .signed_by(&key, root.issuer())
+                .expect("the CA signs the certificate");
+            std::fs::write(path("cert"), cert.pem()).expect("the file can be written");
             cert.der().clone()
         };
         let first = renew("first");
-        std::fs::write(path("key"), key.serialize_pem()).expect("a file");
+        std::fs::write(path("key"), key.serialize_pem()).expect("the file can be written");
         let provider = Arc::new(default_provider());
-        let files = KeyPairFiles::open((&path("cert"), &path("key")), provider).expect("a pair");
-        let loaded = files.load().expect("unchanged files");
+        let files = KeyPairFiles::open((&path("cert"), &path("key")), provider)
+            .expect("the certificate and the key are valid");
+        let loaded = files.load().expect("the unchanged files load");
         assert_eq!(loaded.cert, [first]);
-        assert!(Arc::ptr_eq(&loaded, &files.load().expect("unchanged files")), "parsed once");
+        assert!(
+            Arc::ptr_eq(&loaded, &files.load().expect("the unchanged files load")),
+            "unchanged files are parsed only once"
+        );
         let second = renew("second");
-        assert_eq!(files.load().expect("a renewed certificate").cert, [second]);
+        assert_eq!(files.load().expect("the renewed certificate loads").cert, [second]);
         // A file that is only partly written causes an error, but only until it is complete.
-        std::fs::write(path("cert"), "-----BEGIN CERT").expect("a file");
-        files.load().expect_err("an incomplete file");
+        std::fs::write(path("cert"), "-----BEGIN CERT").expect("the file can be written");
+        files.load().expect_err("the certificate file is incomplete");
         let third = renew("third");
-        assert_eq!(files.load().expect("a complete file").cert, [third]);
+        assert_eq!(files.load().expect("the completed file loads").cert, [third]);
     }
 
     #[test]
     fn debug_output_has_no_key() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let pair = Authority::new("root").sign("leaf", &[]);
         let (cert, key) = pair.write(folder.path(), "leaf");
-        let files =
-            KeyPairFiles::open((&cert, &key), Arc::new(default_provider())).expect("a pair");
+        let files = KeyPairFiles::open((&cert, &key), Arc::new(default_provider()))
+            .expect("the certificate and the key are valid");
         let text = format!("{files:?}");
         let bytes = format!("{:?}", &pair.key.as_bytes()[30..60]);
         assert!(!text.contains(bytes.trim_matches(['[', ']'])), "{text}");
@@ -256,19 +267,19 @@ mod tests {
 
     #[test]
     fn a_wrong_order_of_certificates_is_reported() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let ca = Authority::new("root");
         let pair = ca.sign("leaf", &[]);
         let (cert, key) = pair.write(folder.path(), "leaf");
-        std::fs::write(&cert, ca.pem() + &pair.cert).expect("a file");
+        std::fs::write(&cert, ca.pem() + &pair.cert).expect("the file can be written");
         let error = KeyPairFiles::open((&cert, &key), Arc::new(default_provider()))
-            .expect_err("wrong order");
+            .expect_err("the CA certificate precedes the leaf");
         assert!(error.to_string().ends_with("certificate 2: move it to the start"), "{error}");
     }
 
     #[test]
-    fn files_with_windows_encodings() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn files_with_a_byte_order_mark_or_in_utf16_are_loaded() {
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let (cert, key) = (folder.path().join("cert"), folder.path().join("key"));
         let pair = Authority::new("root").sign("leaf", &[]);
         let saved: [fn(&str) -> Vec<u8>; 2] = [
@@ -276,10 +287,18 @@ mod tests {
             |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         ];
         for save in saved {
-            std::fs::write(&cert, save(&pair.cert)).expect("a file");
-            std::fs::write(&key, save(&pair.key)).expect("a file");
+            std::fs::write(&cert, save(&pair.cert)).expect("the file can be written");
+            std::fs::write(&key, save(&pair.key)).expect("the file can be written");
             let files = KeyPairFiles::open((&cert, &key), Arc::new(default_provider()));
-            assert_eq!(files.expect("both are read").load().expect("again").cert.len(), 1);
+            assert_eq!(
+                files
+                    .expect("both files are decoded")
+                    .load()
+                    .expect("the files load again")
+                    .cert
+                    .len(),
+                1
+            );
         }
     }
 }

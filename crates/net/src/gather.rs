@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_writes_wait_up_to_a_size() {
+    async fn small_writes_are_buffered_until_they_exceed_the_limit() {
         let _limit = GATHERED_BYTES_MAX.set(10);
         for (second, arrives) in [(6, false), (7, true)] {
             let (near, mut far) = tokio::io::duplex(100);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_accepts_nothing_is_an_error() {
+    async fn a_flush_fails_with_write_zero_if_the_stream_accepts_no_more_bytes() {
         let mut space = [0; 3];
         let mut near = Gather::new(io::Cursor::new(&mut space[..]));
         near.write_all(b"four").await.unwrap();

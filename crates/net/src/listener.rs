@@ -341,7 +341,7 @@ mod tests {
 
     /// Returns the client's end and the server's end of an in-memory connection that must start with a TLS handshake.
     fn secure_connection() -> (DuplexStream, Incoming) {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let (cert, key) = Authority::new("root").sign("leaf", &[]).write(folder.path(), "leaf");
         let options =
             TlsOptions { cert_file: Some(cert), key_file: Some(key), ..TlsOptions::default() };
@@ -352,28 +352,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_client_loses_its_connection() {
+    async fn the_tls_handshake_times_out_if_the_client_sends_nothing() {
         let _limit = HANDSHAKE_TIMEOUT.set(Duration::from_millis(1700));
         let (_client, incoming) = secure_connection();
         let start = Instant::now();
-        let error = incoming.open().await.expect_err("there is no handshake");
+        let error = incoming.open().await.expect_err("the client starts no handshake");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert_eq!(start.elapsed(), Duration::from_millis(1700));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_rejected_client_has_some_time_to_read_the_reason() {
+    async fn a_rejected_connection_stays_open_for_the_rejection_timeout() {
         let _limit = REJECTION_TIMEOUT.set(Duration::from_millis(300));
         let (mut client, incoming) = secure_connection();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("the pipe has space");
         let start = Instant::now();
-        let error = incoming.open().await.expect_err("it is not TLS").to_string();
+        let error = incoming.open().await.expect_err("the client sent plain HTTP").to_string();
         assert_eq!(error, "tls: first record does not look like a TLS handshake");
         assert_eq!(start.elapsed(), Duration::from_millis(300));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_rejected_client_may_send_a_little() {
+    async fn a_rejected_connection_is_closed_when_its_input_reaches_the_byte_limit() {
         let _limit = REJECTED_BYTES_MAX.set(5);
         for (len, is_closed) in [(4, false), (5, true)] {
             let (mut client, far) = duplex(100);
@@ -386,7 +386,7 @@ mod tests {
     #[test]
     fn the_ipv4_address_of_a_host_name_is_preferred() {
         let check = |all: &[&str], want: Option<&str>| {
-            let parse = |text: &str| text.parse::<SocketAddr>().expect("an address");
+            let parse = |text: &str| text.parse::<SocketAddr>().expect("the address is valid");
             let found = preferred(all.iter().map(|text| parse(text)));
             assert_eq!(found, want.map(parse), "{all:?}");
         };

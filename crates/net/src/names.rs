@@ -123,7 +123,7 @@ mod tests {
     use testkit::certificates::Authority;
 
     #[test]
-    fn wildcards_are_one_label() {
+    fn a_wildcard_matches_only_the_leftmost_label() {
         for (pattern, host, want) in [
             ("a.example.com", "A.example.com", true),
             ("a.example.com", "a.example.com.", true),
@@ -139,8 +139,9 @@ mod tests {
 
     fn certificate(names: &[&str]) -> Certificate {
         let pem = Authority::new("root").sign("member", names).cert;
-        let der = CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
-        Certificate::parse(&der).expect("a certificate")
+        let der = CertificateDer::from_pem_slice(pem.as_bytes())
+            .expect("the generated certificate parses");
+        Certificate::parse(&der).expect("the generated certificate parses")
     }
 
     #[test]
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_rejected_member_sees_why_a_lookup_has_failed() {
+    async fn a_name_mismatch_error_includes_the_dns_lookup_error() {
         let certificate = certificate(&["a.test", "b.test"]);
         let lookup = |name: String| async move {
             match &*name {
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_matching_name_of_an_address_is_enough() {
+    async fn an_address_is_accepted_if_any_reverse_dns_name_matches() {
         let addresses = ["other.test.", "A.good.test."].map(str::to_owned);
         for (name, want) in [("*.good.test", true), ("*.bad.test", false), ("*.test", true)] {
             let certificate = certificate(&[name]);
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lookup_without_a_response_does_not_prevent_a_match_of_the_other() {
+    async fn a_forward_or_reverse_match_does_not_wait_for_the_other_lookup() {
         let certificate = certificate(&["member.test"]);
         let address = IpAddr::from([10, 0, 0, 1]);
         let lookup = |_| std::future::ready(Ok(vec![address]));

@@ -41,23 +41,24 @@ mod tests {
 
     #[test]
     fn the_init_daemon_is_notified() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("notify");
         let name = format!("@quorate-test-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name[1..]).expect("a name");
+        let address =
+            SocketAddr::from_abstract_name(&name[1..]).expect("the abstract socket name is valid");
         let sockets = [
             (path.clone().into_os_string(), UnixDatagram::bind(&path)),
             (name.into(), UnixDatagram::bind_addr(&address)),
         ];
         for (name, socket) in sockets {
-            let socket = socket.expect("a socket");
-            notify(Some(name), b"READY=1").expect("a listening socket");
+            let socket = socket.expect("the socket can be bound");
+            notify(Some(name), b"READY=1").expect("the notification is sent");
             let mut message = [0; 16];
-            let len = socket.recv(&mut message).expect("a message");
+            let len = socket.recv(&mut message).expect("the notification arrives");
             assert_eq!(&message[..len], b"READY=1");
         }
         notify(None, b"READY=1").expect("nothing is sent without a socket");
-        notify(Some("/no/such/socket".into()), b"READY=1").expect_err("missing socket");
+        notify(Some("/no/such/socket".into()), b"READY=1").expect_err("the socket does not exist");
     }
 
     #[test]

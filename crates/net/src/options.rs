@@ -270,8 +270,8 @@ mod tests {
         };
         let cert = || Some(PathBuf::from("c"));
         let both = TlsOptions { cert_file: cert(), key_file: cert(), ..TlsOptions::default() };
-        both.check().expect("a certificate and its key");
-        TlsOptions::default().check().expect("no TLS");
+        both.check().expect("a certificate with its key is valid");
+        TlsOptions::default().check().expect("options without TLS are valid");
         check(
             TlsOptions { cert_file: cert(), ..TlsOptions::default() },
             "KeyFile and CertFile must both be present[key: , cert: c]",
@@ -308,7 +308,8 @@ mod tests {
         let permitted = |names: &[&str]| {
             let cipher_suites = names.iter().map(|&name| name.to_owned()).collect();
             let options = TlsOptions { cipher_suites, ..TlsOptions::default() };
-            let suites = options.provider().expect("known names").cipher_suites;
+            let suites =
+                options.provider().expect("the cipher suite names are known").cipher_suites;
             let new = suites.iter().filter(|suite| suite.tls13().is_some()).count();
             (new, suites.len() - new)
         };
@@ -318,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn versions() {
+    fn tls_versions_are_parsed_and_unsupported_ones_are_rejected() {
         assert_eq!(Version::parse("TLS1.3"), Ok(Some(Version::Tls13)));
         assert_eq!(Version::parse(""), Ok(None));
         let text = "unexpected TLS version \"TLS1.1\" (must be one of: TLS1.2, TLS1.3)";

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_in_any_layout() {
+    fn blocks_are_parsed_regardless_of_whitespace_and_surrounding_text() {
         let ca = Authority::new("ca");
         let pair = ca.sign("leaf", &[]);
         let clean = parse(&format!("{}{}", ca.pem(), pair.key));
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn errors_have_the_position_and_no_text_of_the_file() {
         let key = Authority::new("ca").sign("leaf", &[]).key;
-        let secret = key.lines().nth(1).expect("a line of the key");
+        let secret = key.lines().nth(1).expect("the key has a base64 line");
         for (file, want) in [
             (
                 key.replace("KEY-----\n", "KEY---\n"),
@@ -209,14 +209,14 @@ mod tests {
         let short = "-----BEGIN PRIVATE KEY---\nMIIBsecret\n-----END PRIVATE KEY-----\n";
         let error = pem_blocks(short.as_bytes()).expect_err("the first line is damaged");
         assert_eq!(error, "line 1 is damaged: it must be -----BEGIN <type>-----");
-        let blocks = pem_blocks(key.as_bytes()).expect("a key");
+        let blocks = pem_blocks(key.as_bytes()).expect("the key is valid PEM");
         assert_eq!(format!("{blocks:?}"), "[PemBlock { label: \"PRIVATE KEY\", .. }]");
     }
 
     #[test]
-    fn other_content_is_described() {
+    fn files_without_a_usable_block_are_described_by_their_content() {
         let check = |file: &[u8], want: &str| {
-            let blocks = pem_blocks(file).expect("undamaged blocks");
+            let blocks = pem_blocks(file).expect("the file has no damaged block");
             let text = content(file, &blocks);
             assert!(text.contains(want), "{text}");
         };

@@ -68,14 +68,14 @@ mod tests {
     const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));
 
     #[test]
-    fn names_of_a_hosts_file() {
+    fn all_names_of_an_address_are_found_in_a_hosts_file() {
         let hosts = "127.0.0.1 localhost\n10.0.0.7\tone.test  two.test # three.test\n\
                      #10.0.0.7 four.test\n::ffff:10.0.0.7 five.test\nnonsense\n";
         assert_eq!(names_in_hosts_file(hosts, ADDRESS), ["one.test", "two.test", "five.test"]);
     }
 
     #[test]
-    fn names_of_addresses() {
+    fn reverse_names_use_in_addr_arpa_and_ip6_arpa() {
         assert_eq!(reverse_name(ADDRESS), "7.0.0.10.in-addr.arpa");
         let six = reverse_name("2001:db8::1".parse().unwrap());
         assert_eq!(six, format!("1.{}8.b.d.0.1.0.0.2.ip6.arpa", "0.".repeat(23)));

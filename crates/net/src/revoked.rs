@@ -104,24 +104,28 @@ mod tests {
         let (root, other) = (Authority::new("root"), Authority::new("other"));
         let signed = [(); 4].map(|()| root.sign("leaf", &[]));
         let certificates = signed.each_ref().map(|pair| {
-            let der = CertificateDer::from_pem_slice(pair.cert.as_bytes()).expect("a certificate");
-            Certificate::parse(&der).expect("a certificate")
+            let der = CertificateDer::from_pem_slice(pair.cert.as_bytes())
+                .expect("the generated certificate parses");
+            Certificate::parse(&der).expect("the generated certificate parses")
         });
         let list = |authority: &Authority, serials: &[u64]| {
             let text = BASE64_STANDARD.encode(authority.revoke(serials));
             format!("-----BEGIN X509 CRL-----\n{text}\n-----END X509 CRL-----\n")
         };
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("lists");
         let lists = [list(&root, &[signed[1].serial]), list(&other, &[1, signed[2].serial])];
-        std::fs::write(&path, lists.concat()).expect("a file");
+        std::fs::write(&path, lists.concat()).expect("the file can be written");
         let revoked = Revoked::new(path.clone());
         let is_accepted =
             |revoked: &Revoked| [0, 1, 2, 3].map(|i| revoked.check(&certificates[i..=i]).is_ok());
         assert_eq!(is_accepted(&revoked), [true, false, false, true]);
-        assert!(revoked.check(&certificates[..2]).is_err(), "the second of a chain is revoked");
+        assert!(
+            revoked.check(&certificates[..2]).is_err(),
+            "the second certificate of the chain is revoked"
+        );
         // The file is read again after each change.
-        std::fs::write(&path, list(&root, &[signed[3].serial])).expect("a file");
+        std::fs::write(&path, list(&root, &[signed[3].serial])).expect("the file can be written");
         assert_eq!(is_accepted(&revoked), [true, true, true, false]);
     }
 }

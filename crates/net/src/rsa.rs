@@ -72,12 +72,14 @@ mod tests {
     /// Returns a DER element with a length of two bytes. Tags: 2 is an integer, 4 an octet string, and 0x30 a sequence.
     fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();
-        let [high, low] = u16::try_from(content.len()).expect("a short one").to_be_bytes();
+        let [high, low] = u16::try_from(content.len())
+            .expect("the content length fits in two bytes")
+            .to_be_bytes();
         [&[tag, 0x82, high, low], &*content].concat()
     }
 
     #[test]
-    fn sizes_of_keys() {
+    fn only_keys_of_2048_to_8192_bits_are_accepted() {
         let version = element(2, &[&[0]]);
         for (bytes, fine) in [(128, false), (255, false), (256, true), (1024, true), (1025, false)]
         {

@@ -73,9 +73,9 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_the_position() {
+    fn errors_report_the_invalid_byte_or_the_encoding() {
         let check = |bytes: &[u8], want: &str| {
-            let error = decode(bytes).expect_err("it is no text");
+            let error = decode(bytes).expect_err("the bytes are not valid text");
             assert!(error.starts_with(want) && error.ends_with("as UTF-8"), "{error}");
         };
         check(b"name: a\ndata-dir: Z\xfcrich\n", "line 2: byte 0xfc");

@@ -271,17 +271,18 @@ AZ/xWyOQd7z24YF75yx/h9aJ7t4ycVXGnbWpCAq+j73MIQ==
 
     #[test]
     fn the_size_of_a_key_that_is_too_small_is_reported() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("ca.crt");
-        std::fs::write(&path, SMALL).expect("a file");
+        std::fs::write(&path, SMALL).expect("the file can be written");
         let logs = Logs::record("quorate_net");
         let options = TlsOptions { trusted_ca_file: Some(path), ..TlsOptions::default() };
         let algorithms = default_provider().signature_verification_algorithms;
-        let verifier = Verifier::new(&options, algorithms).expect("a certificate");
+        let verifier = Verifier::new(&options, algorithms).expect("the CA certificate parses");
         let log = logs.take(Level::WARN).concat();
         assert!(log.contains("rejecting all certificates of this authority"), "{log}");
         assert!(log.contains("the RSA key has 1024 bits"), "{log}");
-        let leaf = CertificateDer::from_pem_slice(SMALL.as_bytes()).expect("a certificate");
+        let leaf =
+            CertificateDer::from_pem_slice(SMALL.as_bytes()).expect("the CA certificate parses");
         let in_2030 = UnixTime::since_unix_epoch(Duration::from_secs(1_900_000_000));
         match verifier.verify_client_cert(&leaf, &[], in_2030) {
             Err(Error::InvalidCertificate(error)) => {

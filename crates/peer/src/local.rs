@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_and_clusters_are_compared() {
+    fn incompatible_versions_and_other_cluster_ids_are_rejected() {
         let local = Local { id: 1, cluster_id: 0x1000, urls: Vec::new() };
         // The arguments are the sender's version, minimum cluster version and cluster id. `None` omits the header.
         let check = |server: Option<&str>, min: Option<&str>, cluster: &str| {

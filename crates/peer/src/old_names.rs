@@ -74,15 +74,16 @@ mod tests {
         let timeout = Duration::from_secs(20);
         let direct = ask_apart(&Dialer::plain(), &url, 1, &request, timeout).await;
         transport.add_peer(2, vec![url]);
-        for reply in
-            [direct.expect("a response"), transport.ask(2, &request).await.expect("a peer")]
-        {
+        for reply in [
+            direct.expect("the server responds"),
+            transport.ask(2, &request).await.expect("the peer responds"),
+        ] {
             assert_eq!((reply.status, &reply.body[..]), (200, &b"text"[..]));
         }
         // This peer has no URLs, so no task connects to it and changes its state during the test.
         transport.add_peer(3, Vec::new());
         assert!(!transport.is_steady(3));
-        transport.shared.peer_state(3).expect("a peer").set_active();
+        transport.shared.peer_state(3).expect("the peer was added").set_active();
         assert!(transport.is_steady(3));
         transport.stop().await;
     }

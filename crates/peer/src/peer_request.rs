@@ -132,7 +132,8 @@ mod tests {
         let request = post.to_http(headers.clone()).expect("a valid path");
         assert_eq!((request.method(), request.uri().query()), (&Method::POST, Some("a=b")));
         assert_eq!(request.headers()[CONTENT_TYPE], "application/protobuf");
-        let error = PeerRequest::get("/a b", 10).to_http(headers).expect_err("it has a space");
+        let error =
+            PeerRequest::get("/a b", 10).to_http(headers).expect_err("the path contains a space");
         assert!(error.starts_with("/a b: invalid uri"), "{error}");
     }
 }

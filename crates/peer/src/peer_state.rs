@@ -155,12 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn each_loss_of_a_peer_is_reported_once() {
+    fn each_change_from_active_to_inactive_is_logged_once() {
         let logs = Logs::record("quorate_peer");
-        let url = PeerUrl::parse("http://peer:1").expect("a URL");
+        let url = PeerUrl::parse("http://peer:1").expect("the URL is valid");
         let member = member_for(Arc::default(), vec![url.clone()]);
         member.set_inactive(&url, &"refused");
-        assert!(!member.was_interrupted(), "it was never active");
+        assert!(!member.was_interrupted(), "the peer was never active");
         assert!(logs.take(Level::WARN).is_empty());
         for _ in 0..2 {
             member.set_active();

@@ -133,13 +133,13 @@ mod tests {
     use tokio::time::Instant;
 
     #[tokio::test]
-    async fn a_few_messages_are_posted_at_the_same_time() {
+    async fn the_number_of_concurrent_posts_is_limited() {
         let _limit = PIPELINE_POSTS_MAX.set(3);
         let (_listener, url) = unresponsive_server().await;
         let member = Arc::new(member_for(Arc::default(), vec![url]));
         let (sender, queue) = mpsc::channel(10);
         for length in 0..10 {
-            sender.try_send(message(2, length)).expect("there is space");
+            sender.try_send(message(2, length)).expect("the queue has capacity");
         }
         let posting = tokio::spawn(run_pipeline(member, queue));
         // The requests never finish, so the task takes as many messages as it can at once.
@@ -181,7 +181,8 @@ mod tests {
         ];
         let (member, _) = member_with_responses(&raft, responses);
         let member = Arc::new(member);
-        let urls = ["http://a:1", "http://b:1"].map(|url| PeerUrl::parse(url).expect("a URL"));
+        let urls =
+            ["http://a:1", "http://b:1"].map(|url| PeerUrl::parse(url).expect("the URL is valid"));
         member.update_urls(urls.to_vec());
         let snapshot = Message { r#type: Some(MessageType::MsgSnap.into()), ..message(2, 0) };
         let mut states = Vec::new();
@@ -199,13 +200,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn messages_without_a_response_do_not_block_later_ones() {
+    async fn posts_without_a_response_time_out_so_that_later_ones_start() {
         let limit = Duration::from_millis(20_007);
         let _limits = (PIPELINE_POSTS_MAX.set(2), PIPELINE_POST_TIMEOUT.set(limit));
         let (member, _) = unresponsive_member();
         let (member, (sender, queue)) = (Arc::new(member), mpsc::channel(10));
         for _ in 0..3 {
-            sender.try_send(message(2, 0)).expect("there is space");
+            sender.try_send(message(2, 0)).expect("the queue has capacity");
         }
         drop(sender);
         let start = Instant::now();

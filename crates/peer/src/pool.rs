@@ -127,7 +127,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
     #[tokio::test]
-    async fn a_few_connections_are_kept_for_later_requests() {
+    async fn the_number_of_idle_connections_is_limited() {
         let _limit = IDLE_PEER_CONNECTIONS_MAX.set(2);
         let ((url, connections), member) = (server(200, "").await, member());
         let mut counts = Vec::new();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_that_follow_each_other_share_a_connection() {
+    async fn sequential_requests_reuse_one_connection() {
         let ((url, connections), member) = (server(200, "").await, member());
         for _ in 0..3 {
             let request = Request::get("/").body(Full::default()).unwrap();

@@ -74,7 +74,9 @@ mod tests {
         // A probe fails every four seconds, so the warnings are logged after 4 and 36 seconds.
         let (member, _) = unresponsive_member();
         let probing = probe(Arc::new(member));
-        timeout(Duration::from_secs(65), probing).await.expect_err("it never ends");
+        timeout(Duration::from_secs(65), probing)
+            .await
+            .expect_err("the prober runs until it is dropped");
         let warning = "prober detected unhealthy status remote_peer_id=\"2\" url=http://peer:1 \
                        error=\"no answer in time\"";
         assert_eq!(logs.take(Level::WARN), [warning; 2]);
@@ -89,12 +91,14 @@ mod tests {
             member_with_responses(&Arc::default(), [failure, failure, success, failure]);
         // There is a probe every four seconds.
         let probing = probe(Arc::new(member));
-        timeout(Duration::from_secs(15), probing).await.expect_err("it never ends");
-        assert_eq!(logs.take(Level::WARN).len(), 2, "for the first and the last failure");
+        timeout(Duration::from_secs(15), probing)
+            .await
+            .expect_err("the prober runs until it is dropped");
+        assert_eq!(logs.take(Level::WARN).len(), 2, "the first and the last failure are logged");
     }
 
     #[tokio::test]
-    async fn probes_check_the_response() {
+    async fn a_probe_succeeds_only_with_status_200_and_ok_true() {
         for (status, body, well) in [
             (200, r#"{"OK":true,"NOW":"2026-01-02T15:04:05Z"}"#, true),
             (200, r#"{"OK":false}"#, false),

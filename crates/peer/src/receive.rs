@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn received_messages_and_proposals_have_a_queue_each() {
+    async fn received_messages_and_proposals_have_separate_bounded_queues() {
         let _limit = RECEIVED_MESSAGES_MAX.set(3);
         let raft = Arc::<NullRaft>::default();
         let member = Arc::new(member_for(Arc::clone(&raft), Vec::new()));

@@ -196,14 +196,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_without_data_for_too_long_is_an_error() {
+    async fn reading_a_stalled_body_fails_after_the_idle_timeout() {
         let pending = StreamBody::new(stream::pending::<io::Result<Frame<Bytes>>>());
         let read = read_body(pending, IDLE_TIMEOUT, &Semaphore::new(1)).await;
         assert_eq!(read, Err("nothing came for 20s".to_owned()));
     }
 
     #[tokio::test]
-    async fn a_few_large_messages_are_received_at_the_same_time() {
+    async fn the_number_of_concurrently_received_large_messages_is_limited() {
         let _limits = (LARGE_MESSAGES_MAX.set(2), LARGE_MESSAGE_BYTES.set(100));
         let transport = transport();
         let semaphore = &transport.shared.large_message_permits;

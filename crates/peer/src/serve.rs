@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_connections_are_closed_for_new_ones() {
+    async fn the_oldest_idle_connection_is_closed_at_the_connection_limit() {
         let _limit = PEER_CONNECTIONS_MAX.set(2);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn closed_connections_do_not_count() {
+    async fn closed_connections_do_not_count_toward_the_limit() {
         let _limit = PEER_CONNECTIONS_MAX.set(3);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -317,14 +317,14 @@ mod tests {
             let mut stream = TcpStream::connect(address).await.unwrap();
             assert!(is_served(&mut stream).await);
             stream.shutdown().await.unwrap();
-            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the server closes it too");
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the server closes its side too");
         }
-        assert!(is_served(&mut idle).await, "there was no reason to close it");
+        assert!(is_served(&mut idle).await, "the idle connection stays open below the limit");
         serving.abort();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connections_without_a_request_are_closed() {
+    async fn connections_without_a_complete_request_are_closed_after_the_idle_timeout() {
         let limit = Duration::from_millis(4300);
         let _limit = PEER_IDLE_TIMEOUT.set(limit);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_take_a_quarter_of_the_open_files() {
+    fn the_connection_limit_is_at_most_a_quarter_of_the_open_file_limit() {
         let _limit = PEER_CONNECTIONS_MAX.set(100);
         let files = [0, 3, 4, 399, 400, 404, u64::MAX];
         assert_eq!(files.map(connections_max), [0, 0, 1, 99, 100, 100, 100]);

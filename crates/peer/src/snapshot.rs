@@ -156,11 +156,14 @@ mod tests {
                 peer_end.read_buf(&mut received).await.expect("the connection is open");
             }
             sleep(SNAPSHOT_STALL_TIMEOUT.get() * 10).await;
-            peer_end.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("it is open");
+            peer_end
+                .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+                .await
+                .expect("the connection is open");
         });
         let part = Bytes::from(vec![7; 64 << 10]);
         let body = Box::pin(stream::iter(std::iter::repeat_n(part, 30).map(io::Result::Ok)));
-        post(&member, &url, &message(2, 0), body).await.expect("the peer has confirmed it");
+        post(&member, &url, &message(2, 0), body).await.expect("the peer confirms the snapshot");
     }
 
     #[tokio::test(start_paused = true)]
@@ -176,7 +179,8 @@ mod tests {
         });
         let body = Box::pin(slow.chain(stream::repeat_with(part)));
         let start = Instant::now();
-        let error = post(&member, &url, &message(2, 0), body).await.expect_err("nothing is read");
+        let error =
+            post(&member, &url, &message(2, 0), body).await.expect_err("the peer reads nothing");
         assert_eq!(error.to_string(), "the peer accepted no data for 10.007s");
         assert_eq!(start.elapsed(), Duration::from_secs(3600) + limit);
     }

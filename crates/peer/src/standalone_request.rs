@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn responses_contain_the_headers_that_describe_the_member() {
+    async fn responses_report_the_cluster_id_and_whether_the_member_is_quorate() {
         let response = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: 1f\r\nContent-Length: 2\r\n\r\nok";
         let (member, url) = member_with_response(&Arc::default(), response);
         let response = get(&member.settings.dialer, &url, "/members", TIMEOUT, 10).await;
@@ -160,7 +160,7 @@ mod tests {
         let (member, url) = unresponsive_member();
         let request = PeerRequest::get("/version", 10);
         let response = request_once(&member.settings.dialer, &url, 1, &request, TIMEOUT).await;
-        assert_eq!(response.expect_err("no response").to_string(), "no answer in 20s");
+        assert_eq!(response.expect_err("the peer never responds").to_string(), "no answer in 20s");
     }
 
     #[tokio::test]
@@ -171,7 +171,7 @@ mod tests {
         let response = tokio::spawn(async move { get(&dialer, &url, "/", TIMEOUT, 10).await });
         let (mut stream, _) = listener.accept().await.unwrap();
         // 22 is the content type of a TLS handshake record.
-        assert_eq!(stream.read_u8().await.unwrap(), 22, "a handshake begins");
+        assert_eq!(stream.read_u8().await.unwrap(), 22, "the client starts a TLS handshake");
         drop(stream);
         assert!(matches!(response.await.unwrap(), Err(GetError::Failed(_))));
     }

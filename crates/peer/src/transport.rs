@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn appends_use_the_other_stream_until_their_own_is_open() {
+    async fn appends_use_the_message_stream_until_the_append_stream_is_open() {
         let transport = transport();
         transport.add_peer(2, Vec::new());
         let (r#type, index) = (Some(MessageType::MsgApp.into()), Some(4));
@@ -385,18 +385,28 @@ mod tests {
         let mut streams = Vec::new();
         for kind in [StreamKind::Message, StreamKind::Append] {
             let (connection, mut buffers) = mpsc::channel(1);
-            transport.shared.stream_queue(2, kind).expect("a peer").attach(connection).await;
+            transport
+                .shared
+                .stream_queue(2, kind)
+                .expect("the peer was added")
+                .attach(connection)
+                .await;
             buffers.recv().await.expect("a stream starts with a heartbeat");
             streams.push(buffers);
             transport.send(vec![append.clone()]);
-            let buffer = streams.last_mut().expect("this stream").recv().await.expect("an append");
+            let buffer = streams
+                .last_mut()
+                .expect("a stream was just added")
+                .recv()
+                .await
+                .expect("the append arrives");
             // Skip the length (8 bytes), and on the stream for appends also the kind of the frame (1 byte).
             let start = if kind == StreamKind::Append { 9 } else { 8 };
             assert_eq!(Message::decode(&buffer[start..]), Ok(append.clone()), "{kind:?}");
         }
         // Other messages do not use the stream for appends.
         transport.send(vec![message(2, 0)]);
-        let buffer = streams[0].recv().await.expect("a heartbeat");
+        let buffer = streams[0].recv().await.expect("the heartbeat arrives");
         assert_eq!(Message::decode(&buffer[8..]), Ok(message(2, 0)));
         transport.stop().await;
     }
@@ -404,9 +414,9 @@ mod tests {
     #[tokio::test]
     async fn a_request_is_repeated_at_the_next_url() {
         let transport = transport();
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let closed = format!("unix://{}/closed", folder.path().display());
-        let closed = PeerUrl::parse(&closed).expect("a URL");
+        let closed = PeerUrl::parse(&closed).expect("the URL is valid");
         let (open, _) = server(200, "response").await;
         transport.add_peer(2, vec![closed.clone(), open]);
         let request = PeerRequest::get("/version", 100);

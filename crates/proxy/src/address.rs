@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints() {
+    fn endpoints_are_normalized_to_urls_and_need_a_port() {
         let check = |text: &str, is_secure, url: &str| {
             let address = parse_endpoint(text, is_secure).ok().map(|address| address.to_string());
             assert_eq!(address.as_deref(), Some(url), "{text:?}");
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_to_listen_on() {
+    fn listen_urls_need_a_scheme_and_may_omit_the_host() {
         let read = |url| listen_url("metrics-addr", url).ok().map(|address| address.to_string());
         assert_eq!(read("http://:9090/").as_deref(), Some("http://:9090"));
         assert_eq!(read("https://:9090").as_deref(), Some("https://:9090"));

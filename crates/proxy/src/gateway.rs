@@ -232,7 +232,7 @@ mod tests {
     /// A test member that sends its number to each client.
     async fn member(number: u8) -> (String, tokio::task::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("an address").to_string();
+        let address = listener.local_addr().expect("the socket is bound").to_string();
         (address, tokio::spawn(serve_number(listener, number)))
     }
 
@@ -247,7 +247,7 @@ mod tests {
         let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
         let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
         let listener = listener.expect("a port is free");
-        let address = listener.local_address().expect("an address");
+        let address = listener.local_address().expect("the socket is bound");
         tokio::spawn(Arc::new(Gateway::new(members)).run(listener));
         address
     }
@@ -259,15 +259,17 @@ mod tests {
     }
 
     fn of_service(address: &str, priority: u16, weight: u16) -> Member {
-        let (host, port) = address.rsplit_once(':').expect("a port");
-        let (host, port) = (format!("{host}."), port.parse().expect("a port"));
+        let (host, port) = address.rsplit_once(':').expect("the address has a valid port");
+        let (host, port) =
+            (format!("{host}."), port.parse().expect("the address has a valid port"));
         Member::of_service(&Service { host, port, priority, weight })
     }
 
     #[tokio::test]
-    async fn connections_use_the_members_in_turn_without_failed_ones() {
+    async fn connections_are_distributed_round_robin_and_skip_failed_members() {
         let ((one, first), (two, _second)) = (member(1).await, member(2).await);
-        let members = [&one, &two].map(|text| Member::of_endpoint(text).expect("an address"));
+        let members =
+            [&one, &two].map(|text| Member::of_endpoint(text).expect("the address is valid"));
         let gateway = start(members.into()).await;
         let found = [
             member_number(&gateway).await,
@@ -296,13 +298,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_is_back_gets_connections_again() {
+    async fn a_recovered_member_gets_connections_again() {
         // The port belongs to this test, and refuses connections until the test listens on it.
-        let socket = TcpSocket::new_v4().expect("a socket");
+        let socket = TcpSocket::new_v4().expect("a socket can be created");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
-        let one = socket.local_addr().expect("an address").to_string();
+        let one = socket.local_addr().expect("the socket is bound").to_string();
         let (two, _second) = member(2).await;
-        let members = [&one, &two].map(|text| Member::of_endpoint(text).expect("an address"));
+        let members =
+            [&one, &two].map(|text| Member::of_endpoint(text).expect("the address is valid"));
         let gateway = Gateway::new(members.into());
         let number = async || {
             let mut stream = gateway.connect().await.expect("a member is reachable");
@@ -332,8 +335,9 @@ mod tests {
     #[tokio::test]
     async fn data_passes_in_both_directions_until_both_sides_have_finished() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("an address").to_string();
-        let gateway = start(vec![Member::of_endpoint(&address).expect("an address")]).await;
+        let address = listener.local_addr().expect("the socket is bound").to_string();
+        let gateway =
+            start(vec![Member::of_endpoint(&address).expect("the address is valid")]).await;
         let mut client = TcpStream::connect(gateway).await.expect("the gateway listens");
         let (mut member, _) = listener.accept().await.expect("the gateway connects");
         let data = vec![7; 1 << 20];
@@ -362,10 +366,11 @@ mod tests {
     #[tokio::test]
     async fn a_connection_is_closed_if_no_member_is_reachable() {
         // The port belongs to this test, and refuses connections.
-        let socket = TcpSocket::new_v4().expect("a socket");
+        let socket = TcpSocket::new_v4().expect("a socket can be created");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
-        let address = socket.local_addr().expect("an address").to_string();
-        let gateway = start(vec![Member::of_endpoint(&address).expect("an address")]).await;
+        let address = socket.local_addr().expect("the socket is bound").to_string();
+        let gateway =
+            start(vec![Member::of_endpoint(&address).expect("the address is valid")]).await;
         let number = timeout(Duration::from_secs(10), member_number(&gateway)).await;
         assert_eq!(number.expect("the gateway closes the connection"), None);
     }
@@ -373,8 +378,10 @@ mod tests {
     #[test]
     fn the_gateway_needs_members_and_a_free_port() {
         let member = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let (member, listen) =
-            (member.local_addr().expect("an address").to_string(), free_address().to_string());
+        let (member, listen) = (
+            member.local_addr().expect("the socket is bound").to_string(),
+            free_address().to_string(),
+        );
         // No name server is queried, as the name is too long.
         let domain = "a.".repeat(130) + "test";
         for (listen, flags, expected) in [
@@ -404,14 +411,14 @@ mod tests {
     }
 
     #[test]
-    fn weights_are_shares_of_connections() {
+    fn members_are_chosen_in_proportion_to_their_weights() {
         let weights = [0, 10, 30];
         let members = weights.map(|weight| of_service("127.0.0.1:1", 0, weight));
         let gateway = Gateway::new(members.into());
         let mut counts = [0; 3];
         // Two full rounds: the weights result in shares of 1, 1000 and 3000.
         for _ in 0..2 * (1 + 1000 + 3000) {
-            counts[gateway.choose(&[false; 3], false).expect("a member")] += 1;
+            counts[gateway.choose(&[false; 3], false).expect("a member is available")] += 1;
         }
         assert_eq!(counts, [2, 2000, 6000]);
     }
@@ -421,9 +428,9 @@ mod tests {
         let any = Endpoint::Tcp(":0".to_owned());
         let listener = Listener::bind(&any, SocketOptions::default(), Security::Plain).await;
         let listener = listener.expect("a port is free");
-        let address = listener.local_address().expect("an address");
-        let port = address.rsplit_once(':').expect("a port").1;
-        let member = |text: &str| Member::of_endpoint(text).expect("an address");
+        let address = listener.local_address().expect("the socket is bound");
+        let port = address.rsplit_once(':').expect("the address has a valid port").1;
+        let member = |text: &str| Member::of_endpoint(text).expect("the address is valid");
         // No name server is queried for the last name, as it is too long.
         for (endpoint, is_loop) in [
             (format!("localhost:{port}"), true),
@@ -448,20 +455,21 @@ mod tests {
         let own = Endpoint::Tcp("127.0.0.1:0".to_owned());
         let listener = Listener::bind(&own, SocketOptions::default(), Security::Plain).await;
         let listener = listener.expect("a port is free");
-        let address = listener.local_address().expect("an address");
+        let address = listener.local_address().expect("the socket is bound");
         for (own_or_other, is_loop) in [("127.0.0.1", true), ("127.0.0.2", false)] {
             let member = Member::of_endpoint(&address.replace("127.0.0.1", own_or_other));
-            let gateway = Gateway::new(vec![member.expect("an address")]);
+            let gateway = Gateway::new(vec![member.expect("the address is valid")]);
             let checked = gateway.check_no_loop(&listener, &address).await;
             assert_eq!(checked.is_err(), is_loop, "{own_or_other}");
         }
     }
 
     #[tokio::test]
-    async fn only_a_member_that_is_back_is_logged_as_activated() {
+    async fn only_a_recovered_member_is_logged_as_activated() {
         let logs = Logs::record("quorate_proxy");
         let (address, task) = member(1).await;
-        let gateway = Gateway::new(vec![Member::of_endpoint(&address).expect("an address")]);
+        let gateway =
+            Gateway::new(vec![Member::of_endpoint(&address).expect("the address is valid")]);
         for has_failed in [false, true, false] {
             gateway.members[0].has_failed.store(has_failed, Ordering::Relaxed);
             assert!(gateway.connect().await.is_some());
@@ -474,13 +482,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_member_without_a_response_fails_after_the_connect_timeout() {
         let _limit = GATEWAY_CONNECT_TIMEOUT.set(Duration::from_millis(70));
-        let socket = TcpSocket::new_v4().expect("a socket");
+        let socket = TcpSocket::new_v4().expect("a socket can be created");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
         // The system accepts one connection for the listener, and ignores all others.
         let listener = socket.listen(0).expect("the port is free");
-        let address = listener.local_addr().expect("an address");
+        let address = listener.local_addr().expect("the socket is bound");
         let _first = std::net::TcpStream::connect(address).expect("the listener has space");
-        let member = Member::of_endpoint(&address.to_string()).expect("an address");
+        let member = Member::of_endpoint(&address.to_string()).expect("the address is valid");
         let (gateway, start) = (Gateway::new(vec![member]), Instant::now());
         assert!(gateway.connect().await.is_none());
         assert_eq!(start.elapsed(), Duration::from_millis(70));
@@ -498,8 +506,9 @@ mod tests {
     async fn a_connection_that_a_member_resets_is_closed_and_logged() {
         let logs = Logs::record("quorate_proxy");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let address = listener.local_addr().expect("an address").to_string();
-        let gateway = start(vec![Member::of_endpoint(&address).expect("an address")]).await;
+        let address = listener.local_addr().expect("the socket is bound").to_string();
+        let gateway =
+            start(vec![Member::of_endpoint(&address).expect("the address is valid")]).await;
         let mut client = TcpStream::connect(gateway).await.expect("the gateway listens");
         client.write_u8(1).await.expect("the gateway reads");
         let (member, _) = listener.accept().await.expect("the gateway connects");

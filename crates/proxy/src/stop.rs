@@ -24,13 +24,13 @@ mod tests {
     use std::process::{Command, id};
 
     #[tokio::test]
-    async fn an_interrupt_stops_the_work() {
-        run_until_stopped(async {}).await.expect("the work is complete");
+    async fn sigint_stops_the_future_without_an_error() {
+        run_until_stopped(async {}).await.expect("the future completes");
         let interrupted = async {
             let kill = Command::new("kill").args(["-INT", &id().to_string()]).status();
-            assert!(kill.expect("the system has the command").success());
+            assert!(kill.expect("`kill` can be run").success());
             pending().await
         };
-        run_until_stopped(interrupted).await.expect("the signal is no error");
+        run_until_stopped(interrupted).await.expect("SIGINT is not an error");
     }
 }

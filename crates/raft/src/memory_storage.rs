@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_are_found_from_the_end() {
+    fn the_compact_index_keeps_the_newest_entries_within_the_byte_limit() {
         let mut storage = storage((4, 1), &[(5, 1), (6, 1), (7, 2), (8, 2)]);
         // Entry 7 takes `one + 1000` bytes, and each other entry takes `one`.
         storage.entries[2].data = Some(vec![0; 1000].into());
@@ -263,10 +263,11 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_limited_by_size_but_never_to_none() {
+    fn entries_are_limited_by_size_but_at_least_one_is_returned() {
         let storage = storage((3, 3), &[(4, 4), (5, 5), (6, 6)]);
         // Each entry has 4 encoded bytes.
-        let count = |size_max| storage.entries(4, 7, size_max).expect("in the log").len();
+        let count =
+            |size_max| storage.entries(4, 7, size_max).expect("the index is in the log").len();
         assert_eq!([count(0), count(4), count(8), count(11), count(12)], [1, 1, 2, 2, 3]);
         assert!(matches!(storage.entries(3, 4, 0), Err(StorageError::Compacted)));
         assert!(matches!(storage.entries(4, 8, 0), Err(StorageError::Unavailable)));
@@ -275,16 +276,16 @@ mod tests {
     #[test]
     fn compaction_keeps_the_term_before_the_first_entry() {
         let mut storage = storage((3, 3), &[(4, 4), (5, 5), (6, 6)]);
-        storage.compact(5).expect("in the log");
-        assert_eq!(storage.first_index().expect("memory"), 6);
-        assert_eq!(storage.term(5).expect("kept"), 5);
+        storage.compact(5).expect("the index is in the log");
+        assert_eq!(storage.first_index().expect("`MemoryStorage` does not fail"), 6);
+        assert_eq!(storage.term(5).expect("the term before the first entry is kept"), 5);
         assert!(matches!(storage.term(4), Err(StorageError::Compacted)));
         assert!(matches!(storage.term(7), Err(StorageError::Unavailable)));
         assert!(matches!(storage.compact(5), Err(StorageError::Compacted)));
     }
 
     #[test]
-    fn only_stored_entries_count() {
+    fn entries_bytes_counts_only_stored_entries() {
         let mut storage = storage((3, 3), &[(4, 4), (5, 5), (6, 6)]);
         storage.entries[1].data = Some("data".into());
         let one = size_of::<Entry>() as u64;
@@ -294,12 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn an_older_snapshot_is_rejected() {
+    fn a_snapshot_that_is_not_newer_is_rejected() {
         let mut storage = storage((3, 3), &[(4, 4), (5, 5)]);
-        let made = storage.create_snapshot(4, None, "data".into()).expect("newer");
+        let made = storage.create_snapshot(4, None, "data".into()).expect("the snapshot is newer");
         assert_eq!((made.index(), made.term()), (4, 4));
         assert!(storage.apply_snapshot(made).is_err());
-        assert_eq!(storage.last_index().expect("memory"), 5);
+        assert_eq!(storage.last_index().expect("`MemoryStorage` does not fail"), 5);
     }
 
     #[test]
@@ -307,14 +308,17 @@ mod tests {
         let mut storage = storage((3, 3), &[(4, 4), (5, 5), (6, 6)]);
         let metadata = SnapshotMetadata { index: Some(5), term: Some(7), conf_state: None };
         let snapshot = Snapshot { metadata: Some(metadata), data: None };
-        storage.apply_snapshot(snapshot).expect("it is newer");
+        storage.apply_snapshot(snapshot).expect("the snapshot is newer");
         assert_eq!(storage.entries, []);
         assert_eq!(
-            (storage.term(5).expect("kept"), storage.first_index().expect("memory")),
+            (
+                storage.term(5).expect("the term before the first entry is kept"),
+                storage.first_index().expect("`MemoryStorage` does not fail")
+            ),
             (7, 6)
         );
         storage.append(&entries(&[(6, 7)]));
-        assert_eq!(storage.entries(6, 7, 0).expect("in the log"), entries(&[(6, 7)]));
+        assert_eq!(storage.entries(6, 7, 0).expect("the index is in the log"), entries(&[(6, 7)]));
     }
 
     #[test]
@@ -323,8 +327,11 @@ mod tests {
         let voters = |id| ConfState { voters: vec![id], ..ConfState::default() };
         storage.set_conf_state(voters(1));
         for (index, new, expected) in [(4, None, 1), (5, Some(voters(2)), 2), (6, None, 2)] {
-            storage.create_snapshot(index, new, "data".into()).expect("newer");
-            assert_eq!(storage.initial_state().expect("memory").1, voters(expected));
+            storage.create_snapshot(index, new, "data".into()).expect("the snapshot is newer");
+            assert_eq!(
+                storage.initial_state().expect("`MemoryStorage` does not fail").1,
+                voters(expected)
+            );
         }
     }
 }

@@ -84,12 +84,12 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_followers_confirms_each_read() {
+    fn an_acknowledgement_from_one_of_two_followers_confirms_a_read() {
         let mut reads = ReadOnly::default();
         for commit in 10..15 {
             reads.add_request(LEADER, Message::default(), commit);
             assert_eq!(confirmed(&mut reads), []);
-            let context = reads.heartbeat_context().expect("a read waits");
+            let context = reads.heartbeat_context().expect("a read is pending");
             reads.receive_ack(2, &context);
             assert_eq!(confirmed(&mut reads), [commit]);
             assert_eq!(reads.heartbeat_context(), None);
@@ -97,12 +97,12 @@ mod tests {
     }
 
     #[test]
-    fn late_and_unknown_responses_confirm_nothing_else() {
+    fn stale_and_unknown_contexts_confirm_no_later_read() {
         let mut reads = ReadOnly::default();
         reads.add_request(LEADER, Message::default(), 10);
-        let first = reads.heartbeat_context().expect("a read waits");
+        let first = reads.heartbeat_context().expect("a read is pending");
         reads.add_request(LEADER, Message::default(), 11);
-        let second = reads.heartbeat_context().expect("a read waits");
+        let second = reads.heartbeat_context().expect("a read is pending");
         reads.receive_ack(2, &first);
         // No heartbeat has contained this number yet.
         reads.receive_ack(3, &3_u64.to_le_bytes());

@@ -128,7 +128,7 @@ mod tests {
     fn change(transition: ConfChangeTransition, changes: &str) -> ConfChangeV2 {
         ConfChangeV2 {
             transition: Some(transition.into()),
-            changes: parse_changes(changes).expect("changes of the test"),
+            changes: parse_changes(changes).expect("the test's changes parse"),
             context: None,
         }
     }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn formatted_changes_can_be_parsed() {
         let text = "v1 l2 r3 u18446744073709551615";
-        assert_eq!(changes_to_string(&parse_changes(text).expect("valid")), text);
+        assert_eq!(changes_to_string(&parse_changes(text).expect("the changes parse")), text);
         for bad in ["v", "x1", "1", "v-1", "v1x"] {
             let error = parse_changes(&format!("v1 {bad} l2")).expect_err(bad);
             assert!(error.to_string().starts_with(&format!("{bad:?} is no change")), "{error}");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_express_the_same_change() {
+    fn conversion_to_v2_keeps_the_change_and_its_context() {
         let kind = Some(ConfChangeType::ConfChangeRemoveNode.into());
         let context = Some(Bytes::from_static(b"a"));
         let first = ConfChange { r#type: kind, node_id: Some(3), context, ..<_>::default() };

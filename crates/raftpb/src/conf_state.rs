@@ -67,6 +67,6 @@ mod tests {
         };
         assert_eq!(one.equivalent(&same), Ok(()));
         let other = ConfState { learners_next: vec![1], ..one.clone() };
-        assert_eq!(one.equivalent(&other).expect_err("differs").field, "learners_next");
+        assert_eq!(one.equivalent(&other).expect_err("the states differ").field, "learners_next");
     }
 }

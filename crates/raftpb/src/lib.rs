@@ -54,19 +54,22 @@ mod tests {
         let (_, start) = include_str!("../proto/raft.proto")
             .split_once(&format!("enum {enumeration} {{"))
             .expect("the file has this enumeration");
-        let (values, _) = start.split_once('}').expect("it has an end");
+        let (values, _) = start.split_once('}').expect("the enumeration has a closing brace");
         let values: Vec<(&str, i32)> = values
             .split(';')
             .filter_map(|value| value.split_once('='))
             .map(|(name, number)| {
-                let name = name.split_whitespace().last().expect("a name");
-                (name, number.trim().parse().expect("a number"))
+                let name = name.split_whitespace().last().expect("the value has a name");
+                (name, number.trim().parse().expect("the value has a number"))
             })
             .collect();
         assert!(values.len() > 2, "{values:?}");
         for (name, number) in values {
             assert_eq!(parse(name).map(Into::into), Some(number), "{name}");
-            assert_eq!(name_of(&T::try_from(number).expect("a value")), name);
+            assert_eq!(
+                name_of(&T::try_from(number).expect("the number is a value of the enumeration")),
+                name
+            );
         }
         assert!(parse("Unknown").is_none());
     }

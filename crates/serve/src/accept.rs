@@ -120,7 +120,7 @@ mod tests {
 
         async fn close(self) {
             self.stop.send(true).expect("the port is open");
-            self.accepting.await.expect("no panic");
+            self.accepting.await.expect("the accept task does not panic");
         }
     }
 
@@ -138,7 +138,7 @@ mod tests {
         let metrics = Arc::new(Metrics::new(false));
         let grpc = Api::grpc(&member.server, Arc::clone(&metrics.requests), LIMITS);
         let http = Http::new(member.server.clone(), metrics, Access::default());
-        let calls = grpc.grpc_service().expect("gRPC calls");
+        let calls = grpc.grpc_service().expect("the API has a gRPC service");
         grpc.with_http(http.with_gateway(calls))
     }
 
@@ -146,12 +146,13 @@ mod tests {
     async fn a_web_socket_keeps_its_connection_permit() {
         let (member, (listener, address)) = (Member::start().await, bind(Security::Plain).await);
         let port = Port::open(listener, with_json(&member));
-        let stream = TcpStream::connect(&address).await.expect("an open port");
+        let stream = TcpStream::connect(&address).await.expect("the server listens");
         let url = format!("ws://{address}/v3/watch");
-        let (mut socket, _) = client_async(url, stream).await.expect("a web socket");
+        let (mut socket, _) =
+            client_async(url, stream).await.expect("the WebSocket handshake succeeds");
         let create = "{\"create_request\":{\"key\":\"YQ==\"}}";
         socket.send(Message::text(create)).await.expect("an open connection");
-        socket.next().await.expect("a response").expect("a valid message");
+        socket.next().await.expect("the server responds").expect("a valid message");
         assert_eq!(port.permits.available(), 0, "the web socket uses a permit");
         drop(socket);
         assert!(port.client_disconnected().await);
@@ -170,7 +171,7 @@ mod tests {
         let chunk = format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n", body.len());
         // The third request is followed by a line feed, and the last one is incomplete.
         for rest in [whole.clone(), format!("{chunk}0\r\n\r\n"), format!("{whole}\n"), chunk] {
-            let mut stream = TcpStream::connect(&address).await.expect("an open port");
+            let mut stream = TcpStream::connect(&address).await.expect("the server listens");
             let request = format!("POST /v3/watch HTTP/1.1\r\nHost: localhost\r\n{rest}");
             stream.write_all(request.as_bytes()).await.expect("an open connection");
             let mut response = Vec::new();
@@ -191,29 +192,36 @@ mod tests {
     /// If the server waited for handshakes, a client that only opens connections could delay the stop.
     #[tokio::test]
     async fn a_stopping_server_does_not_wait_for_handshakes() {
-        let (member, folder) = (Member::start().await, tempfile::tempdir().expect("a folder"));
+        let (member, folder) = (
+            Member::start().await,
+            tempfile::tempdir().expect("a temporary folder can be created"),
+        );
         let certificate = self_signed(folder.path(), &["127.0.0.1:0".to_owned()], 1);
-        let acceptor = Acceptor::new(&certificate.expect("a new certificate"), PortKind::Client);
+        let acceptor =
+            Acceptor::new(&certificate.expect("a certificate can be generated"), PortKind::Client);
         let security = Security::Tls(Arc::new(acceptor.expect("a valid certificate")));
         let (listener, address) = bind(security).await;
         let api = Api::grpc(&member.server, Arc::clone(&member.grpc.metrics), LIMITS);
         let port = Port::open(listener, api);
-        let _client = TcpStream::connect(&address).await.expect("an open port");
-        timeout(TIMEOUT, port.client_accepted()).await.expect("a connection");
+        let _client = TcpStream::connect(&address).await.expect("the server listens");
+        timeout(TIMEOUT, port.client_accepted()).await.expect("the server accepts the client");
         let stopped = timeout(Duration::from_secs(5), port.close()).await;
-        stopped.expect("the handshake does not continue");
+        stopped.expect("the server stops without waiting for the handshake");
         member.server.stop().await;
     }
 
     #[tokio::test]
     async fn a_stopping_server_closes_its_port_before_it_waits_for_open_requests() {
         let _limit = CLIENT_STOP_TIMEOUT.set(TIMEOUT);
-        let (member, folder) = (Member::start().await, tempfile::tempdir().expect("a folder"));
+        let (member, folder) = (
+            Member::start().await,
+            tempfile::tempdir().expect("a temporary folder can be created"),
+        );
         let path = folder.path().join("socket");
         let endpoint = Endpoint::Unix(path.clone());
         let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
-        let port = Port::open(listener.expect("a new socket"), with_json(&member));
-        let mut stream = UnixStream::connect(&path).await.expect("an open port");
+        let port = Port::open(listener.expect("the socket can be bound"), with_json(&member));
+        let mut stream = UnixStream::connect(&path).await.expect("the server listens");
         let body = r#"{"create_request":{"key":"YQ=="}}"#;
         let head = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length";
         let request = format!("{head}: {}\r\n\r\n{body}", body.len());
@@ -239,10 +247,11 @@ mod tests {
     #[tokio::test]
     async fn a_port_accepts_connections_after_an_error() {
         if std::env::var_os(CHILD).is_none() {
-            let mut child = Command::new(std::env::current_exe().expect("a test has a program"));
+            let mut child =
+                Command::new(std::env::current_exe().expect("the test binary has a path"));
             let name = "accept::tests::a_port_accepts_connections_after_an_error";
             child.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
-            let output = child.output().expect("it can be started");
+            let output = child.output().expect("the child process starts");
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             // The child also succeeds if no test has this name.
             let report = String::from_utf8_lossy(&output.stdout);
@@ -251,7 +260,7 @@ mod tests {
         }
         let (member, logs) = (Member::start().await, Logs::record("quorate_serve"));
         let (listener, address) = bind(Security::Plain).await;
-        let _client = std::net::TcpStream::connect(address).expect("it listens");
+        let _client = std::net::TcpStream::connect(address).expect("the server listens");
         let api = Api::grpc(&member.server, Arc::clone(&member.grpc.metrics), LIMITS);
         let files = Resource::RLIMIT_NOFILE;
         let (current, most) = getrlimit(files).expect("a process has limits");
@@ -264,7 +273,7 @@ mod tests {
             setrlimit(files, current, most).expect("a process may raise its limit");
             port.client_accepted().await;
         };
-        timeout(TIMEOUT, accepted).await.expect("a connection");
+        timeout(TIMEOUT, accepted).await.expect("the server accepts the client");
         port.close().await;
         member.server.stop().await;
     }

@@ -119,7 +119,7 @@ mod tests {
     fn tokens_are_read_from_both_header_fields() {
         let token = |fields: &[(&'static str, &'static str)]| {
             let fields = fields.iter().map(|(name, value)| {
-                (name.parse().expect("a name"), HeaderValue::from_static(value))
+                (name.parse().expect("the header name is valid"), HeaderValue::from_static(value))
             });
             Caller::default().with_headers(&fields.collect()).credentials.token
         };
@@ -134,7 +134,8 @@ mod tests {
         let mut caller = Caller::default();
         caller.credentials.common_name = Some("root".into());
         let name = |field: &'static str| {
-            let fields = [(field.parse().expect("a name"), HeaderValue::from_static("x"))];
+            let fields =
+                [(field.parse().expect("the header name is valid"), HeaderValue::from_static("x"))];
             caller.with_headers(&fields.into_iter().collect()).credentials.common_name
         };
         assert_eq!(name("accept").as_deref(), Some("root"));

@@ -336,14 +336,14 @@ mod tests {
         let requests = stream.start_http1(Bytes::from_static(b"GET"));
         let mut read = [0; 100];
         for rest in ["/first", "/later"] {
-            let head = stream.read(&mut read).await.expect("the buffered bytes");
+            let head = stream.read(&mut read).await.expect("the buffered bytes are returned");
             assert_eq!(&read[..head], b"GET");
             client.write_all(rest.as_bytes()).await.expect("the pipe has space");
-            stream.read_exact(&mut read[..rest.len()]).await.expect("the rest of the head");
+            stream.read_exact(&mut read[..rest.len()]).await.expect("the rest of the head arrives");
             // The body of the request arrives, and the response takes long.
             let open_request = requests.request_started(&Method::POST);
             client.write_all(b"body").await.expect("the pipe has space");
-            stream.read_exact(&mut read[..4]).await.expect("the body");
+            stream.read_exact(&mut read[..4]).await.expect("the body arrives");
             let next = timeout(Duration::from_secs(60), stream.read(&mut read)).await;
             assert!(next.is_err(), "no timeout while the request is processed");
             drop(open_request);
@@ -351,7 +351,7 @@ mod tests {
             assert!(next.is_err(), "no timeout for an idle connection");
             client.write_all(b"GET").await.expect("the pipe has space");
         }
-        stream.read_exact(&mut read[..3]).await.expect("the start of a head");
+        stream.read_exact(&mut read[..3]).await.expect("the next head starts");
         let start = Instant::now();
         let late = timeout(Duration::from_secs(60), stream.read(&mut read)).await;
         let late = late.expect("the stream has a timeout").expect_err("the head is incomplete");
@@ -365,7 +365,8 @@ mod tests {
         for is_vectored in [false, true] {
             let (budget, need) = (Budget::new(1 << 20), MemoryNeed::Whole(1 << 30));
             let connection = Arc::<Connection>::default();
-            let share = budget.reserve(&connection, need).await.expect("free memory");
+            let share =
+                budget.reserve(&connection, need).await.expect("the budget has free memory");
             share.prepared();
             let (mut client, server) = duplex(1);
             let mut stream = ClientStream::new(server.into(), Arc::clone(&connection));
@@ -404,14 +405,14 @@ mod tests {
             let _streamed = Some(response).filter(|response| response.status() == StatusCode::OK);
             client.write_all(b"message").await.expect("the pipe has space");
             let mut read = [0; 100];
-            stream.read_exact(&mut read[..7]).await.expect("the message");
+            stream.read_exact(&mut read[..7]).await.expect("the message arrives");
             let next = timeout(Duration::from_secs(60), stream.read(&mut read)).await;
             assert!(next.is_err(), "{status}: the client may send nothing");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_of_the_input_follows_the_response_to_a_get() {
+    async fn eof_during_a_get_is_delayed_until_the_response_ends_or_a_timeout() {
         let _limit = HALF_CLOSED_TIMEOUT.set(Duration::from_secs(3));
         let upgraded = StatusCode::SWITCHING_PROTOCOLS;
         for (method, status, response_secs, expected_secs) in [
@@ -426,7 +427,7 @@ mod tests {
             let mut response = Response::default();
             *response.status_mut() = status;
             let response = requests.request_started(&method).until_sent(response);
-            client.shutdown().await.expect("an open pipe");
+            client.shutdown().await.expect("the pipe is open");
             let start = Instant::now();
             let respond = async {
                 sleep(Duration::from_secs(response_secs)).await;
@@ -436,10 +437,10 @@ mod tests {
             let read = async {
                 tokio::select! {
                     read = stream.read_u8() => read,
-                    () = respond => unreachable!("it waits for the end of the input"),
+                    () = respond => unreachable!("`respond` never completes"),
                 }
             };
-            let error = read.await.expect_err("the end of the input");
+            let error = read.await.expect_err("the client has closed its side");
             assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
             assert_eq!(start.elapsed(), Duration::from_secs(expected_secs), "{method}, {status}");
         }
@@ -465,7 +466,7 @@ mod tests {
         let response = requests.request_started(&Method::POST).until_sent(Response::default());
         client.write_all(b"\n").await.expect("the pipe has space");
         assert!(flush_until_error(&mut stream).await.is_none(), "the client is connected");
-        client.shutdown().await.expect("an open pipe");
+        client.shutdown().await.expect("the pipe is open");
         let start = Instant::now();
         let error = flush_until_error(&mut stream).await.expect("the client has disconnected");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
@@ -476,20 +477,20 @@ mod tests {
 
     /// hyper reads a line feed that arrives later than the request, and does not read again.
     #[tokio::test(start_paused = true)]
-    async fn a_disconnected_client_is_detected_after_a_read_of_later_bytes() {
+    async fn a_disconnected_client_is_detected_after_trailing_bytes_were_read() {
         let (mut client, server) = duplex(100);
         let mut stream = ClientStream::new(server.into(), Arc::default());
         let requests = stream.start_http1(Bytes::new());
         let _response = requests.request_started(&Method::POST).until_sent(Response::default());
         client.write_all(b"\n").await.expect("the pipe has space");
-        assert_eq!(stream.read_u8().await.expect("the line feed"), b'\n');
-        client.shutdown().await.expect("an open pipe");
+        assert_eq!(stream.read_u8().await.expect("the line feed arrives"), b'\n');
+        client.shutdown().await.expect("the pipe is open");
         let error = flush_until_error(&mut stream).await.expect("the client has disconnected");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn bytes_that_follow_a_request_need_limited_memory() {
+    async fn read_ahead_after_a_request_is_limited() {
         let _limit = READ_AHEAD_BYTES_MAX.set(1 << 10);
         // The limit is checked before each read of up to 1 KiB. So one more read follows 1023 bytes, and none follows
         // 1024.
@@ -512,8 +513,8 @@ mod tests {
     async fn a_reset_connection_is_detected_immediately() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("a bound socket");
-        let client = TcpStream::connect(address).await.expect("it listens");
-        let (server, _) = listener.accept().await.expect("a connection");
+        let client = TcpStream::connect(address).await.expect("the listener is open");
+        let (server, _) = listener.accept().await.expect("the client connects");
         let mut stream = ClientStream::new(server.into(), Arc::default());
         let requests = stream.start_http1(Bytes::new());
         let _response = requests.request_started(&Method::POST).until_sent(Response::default());

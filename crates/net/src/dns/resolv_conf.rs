@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_servers_of_a_file() {
+    fn name_servers_and_options_are_parsed_and_default_to_localhost() {
         let text = "search a.test\nnameserver 10.0.0.1\nnameserver fe80::1%eth0\n\
                     ;nameserver 10.0.0.2\nnameserver ::1\nsortlist 10.0.0.0\n\
                     options timeout:0 attempts:3 rotate other:9\n";
@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(servers, ["10.0.0.1:53", "[::1]:53"]);
         assert_eq!((conf.timeout, conf.attempts), (Duration::from_secs(1), 3));
         let servers = ResolvConf::parse("", "host").servers;
-        assert_eq!(servers, ["127.0.0.1:53".parse().expect("an address")]);
+        assert_eq!(servers, ["127.0.0.1:53".parse().expect("the address is valid")]);
     }
 
     #[test]
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn short_names_are_completed() {
+    fn relative_names_are_expanded_with_the_search_domains() {
         let check = |text: &str, name: &str, want: &[&str]| {
             let names = ResolvConf::parse(text, "host.own.test").full_names(name);
             assert_eq!(names, want, "{name} with {text:?}");

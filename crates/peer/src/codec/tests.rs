@@ -37,11 +37,12 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn vectors_link_heartbeats() {
+fn link_heartbeats_match_etcds_wire_format() {
     let mut out = BytesMut::new();
     message::encode(&mut out, &link_heartbeat());
     assert_eq!(hex(&out), "00000000000000020808"); // as etcd 3.7 sends it
-    let decoded = message::decode(&mut out).expect("a message").expect("all of it");
+    let decoded =
+        message::decode(&mut out).expect("the heartbeat decodes").expect("the frame is complete");
     assert!(is_link_heartbeat(&decoded));
     // etcd 3.5 sends all fields, including zeros and an empty snapshot.
     let old: &[u8] = &[
@@ -51,8 +52,9 @@ fn vectors_link_heartbeats() {
     let mut old = BytesMut::from(old);
     // Set the length in the header to the actual length.
     let announced = old.len() - 8;
-    old[7] = u8::try_from(announced).expect("short");
-    let decoded = message::decode(&mut old).expect("a message").expect("all of it");
+    old[7] = u8::try_from(announced).expect("the length fits in one byte");
+    let decoded =
+        message::decode(&mut old).expect("the heartbeat decodes").expect("the frame is complete");
     assert!(is_link_heartbeat(&decoded));
     let mut out = BytesMut::new();
     msgappv2::Encoder::default().encode(&mut out, &link_heartbeat());
@@ -60,7 +62,7 @@ fn vectors_link_heartbeats() {
 }
 
 #[test]
-fn vectors_appends() {
+fn appends_are_encoded_as_full_messages_or_continuations() {
     let mut encoder = msgappv2::Encoder::default();
     let mut out = BytesMut::new();
     // The first append cannot be a continuation.
@@ -128,7 +130,7 @@ proptest! {
         let (mut input, mut decoded) = (BytesMut::new(), Vec::new());
         for part in bytes.chunks(chunk) {
             input.extend_from_slice(part);
-            while let Some(message) = decoder.decode(&mut input).expect("what was encoded") {
+            while let Some(message) = decoder.decode(&mut input).expect("the encoder's output decodes") {
                 decoded.push(message);
             }
         }
@@ -167,7 +169,7 @@ fn the_length_of_streamed_messages_is_limited() {
 
 /// A decoder must reject an excessive length or an unknown kind as soon as it reads it, without waiting for more data.
 #[test]
-fn excessive_lengths_are_rejected_early() {
+fn excessive_lengths_and_unknown_kinds_are_rejected_without_more_input() {
     let mut input = BytesMut::from(&u64::MAX.to_be_bytes()[..]);
     assert!(matches!(message::decode(&mut input), Err(CodecError::TooLong { .. })));
     let mut input = BytesMut::from(&[9u8][..]);

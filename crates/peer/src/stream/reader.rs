@@ -148,7 +148,7 @@ mod tests {
     use tracing::Level;
 
     #[tokio::test]
-    async fn the_clusters_of_both_members_are_logged_if_they_differ() {
+    async fn a_cluster_id_mismatch_is_logged_with_both_ids() {
         let response = "HTTP/1.1 412 Precondition Failed\r\nX-Server-Version: 3.7.4\r\n\
                         X-Etcd-Cluster-ID: 2000\r\nContent-Length: 20\r\n\r\ncluster ID mismatch\n";
         let (member, url) = member_with_response(&Arc::default(), response);
@@ -164,7 +164,7 @@ mod tests {
         let raft = Arc::<NullRaft>::default();
         let (member, url) = member_with_response(&raft, response);
         let member = Arc::new(member);
-        let exchange = dial(&member, kind, &url).await.expect("it responds");
+        let exchange = dial(&member, kind, &url).await.expect("the peer responds");
         let (queues, messages, _proposals) = raft_queues(&member);
         let reason = read(&member, kind, exchange, &queues).await;
         drop(queues);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_are_received_wherever_their_data_is_divided() {
+    async fn messages_are_decoded_across_any_chunk_boundary() {
         // Each has a length of eight bytes before it. The message is a raft heartbeat from member 2 to member 1.
         let (message, link_heartbeat) =
             ("\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02", "\0\0\0\0\0\0\0\x02\x08\x08");
@@ -208,14 +208,16 @@ mod tests {
     async fn a_url_without_a_response_is_replaced_by_the_next_one() {
         let (member, first) = unresponsive_member();
         let member = Arc::new(member);
-        let second = PeerUrl::parse("http://second:1").expect("a URL");
+        let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
         member.update_urls(vec![first, second.clone()]);
         // The peer responded to another request before.
         member.set_active();
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
         let limit = member.settings.read_timeout + member.settings.dial_timeout;
-        timeout(limit + Duration::from_secs(1), reading).await.expect_err("it never ends");
+        timeout(limit + Duration::from_secs(1), reading)
+            .await
+            .expect_err("the reader runs until it is dropped");
         assert_eq!(member.pick_url(), Some(second));
         assert_eq!(member.active_since(), None);
     }
@@ -224,12 +226,14 @@ mod tests {
     async fn a_url_that_closes_connections_is_replaced_by_the_next_one() {
         let (member, first) = member_served_by(&Arc::default(), |_| std::future::ready(()));
         let member = Arc::new(member);
-        let second = PeerUrl::parse("http://second:1").expect("a URL");
+        let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
         member.update_urls(vec![first, second.clone()]);
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
         // Stop after the first attempt, before a second one could change the URL again.
-        timeout(REDIAL_INTERVAL.get() / 2, reading).await.expect_err("it never ends");
+        timeout(REDIAL_INTERVAL.get() / 2, reading)
+            .await
+            .expect_err("the reader runs until it is dropped");
         assert_eq!(member.pick_url(), Some(second));
     }
 
@@ -247,7 +251,9 @@ mod tests {
         let member = Arc::new(member);
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(member, StreamKind::Message, queues);
-        timeout(Duration::from_millis(130), reading).await.expect_err("it never ends");
+        timeout(Duration::from_millis(130), reading)
+            .await
+            .expect_err("the reader runs until it is dropped");
         assert_eq!(*lock(&times), [0, 37, 74, 111]);
     }
 
@@ -257,7 +263,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n";
         let (member, url) = member_with_response(&Arc::default(), head);
         let member = Arc::new(member);
-        let exchange = dial(&member, StreamKind::Message, &url).await.expect("it responds");
+        let exchange = dial(&member, StreamKind::Message, &url).await.expect("the peer responds");
         let (queues, ..) = raft_queues(&member);
         let reason = read(&member, StreamKind::Message, exchange, &queues).await;
         assert_eq!(reason, "nothing heard for 5s");

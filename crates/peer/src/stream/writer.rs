@@ -167,16 +167,19 @@ mod tests {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Message);
         let messages: Vec<_> = lengths.iter().map(|length| message(2, *length)).collect();
         for message in &messages {
-            queue.messages().try_send(message.clone()).expect("there is space");
+            queue.messages().try_send(message.clone()).expect("the queue has capacity");
         }
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
         let (mut received, mut counts) = (Vec::new(), Vec::new());
         while received.len() < messages.len() {
-            let mut buffer = BytesMut::from(buffers.recv().await.expect("it is written"));
+            let mut buffer =
+                BytesMut::from(buffers.recv().await.expect("the writer sends a buffer"));
             let before = received.len();
-            while let Some(message) = codec::message::decode(&mut buffer).expect("it is sound") {
+            while let Some(message) =
+                codec::message::decode(&mut buffer).expect("the buffer decodes")
+            {
                 received.extend(Some(message).filter(|message| !is_link_heartbeat(message)));
             }
             counts.push(received.len() - before);
@@ -197,13 +200,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_sends_a_number_of_messages_at_once() {
+    async fn a_batch_is_limited_by_its_number_of_messages() {
         let _limit = STREAM_BATCH_MESSAGES_MAX.set(3);
         assert_eq!(batches(&[0, 900, 3, 20, 1, 7, 5]).await, [3, 3, 1]);
     }
 
     #[tokio::test]
-    async fn a_stream_sends_a_number_of_bytes_at_once() {
+    async fn a_batch_ends_when_it_reaches_the_byte_limit() {
         let mut encoded = BytesMut::new();
         for length in [0, 90, 3] {
             codec::message::encode(&mut encoded, &message(2, length));
@@ -248,10 +251,11 @@ mod tests {
             let (connection, mut buffers) = mpsc::channel(1);
             queue.attach(connection).await;
             buffers.recv().await.expect("a stream starts with a heartbeat");
-            queue.messages().send(append.clone()).await.expect("there is space");
+            queue.messages().send(append.clone()).await.expect("the queue has capacity");
             let mut decoder = codec::msgappv2::Decoder::new(1, 2);
             let received = loop {
-                let mut buffer = BytesMut::from(buffers.recv().await.expect("it is written"));
+                let mut buffer =
+                    BytesMut::from(buffers.recv().await.expect("the writer sends a buffer"));
                 let message = decoder.decode(&mut buffer).expect("a valid stream");
                 if let Some(message) = message.filter(|message| !is_link_heartbeat(message)) {
                     break message;
@@ -263,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn messages_for_a_lost_connection_are_counted() {
+    async fn queued_messages_of_a_lost_connection_are_counted_as_dropped() {
         let _limits = (STREAM_BATCH_MESSAGES_MAX.set(3), STREAM_BATCH_BYTES_MAX.set(1));
         let member = Arc::new(member());
         let (queue, writing) = stream_queue(Arc::clone(&member), StreamKind::Message);
@@ -272,7 +276,7 @@ mod tests {
         queue.attach(connection).await;
         buffers.recv().await.expect("a stream starts with a heartbeat");
         for _ in 0..9 {
-            queue.messages().try_send(message(2, 0)).expect("there is space");
+            queue.messages().try_send(message(2, 0)).expect("the queue has capacity");
         }
         while queue.is_attached() {
             tokio::time::sleep(member.settings.write_timeout).await;
@@ -295,7 +299,7 @@ mod tests {
         assert_eq!(buffers.recv().await, None);
         assert!(!attached.load(Ordering::Acquire));
         drop(connections);
-        writing.await.expect("it ends");
+        writing.await.expect("the writer task exits");
     }
 
     #[tokio::test(start_paused = true)]
@@ -309,7 +313,7 @@ mod tests {
         buffers.recv().await.expect("a stream starts with a heartbeat");
         let start = Instant::now();
         for _ in 0..3 {
-            buffers.recv().await.expect("it is open");
+            buffers.recv().await.expect("the stream is open");
         }
         let tolerance = Duration::from_millis(10);
         assert!(start.elapsed().abs_diff(read_timeout) < tolerance, "{:?}", start.elapsed());
@@ -326,7 +330,7 @@ mod tests {
         // The first heartbeat fills the channel, and nothing is read from it.
         let (connection, buffers) = mpsc::channel(1);
         queue.attach(connection).await;
-        queue.messages().send(message(2, 0)).await.expect("there is space");
+        queue.messages().send(message(2, 0)).await.expect("the queue has capacity");
         tokio::time::sleep(write_timeout / 2).await;
         assert!(queue.is_attached());
         tokio::time::sleep(write_timeout).await;

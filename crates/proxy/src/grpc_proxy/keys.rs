@@ -174,7 +174,7 @@ mod tests {
     /// Fails if a new method is added without a decision on how a proxy with a namespace treats it.
     #[test]
     fn a_namespace_applies_to_all_methods_with_keys() {
-        let client = Client::connect(["127.0.0.1:1"]).expect("an address");
+        let client = Client::connect(["127.0.0.1:1"]).expect("the address is valid");
         let (call_client, namespace) = (client.clone(), "ns/".to_owned());
         let keys = KeyViews { client, call_client, namespace, ordered: None, leasing: None };
         for Method { name, .. } in METHODS {

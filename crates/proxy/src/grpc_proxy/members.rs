@@ -303,7 +303,7 @@ mod tests {
     const PING_HEAD: [u8; 5] = [0, 0, 8, 6, 0];
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_member_gets_no_pings() {
+    async fn a_member_is_pinged_only_while_a_call_is_open() {
         let count = Arc::new(AtomicUsize::new(0));
         let pings = Arc::clone(&count);
         let dialer = Dialer::in_process(move || {
@@ -314,27 +314,28 @@ mod tests {
                 pings.fetch_add(heads.count(), Ordering::Relaxed);
             });
             tokio::spawn(async move {
-                let mut member = h2::server::handshake(far).await.expect("HTTP/2");
+                let mut member =
+                    h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
                 let mut open = Vec::new();
                 while let Some(call) = member.accept().await {
-                    open.push(call.expect("a call"));
+                    open.push(call.expect("the proxy sends a valid request"));
                 }
             });
             near
         });
-        let address = Address::parse("http://member.test:1").expect("a URL");
+        let address = Address::parse("http://member.test:1").expect("the URL is valid");
         let keep_alive = KeepAlive {
             interval: Duration::from_secs(10),
             timeout: Duration::from_secs(10),
             without_calls: false,
         };
         let members = Members::new(vec![address], dialer, Dialer::plain(), keep_alive);
-        drop(members.ready().await.expect("a member"));
+        drop(members.ready().await.expect("a member is reachable"));
         // The test clock is simulated: it advances when all tasks are idle.
         sleep(Duration::from_secs(60)).await;
         assert_eq!(count.load(Ordering::Relaxed), 0);
-        let mut ready = members.ready().await.expect("a member");
-        let request = Request::post("http://member.test/a").body(()).expect("a request");
+        let mut ready = members.ready().await.expect("a member is reachable");
+        let request = Request::post("http://member.test/a").body(()).expect("the request is valid");
         let call = ready.connection.send_request(request, true).expect("an open stream");
         sleep(Duration::from_secs(60)).await;
         assert!(count.load(Ordering::Relaxed) >= 5);
@@ -350,18 +351,20 @@ mod tests {
         let silent = Mutex::new(Vec::new());
         let dialer = Dialer::in_process(move || {
             let (near, far) = tokio::io::duplex(1 << 16);
-            let mut silent = silent.lock().expect("no panic");
+            let mut silent = silent.lock().expect("the mutex is not poisoned");
             if silent.is_empty() {
                 silent.push(far);
             } else {
                 tokio::spawn(async move {
-                    let mut member = h2::server::handshake(far).await.expect("HTTP/2");
+                    let mut member =
+                        h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
                     while member.accept().await.is_some() {}
                 });
             }
             near
         });
-        let addresses = urls.iter().map(|url| Address::parse(url).expect("a URL")).collect();
+        let addresses =
+            urls.iter().map(|url| Address::parse(url).expect("the URL is valid")).collect();
         let keep_alive = KeepAlive {
             interval: PROXY_CONNECT_TIMEOUT.get(),
             timeout: PROXY_CONNECT_TIMEOUT.get(),
@@ -376,7 +379,7 @@ mod tests {
         let start = Instant::now();
         let (ready, ()) = tokio::join!(members.ready(), async {
             sleep(Duration::from_millis(1)).await;
-            members.set(vec![Address::parse("http://member.test:1").expect("a URL")]);
+            members.set(vec![Address::parse("http://member.test:1").expect("the URL is valid")]);
         });
         assert_eq!(ready.expect("a member responds").address.name(), "member.test:1");
         assert_eq!(start.elapsed(), Duration::from_millis(1));
@@ -404,10 +407,11 @@ mod tests {
             let is_first = count.fetch_add(1, Ordering::Relaxed) == 0;
             let (near, far) = tokio::io::duplex(1 << 16);
             tokio::spawn(async move {
-                let mut member = h2::server::handshake(far).await.expect("HTTP/2");
+                let mut member =
+                    h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
                 let mut calls = Vec::new();
                 while let Some(call) = member.accept().await {
-                    calls.push(call.expect("a call"));
+                    calls.push(call.expect("the proxy sends a valid request"));
                     if is_first {
                         member.graceful_shutdown();
                     }
@@ -415,52 +419,53 @@ mod tests {
             });
             near
         });
-        let address = Address::parse("http://member.test:1").expect("a URL");
+        let address = Address::parse("http://member.test:1").expect("the URL is valid");
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(vec![address.clone()], dialer, Dialer::plain(), keep_alive);
-        let mut ready = members.ready().await.expect("a member");
-        let request = Request::post("http://member.test/a").body(()).expect("a request");
+        let mut ready = members.ready().await.expect("a member is reachable");
+        let request = Request::post("http://member.test/a").body(()).expect("the request is valid");
         let active = ready.connection.send_request(request, true).expect("an open stream");
         sleep(Duration::from_millis(1)).await;
         // While a call waits for the closing connection to be replaced, a member is added. The call uses it at once.
         let start = Instant::now();
-        let other = Address::parse("http://other.test:1").expect("a URL");
+        let other = Address::parse("http://other.test:1").expect("the URL is valid");
         let (added, ()) = tokio::join!(members.ready(), async {
             sleep(Duration::from_millis(1)).await;
             members.set(vec![address.clone(), other.clone()]);
         });
-        assert_eq!(added.expect("a member").address, other);
+        assert_eq!(added.expect("a member is reachable").address, other);
         assert_eq!(start.elapsed(), Duration::from_millis(1));
         members.set(vec![address]);
         for _ in 0..2 {
             let ready = timeout(2 * PROXY_CONNECT_RETRY_DELAY.get(), members.ready()).await;
-            ready.expect("no call has to end first").expect("a member");
+            ready.expect("no call has to end first").expect("a member is reachable");
         }
         // The first connection ends with its last call, and the new one remains.
         drop((active, ready));
         sleep(Duration::from_millis(1)).await;
-        members.ready().await.expect("a member");
+        members.ready().await.expect("a member is reachable");
         // Two connections to the first member, and one to the added member.
         assert_eq!(dials.load(Ordering::Relaxed), 3);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn calls_use_the_members_in_turn_and_failed_ones_after_a_pause() {
+    async fn calls_use_the_members_round_robin_and_failed_ones_after_the_retry_delay() {
         let dials = AtomicUsize::new(0);
         let dialer = Dialer::in_process(move || {
             let (near, far) = tokio::io::duplex(1 << 16);
             // The first member closes its first connection.
             if dials.fetch_add(1, Ordering::Relaxed) > 0 {
                 tokio::spawn(async move {
-                    let mut member = h2::server::handshake(far).await.expect("HTTP/2");
+                    let mut member =
+                        h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
                     while member.accept().await.is_some() {}
                 });
             }
             near
         });
         let urls = ["http://a.test:1", "http://b.test:1"];
-        let addresses = urls.map(|url| Address::parse(url).expect("a URL"));
+        let addresses = urls.map(|url| Address::parse(url).expect("the URL is valid"));
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(addresses.into(), dialer, Dialer::plain(), keep_alive);
@@ -484,24 +489,26 @@ mod tests {
     /// The proxy cannot know which time between two pings a member requires. So it doubles its interval (10 s here)
     /// each time the member closes a connection with `ENHANCE_YOUR_CALM`.
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_complains_about_pings_gets_fewer() {
+    async fn the_ping_interval_doubles_after_each_enhance_your_calm() {
         let dialer = Dialer::in_process(|| {
             let (near, far) = tokio::io::duplex(1 << 16);
             tokio::spawn(async move {
-                let mut member = h2::server::handshake(far).await.expect("HTTP/2");
+                let mut member =
+                    h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
                 let _call = member.accept().await;
                 member.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                 while member.accept().await.is_some() {}
             });
             near
         });
-        let address = Address::parse("http://member.test:1").expect("a URL");
+        let address = Address::parse("http://member.test:1").expect("the URL is valid");
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(vec![address], dialer, Dialer::plain(), keep_alive);
         for expected in [20, 40] {
-            let mut ready = members.ready().await.expect("a member");
-            let request = Request::post("http://member.test/a").body(()).expect("a request");
+            let mut ready = members.ready().await.expect("a member is reachable");
+            let request =
+                Request::post("http://member.test/a").body(()).expect("the request is valid");
             let sent = ready.connection.send_request(request, true).expect("an open stream");
             sent.0.await.expect_err("the member closes the connection");
             sleep(Duration::from_millis(1)).await;
@@ -520,7 +527,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_proxy_connects_to_a_failed_member_again_after_the_exact_pause() {
+    async fn the_proxy_reconnects_to_a_failed_member_after_the_retry_delay() {
         let _limit = PROXY_CONNECT_RETRY_DELAY.set(Duration::from_millis(70));
         let dials = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&dials);
@@ -529,7 +536,7 @@ mod tests {
             count.fetch_add(1, Ordering::Relaxed);
             tokio::io::duplex(1 << 16).0
         });
-        let address = Address::parse("http://member.test:1").expect("a URL");
+        let address = Address::parse("http://member.test:1").expect("the URL is valid");
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(vec![address], dialer, Dialer::plain(), keep_alive);
@@ -544,10 +551,10 @@ mod tests {
     #[tokio::test]
     async fn http1_requests_use_the_reachable_members() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let open = format!("http://{}", listener.local_addr().expect("it has an address"));
+        let open = format!("http://{}", listener.local_addr().expect("the socket is bound"));
         let folder = tempfile::tempdir().expect("a temporary folder");
         let closed = format!("unix://{}/closed", folder.path().display());
-        let addresses = [&closed, &open].map(|url| Address::parse(url).expect("a URL"));
+        let addresses = [&closed, &open].map(|url| Address::parse(url).expect("the URL is valid"));
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let dialers = (Dialer::plain(), Dialer::plain());

@@ -59,7 +59,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     #[tokio::test]
-    async fn a_reader_with_a_small_buffer_receives_all_first_bytes() {
+    async fn small_reads_return_the_buffered_prefix_before_the_stream() {
         let (mut client, stream) = duplex(64);
         client.write_all(b"and the rest").await.expect("the stream is open");
         client.shutdown().await.expect("the stream is open");
@@ -67,7 +67,7 @@ mod tests {
         let mut start = [0; 4];
         rewound.read_exact(&mut start).await.expect("the stream has more data");
         let mut rest = String::new();
-        rewound.read_to_string(&mut rest).await.expect("the data is a text");
+        rewound.read_to_string(&mut rest).await.expect("the data is UTF-8");
         assert_eq!((&start, &*rest), (b"the ", "start and the rest"));
     }
 }

@@ -33,7 +33,7 @@ fn dial(server: &FakeServer) -> impl Fn() -> DuplexStream + Clone + Send + Sync 
 /// An authenticated user must get the same results with and without a namespace, and with and without `Ordered`, which
 /// prevents serializable reads from returning older data than earlier responses.
 #[tokio::test(start_paused = true)]
-async fn users_have_the_same_results_with_all_views_of_the_keys() {
+async fn authenticated_calls_work_with_and_without_a_namespace_and_ordering() {
     for (namespace, is_ordered) in [("", false), ("", true), ("ns/", false), ("ns/", true)] {
         let server = FakeServer::default();
         server.require_login("ann", "secret");
@@ -73,7 +73,7 @@ async fn users_have_the_same_results_with_all_views_of_the_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_watches_in_use_are_kept() {
+async fn watches_are_shared_per_token_and_dropped_when_unused() {
     let proxy = proxy(dial(&FakeServer::default()), |_| {});
     let watches = |token| proxy.watches(token).expect("a valid token");
     let ann = watches(Some("ann"));
@@ -81,7 +81,7 @@ async fn only_watches_in_use_are_kept() {
     let other = watches(None);
     assert!(Arc::ptr_eq(&ann, &watches(Some("ann"))), "connections with one token share watches");
     assert!(Arc::ptr_eq(&other, &watches(None)));
-    assert_eq!(proxy.watches.lock().expect("no panic").len(), 2);
+    assert_eq!(proxy.watches.lock().expect("the mutex is not poisoned").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,13 +112,16 @@ async fn messages_can_be_longer_than_the_flow_control_windows() {
 /// A member that never responds. It sends `None` to `events` when it accepts a call, and `Some(reason)` when the proxy
 /// resets that call.
 async fn silent_member(stream: DuplexStream, events: mpsc::Sender<Option<Reason>>) {
-    let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
+    let mut member = h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     while let Some(Ok((_request, mut response))) = member.accept().await {
         let events = events.clone();
         tokio::spawn(async move {
-            events.send(None).await.expect("the test waits for it");
+            events.send(None).await.expect("the test holds the receiver");
             let reason = poll_fn(|context| response.poll_reset(context)).await;
-            events.send(Some(reason.expect("the stream is reset"))).await.expect("it waits");
+            events
+                .send(Some(reason.expect("the stream is reset")))
+                .await
+                .expect("the test holds the receiver");
         });
     }
 }
@@ -142,11 +145,11 @@ async fn calls_that_clients_cancel_are_canceled_at_the_member() {
         };
         let proxy = proxy(dial, |proxy| proxy.keys.namespace = namespace.to_owned());
         let handshake = h2::client::handshake(open(&proxy, Port::Clients)).await;
-        let (mut client, connection) = handshake.expect("HTTP/2");
+        let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
         tokio::spawn(connection);
         let request = Request::post(format!("http://local.test{path}"));
         let request = request.header("content-type", "application/grpc").body(());
-        let sent = client.send_request(request.expect("a request"), false);
+        let sent = client.send_request(request.expect("the request is valid"), false);
         let (response, mut body) = sent.expect("the stream is open");
         body.send_data(message.clone(), true).expect("the stream is open");
         let event = timeout(5 * SECOND, events.recv()).await.expect("the member gets the call");
@@ -200,7 +203,8 @@ async fn only_permitted_calls_reach_the_members() {
     assert_eq!(unknown_method(&connect(&plain)).await.code(), Code::Unimplemented);
     assert_eq!(unknown(), 1, "a newer member could have this method");
     assert_eq!(urls(connect(&plain)).await, ["http://member.test:1"]);
-    let leasing = Leasing::new(&plain.keys.client, "owners/", 60).await.expect("it responds");
+    let leasing =
+        Leasing::new(&plain.keys.client, "owners/", 60).await.expect("the server responds");
     let restricted = [
         proxy(dial(&server), |proxy| proxy.keys.namespace = "ns/".to_owned()),
         proxy(dial(&server), |proxy| proxy.keys.leasing = Some(leasing)),
@@ -225,7 +229,7 @@ async fn only_permitted_calls_reach_the_members() {
 /// `/health` reads the key `a` in the namespace. A permission error counts as healthy, because the cluster has
 /// responded. A corrupt cluster and a timeout of one second do not.
 #[tokio::test(start_paused = true)]
-async fn health_is_that_of_the_cluster_and_not_that_of_a_user() {
+async fn the_health_check_ignores_permission_errors_but_not_corruption_or_timeouts() {
     let server = FakeServer::default();
     let proxy = proxy(dial(&server), |proxy| proxy.keys.namespace = "ns/".to_owned());
     let health = async || {
@@ -290,7 +294,7 @@ async fn http1_requests_use_another_connection_if_the_member_has_closed_the_last
         let count = Arc::clone(&opened);
         let proxy = proxy(
             move || {
-                *count.lock().expect("no panic") += 1;
+                *count.lock().expect("the mutex is not poisoned") += 1;
                 let (near, far) = duplex(1 << 16);
                 tokio::spawn(http1_member(far, requests));
                 near
@@ -307,7 +311,7 @@ async fn http1_requests_use_another_connection_if_the_member_has_closed_the_last
             assert_eq!(&body, b"ok");
             sleep(SECOND).await;
         }
-        assert_eq!(*opened.lock().expect("no panic"), connections);
+        assert_eq!(*opened.lock().expect("the mutex is not poisoned"), connections);
     }
 }
 

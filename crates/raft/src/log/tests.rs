@@ -14,7 +14,7 @@ fn log(terms: &[u64], stable: usize) -> RaftLog<MemoryStorage> {
     let entries: Vec<Entry> = terms.iter().zip(1..).map(|(term, i)| entry(i, *term)).collect();
     let mut storage = MemoryStorage::new();
     storage.append(&entries[..stable]);
-    let mut log = RaftLog::new(storage, u64::MAX).expect("memory does not fail");
+    let mut log = RaftLog::new(storage, u64::MAX).expect("`MemoryStorage` does not fail");
     log.append(entries[stable..].iter().cloned());
     log
 }
@@ -75,14 +75,14 @@ fn the_conflict_hint_skips_terms() {
 }
 
 #[test]
-fn slices_cross_from_storage_into_memory_and_obey_the_limit() {
+fn slices_span_stable_and_unstable_entries_and_obey_the_size_limit() {
     for stable in 0..=5 {
         let log = log(&[1, 1, 1, 1, 1], stable);
         let size = entry(1, 1).encoded_len() as u64;
         for limit in 0..6 {
             let indexes: Vec<u64> = log
                 .slice(2, 6, limit * size)
-                .expect("not compacted")
+                .expect("the entries are not compacted")
                 .iter()
                 .map(Entry::index)
                 .collect();
@@ -93,7 +93,7 @@ fn slices_cross_from_storage_into_memory_and_obey_the_limit() {
 }
 
 #[test]
-fn only_stable_entries_are_returned_by_default() {
+fn unstable_committed_entries_are_returned_only_if_allowed_and_only_once() {
     let mut log = log(&[1, 1, 1], 1);
     log.commit_to(2);
     // The boolean argument of these methods is `allow_unstable`. The 8 below is an arbitrary size in bytes.
@@ -112,14 +112,14 @@ fn only_stable_entries_are_returned_by_default() {
 
 /// If the size limit has cut off committed entries, the log returns no more until some returned entries are applied.
 #[test]
-fn truncated_entries_wait_for_earlier_ones() {
+fn entries_beyond_the_apply_size_limit_wait_until_earlier_ones_are_applied() {
     let mut log = log(&[1, 1, 1], 3);
     let size = entry(1, 1).encoded_len() as u64;
     log.applying_size_max = 2 * size - 1;
     log.commit_to(3);
     assert_eq!(log.next_committed_entries(true), [entry(1, 1)]);
     log.accept_applying(1, size, true);
-    assert!(!log.has_next_committed_entries(true), "a smaller one would pass the others");
+    assert!(!log.has_next_committed_entries(true), "entry 1 must be applied first");
     log.applied_to(1, size);
     assert_eq!(log.next_committed_entries(true), [entry(2, 1)]);
     // If the limit did not truncate the entries, newly committed ones are returned immediately.
@@ -151,9 +151,9 @@ fn all_pages_of_unapplied_entries_are_searched() {
     log.applying_size_max = 1;
     log.commit_to(2);
     assert!(log.any_unapplied(|entry| entry.index() == 2));
-    assert!(!log.any_unapplied(|entry| entry.index() == 3), "it is not committed");
+    assert!(!log.any_unapplied(|entry| entry.index() == 3), "entry 3 is not committed");
     log.applied_to(1, 0);
-    assert!(!log.any_unapplied(|entry| entry.index() == 1), "it is applied");
+    assert!(!log.any_unapplied(|entry| entry.index() == 1), "entry 1 is applied");
 }
 
 #[test]
@@ -169,8 +169,8 @@ fn entries_before_a_snapshot_are_not_available() {
 /// Returns the message with which `call` panics.
 fn panic_message<T>(call: impl FnOnce() -> T) -> String {
     let call = std::panic::AssertUnwindSafe(|| drop(call()));
-    let panic = std::panic::catch_unwind(call).expect_err("it panics");
-    *panic.downcast().expect("a formatted message")
+    let panic = std::panic::catch_unwind(call).expect_err("the call panics");
+    *panic.downcast().expect("the panic payload is a `String`")
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn slices_are_the_longest_that_obey_the_limit() {
         let count =
             (1..=6 - low).rev().find(|count| encoded_size(&entries[low..low + count]) <= size_max);
         let expected = &entries[low..low + count.unwrap_or(1)];
-        let found = log.slice(low as u64 + 1, 7, size_max).expect("not compacted");
+        let found = log.slice(low as u64 + 1, 7, size_max).expect("the entries are not compacted");
         assert_eq!(found, expected, "{stable} are stable, {size_max} bytes");
     }
 }

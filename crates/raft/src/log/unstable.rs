@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_of_a_burst_is_released() {
+    fn the_buffer_shrinks_when_most_entries_become_stable() {
         let mut unstable = Unstable::new(1);
         let entry = |index| Entry { index: Some(index), term: Some(1), ..Entry::default() };
         unstable.truncate_and_append(1, (1..=1000).map(entry));

@@ -196,9 +196,9 @@ mod tests {
         let conf_state = Some(ConfState { voters: vec![1], ..ConfState::default() });
         let metadata = Some(SnapshotMetadata { conf_state, index: Some(2), term: Some(1) });
         let mut storage = MemoryStorage::new();
-        storage.apply_snapshot(Snapshot { data: None, metadata }).expect("the first snapshot");
+        storage.apply_snapshot(Snapshot { data: None, metadata }).expect("the storage is empty");
         let mut node = RawNode::new(Config { id: 1, ..Config::default() }, storage)
-            .expect("a configuration that works");
+            .expect("the configuration is valid");
         node.campaign().expect("the only voter may campaign");
         while node.has_ready() {
             let ready = node.ready();
@@ -256,10 +256,14 @@ mod tests {
         let empty = Err(Error::Malformed { what: "a proposal without entries" });
         assert_eq!(node.propose_all([]), empty);
         assert_eq!(node.last_index(), last);
-        node.propose_conf_change(&known).expect("a second voter");
+        node.propose_conf_change(&known).expect("a valid change is accepted");
         assert_eq!(node.last_index(), last + 1);
         let kind = node.all_entries().last().map(Entry::r#type);
-        assert_eq!(kind, Some(EntryType::EntryConfChangeV2), "no empty entry in its place");
+        assert_eq!(
+            kind,
+            Some(EntryType::EntryConfChangeV2),
+            "the change is not replaced by an empty entry"
+        );
     }
 
     #[test]
@@ -269,10 +273,12 @@ mod tests {
             let (kind, node_id) = (Some(kind.into()), Some(2));
             ConfChange { r#type: kind, node_id, ..ConfChange::default() }.to_v2()
         };
-        node.apply_conf_change(&change(ConfChangeType::ConfChangeAddNode)).expect("a new voter");
+        node.apply_conf_change(&change(ConfChangeType::ConfChangeAddNode))
+            .expect("voter 2 can be added");
         node.transfer_leader(2);
         assert_eq!(node.propose("a".into()), Err(Error::ProposalDropped));
-        node.apply_conf_change(&change(ConfChangeType::ConfChangeRemoveNode)).expect("one remains");
+        node.apply_conf_change(&change(ConfChangeType::ConfChangeRemoveNode))
+            .expect("voter 1 remains");
         assert_eq!(node.propose("a".into()), Ok(()));
     }
 }

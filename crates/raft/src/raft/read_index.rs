@@ -107,12 +107,14 @@ mod tests {
         let conf_state = Some(ConfState { voters: vec![1], ..ConfState::default() });
         let metadata = Some(SnapshotMetadata { conf_state, index: Some(2), term: Some(1) });
         let mut storage = MemoryStorage::new();
-        storage.apply_snapshot(Snapshot { metadata, ..Snapshot::default() }).expect("newer");
+        storage
+            .apply_snapshot(Snapshot { metadata, ..Snapshot::default() })
+            .expect("the storage is empty");
         storage.append(&[Entry { index: Some(3), term: Some(1), ..Entry::default() }]);
         storage.set_hard_state(HardState { term: Some(1), vote: Some(1), commit: Some(2) });
         let config = Config { id: 1, pre_vote: false, ..Config::default() };
-        let mut node = RawNode::new(config, storage).expect("a valid start");
-        node.campaign().expect("not refused");
+        let mut node = RawNode::new(config, storage).expect("the configuration is valid");
+        node.campaign().expect("a voter may campaign");
         let mut requested = false;
         let mut reads = Vec::new();
         while node.has_ready() {
@@ -135,14 +137,16 @@ mod tests {
         let conf_state = Some(ConfState { voters: vec![1, 2], ..ConfState::default() });
         let metadata = Some(SnapshotMetadata { conf_state, index: Some(2), term: Some(1) });
         let mut storage = MemoryStorage::new();
-        storage.apply_snapshot(Snapshot { metadata, ..Snapshot::default() }).expect("newer");
+        storage
+            .apply_snapshot(Snapshot { metadata, ..Snapshot::default() })
+            .expect("the storage is empty");
         storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(2) });
         let config = Config { id: 1, pre_vote: false, ..Config::default() };
-        let mut node = RawNode::new(config, storage).expect("a valid start");
+        let mut node = RawNode::new(config, storage).expect("the configuration is valid");
         // This starts term 2, which is later than that of the snapshot.
-        node.campaign().expect("not refused");
+        node.campaign().expect("a voter may campaign");
         served_reads(&mut node);
-        node.step(response(MessageType::MsgVoteResp, 0)).expect("a vote");
+        node.step(response(MessageType::MsgVoteResp, 0)).expect("the vote is accepted");
         served_reads(&mut node);
         node
     }
@@ -179,21 +183,21 @@ mod tests {
     #[test]
     fn a_removed_leader_confirms_reads_with_the_remaining_voter() {
         let mut node = leader_of_two();
-        node.step(response(MessageType::MsgAppResp, 3)).expect("an acknowledgement");
+        node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         remove(&mut node, 1);
         node.read_index("read".into());
         assert_eq!(served_reads(&mut node), 0);
         let context = Some(bytes::Bytes::copy_from_slice(&1u64.to_le_bytes()));
         let heartbeat = Message { context, ..response(MessageType::MsgHeartbeatResp, 0) };
-        node.step(heartbeat).expect("a response");
+        node.step(heartbeat).expect("the heartbeat response is accepted");
         assert_eq!(served_reads(&mut node), 1);
     }
 
     /// Reads are numbered from 1, and a heartbeat response contains the number in 8 bytes.
     #[test]
-    fn only_the_number_of_the_read_confirms_it() {
+    fn a_heartbeat_response_confirms_a_read_only_with_a_context_that_was_sent() {
         let mut node = leader_of_two();
-        node.step(response(MessageType::MsgAppResp, 3)).expect("an acknowledgement");
+        node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         node.read_index("read".into());
         // This leader has sent none of the first three contexts.
         let contexts =
@@ -201,7 +205,7 @@ mod tests {
         let served = contexts.map(|context| {
             let context = Some(bytes::Bytes::copy_from_slice(context));
             let heartbeat = Message { context, ..response(MessageType::MsgHeartbeatResp, 0) };
-            node.step(heartbeat).expect("a response");
+            node.step(heartbeat).expect("the heartbeat response is accepted");
             served_reads(&mut node)
         });
         assert_eq!(served, [0, 0, 0, 1]);
@@ -210,7 +214,7 @@ mod tests {
     #[test]
     fn waiting_reads_are_served_when_the_only_other_voter_is_removed() {
         let mut node = leader_of_two();
-        node.step(response(MessageType::MsgAppResp, 3)).expect("an acknowledgement");
+        node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         node.read_index("read".into());
         assert_eq!(served_reads(&mut node), 0);
         remove(&mut node, 2);

@@ -9,7 +9,7 @@ use raftpb::{Snapshot, SnapshotMetadata};
 #[test]
 fn forged_senders_and_impossible_indexes_are_rejected() {
     let config = Config { id: 1, ..Config::default() };
-    let mut node = RawNode::new(config, MemoryStorage::new()).expect("a valid start");
+    let mut node = RawNode::new(config, MemoryStorage::new()).expect("the configuration is valid");
     let before = node.basic_status().hard_state;
     let message =
         |kind, from, index| Message { term: Some(9), index: Some(index), ..local(kind, from) };
@@ -32,7 +32,7 @@ fn forged_senders_and_impossible_indexes_are_rejected() {
 #[test]
 fn a_follower_rejects_a_proposal_without_entries() {
     let config = Config { id: 1, ..Config::default() };
-    let mut node = RawNode::new(config, MemoryStorage::new()).expect("a valid start");
+    let mut node = RawNode::new(config, MemoryStorage::new()).expect("the configuration is valid");
     let result = node.step(local(MessageType::MsgProp, 2));
     assert!(matches!(result, Err(Error::Malformed { .. })), "{result:?}");
 }
@@ -40,7 +40,7 @@ fn a_follower_rejects_a_proposal_without_entries() {
 #[test]
 fn snapshots_with_invalid_terms_are_rejected() {
     let config = Config { id: 1, ..Config::default() };
-    let mut node = RawNode::new(config, MemoryStorage::new()).expect("a valid start");
+    let mut node = RawNode::new(config, MemoryStorage::new()).expect("the configuration is valid");
     let snapshot = |term| {
         let conf_state = Some(ConfState { voters: vec![1, 2], ..ConfState::default() });
         let metadata = SnapshotMetadata { conf_state, index: Some(7), term: Some(term) };
@@ -52,7 +52,7 @@ fn snapshots_with_invalid_terms_are_rejected() {
         let result = node.step(snapshot(term));
         assert!(matches!(result, Err(Error::Malformed { .. })), "of {term}: {result:?}");
     }
-    node.step(snapshot(3)).expect("a sound one");
+    node.step(snapshot(3)).expect("a snapshot with the term of its message is accepted");
     assert!(node.has_unstable_snapshot());
 }
 
@@ -67,11 +67,11 @@ fn the_old_names_of_methods_still_work() {
     let mut storage = MemoryStorage::new();
     storage.apply_snapshot(snapshot(&[1], 1)).expect("the storage is empty");
     let config = Config { id: 1, applied: 1, ..Config::default() };
-    let mut node = RawNode::new(config, storage).expect("a valid start");
+    let mut node = RawNode::new(config, storage).expect("the configuration is valid");
     // The new names are `is_only_member`, `is_single_voter_leader` and `has_unstable_snapshot`.
     let states = |node: &RawNode<_>| (node.is_alone(), node.decides_alone(), node.restores());
     assert_eq!(states(&node), (true, false, false));
-    node.campaign().expect("it is a voter");
+    node.campaign().expect("the node is a voter");
     while node.has_ready() {
         let ready = node.ready();
         node.storage_mut().append(&ready.entries);
@@ -80,14 +80,14 @@ fn the_old_names_of_methods_still_work() {
     assert_eq!(states(&node), (true, true, false));
     let snapshot = Some(snapshot(&[1, 2], 9));
     let message = Message { term: Some(9), snapshot, ..local(MessageType::MsgSnap, 2) };
-    node.step(message).expect("a newer leader");
+    node.step(message).expect("the snapshot of a newer leader is accepted");
     assert_eq!(states(&node), (false, false, true));
 }
 
 #[test]
 fn an_old_membership_change_does_not_alter_a_snapshot_that_is_being_stored() {
     let config = Config { id: 1, ..Config::default() };
-    let mut node = RawNode::new(config, MemoryStorage::new()).expect("a valid start");
+    let mut node = RawNode::new(config, MemoryStorage::new()).expect("the configuration is valid");
     let conf_state = Some(ConfState { voters: vec![1, 2], ..ConfState::default() });
     let metadata = Some(SnapshotMetadata { conf_state, index: Some(7), term: Some(3) });
     let snapshot = Some(Snapshot { data: None, metadata });

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_by_count_and_freed_in_order() {
+    fn the_window_is_full_at_the_message_limit_and_is_freed_up_to_an_index() {
         let mut inflights = Inflights::new(3, 0);
         for index in [2, 4, 6] {
             assert!(!inflights.is_full());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn full_by_bytes_after_the_append_that_reaches_them() {
+    fn the_window_is_full_after_the_append_that_reaches_the_byte_limit() {
         let mut inflights = Inflights::new(10, 100);
         inflights.add(1, 99);
         assert!(!inflights.is_full());

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_resumes_after_a_pending_snapshot_or_the_match() {
+    fn probing_resumes_after_the_pending_snapshot_or_the_match_index() {
         let mut snapshot = progress(ProgressState::Snapshot, 1, 11);
         snapshot.pending_snapshot = 10;
         snapshot.become_probe();

@@ -231,14 +231,16 @@ mod tests {
     /// Empties the buffer, and returns the field `n` of each line. A line that reports k lost lines appears as -k.
     fn numbers(buffer: &Buffer) -> Vec<i64> {
         let lines = buffer.take_now();
-        let parse = |line: &[u8]| -> Value { serde_json::from_slice(line).expect("JSON") };
+        let parse = |line: &[u8]| -> Value {
+            serde_json::from_slice(line).expect("the line is valid JSON")
+        };
         let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).map(parse);
         let number = |line: Value| line["n"].as_i64().or_else(|| Some(-line["lines"].as_i64()?));
         lines.filter_map(number).collect()
     }
 
     #[test]
-    fn lost_lines_are_counted_before_the_next_line() {
+    fn the_number_of_lost_lines_is_logged_before_the_next_line() {
         let _limit = AUDIT_BUFFER_BYTES_MAX.set(4096);
         let buffer = Buffer::new("m", false);
         (1..=6).for_each(|number| add(&buffer, Importance::High, number));
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn no_line_of_a_change_is_lost_if_changes_are_rejected() {
+    fn in_reject_mode_a_full_buffer_keeps_important_lines_and_rejects_changes() {
         let _limit = AUDIT_BUFFER_BYTES_MAX.set(4096);
         let buffer = Buffer::new("m", true);
         (1..=4).for_each(|number| add(&buffer, Importance::Low, number));

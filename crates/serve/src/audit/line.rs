@@ -303,7 +303,7 @@ mod tests {
         let mut out = b"{".to_vec();
         fill(&mut Fields::after_first(&mut out));
         out.push(b'}');
-        String::from_utf8(out).expect("JSON is text")
+        String::from_utf8(out).expect("the output is UTF-8")
     }
 
     #[test]

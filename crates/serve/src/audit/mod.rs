@@ -264,14 +264,15 @@ mod tests {
 
     #[test]
     fn the_error_of_a_file_that_cannot_be_opened_has_its_path() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let error = AuditLog::open(settings(folder.path(), ""), "m").expect_err("not a file");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
+        let error =
+            AuditLog::open(settings(folder.path(), ""), "m").expect_err("the path is a directory");
         let expected = format!("--audit-log: open {}: is a directory", folder.path().display());
         assert_eq!(error.to_string(), expected);
     }
 
     #[test]
-    fn a_client_on_this_machine_can_have_no_address() {
+    fn a_client_without_an_address_is_logged_as_an_at_sign() {
         let test = TestLog::open("");
         let request = InternalRaftRequest { put: Some(put("a", 0)), ..<_>::default() };
         let client = test.log.client(None, None);
@@ -287,7 +288,7 @@ mod tests {
     fn lines_of_expired_leases_need_limited_memory() {
         let _limit = buffer::AUDIT_BUFFER_BYTES_MAX.set(4096);
         let test = TestLog::open("");
-        let mut log = Arc::into_inner(test.log).expect("no other owner");
+        let mut log = Arc::into_inner(test.log).expect("the test is the only owner of the log");
         // No thread writes the lines of this buffer. `true` stands for `--audit-log-on-error=reject`.
         log.buffer = Arc::new(Buffer::new("m", true));
         let keys = vec!["k".repeat(1000).into()];

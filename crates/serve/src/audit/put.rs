@@ -122,14 +122,15 @@ mod tests {
 
     /// Names of etcd 3.6 and older can contain bytes that are not UTF-8.
     #[test]
-    fn a_line_has_the_name_of_any_user() {
+    fn user_names_with_any_bytes_are_logged_as_valid_json() {
         let log = TestLog::open("");
         let names = [&b""[..], b"ann", b"a\"b", "k\u{f6}nig".as_bytes(), b"k\xf6nig"];
         for user in names {
             log.client().put_completed(PutNames { user, key: b"a" }, 2);
         }
         let text = log.text();
-        let lines = text.lines().map(|line| serde_json::from_str(line).expect("JSON"));
+        let lines =
+            text.lines().map(|line| serde_json::from_str(line).expect("the line is valid JSON"));
         let users: Vec<_> =
             lines.filter_map(|line: Value| Some(line["user"].as_str()?.to_owned())).collect();
         assert_eq!(users, names.map(auth::name_from_bytes));

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_omitted_only_with_all_its_keys() {
+    fn a_skip_rule_must_match_all_keys_and_a_log_rule_any_key() {
         let (put, range) = (subject("", "Txn"), subject("", "Range"));
         let skip = "skip prefix=/a/,\"/b \"";
         for (keys, expected) in [
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_can_end_with_the_last_byte() {
+    fn prefixes_can_end_with_the_byte_0xff() {
         assert_eq!(after_prefix(b"a\xff\xff"), b"b");
         assert_eq!(after_prefix(b"\xff"), b"");
         assert!(contains(b"\xff", b"\xff1", b"\0") && overlaps(b"\xff", b"a", b"\0"));

@@ -274,7 +274,7 @@ mod tests {
 
     fn keys(entry: &Bytes, response: Option<&dyn WriteResponse>) -> Vec<String> {
         let (entry, mut keys) = (Entry::decode(entry), Vec::new());
-        assert_eq!(entry.header.expect("a user").username, "ann");
+        assert_eq!(entry.header.expect("the entry has a header").username, "ann");
         entry.request.for_each_key(response, &mut |key| {
             keys.push(String::from_utf8_lossy(key.key).into_owned());
         });
@@ -299,7 +299,7 @@ mod tests {
     /// The number of deleted keys comes from the response to the deletion. With a response of another type, the range
     /// is still visited, but has no number.
     #[test]
-    fn the_number_of_deleted_keys_is_in_the_response() {
+    fn the_number_of_deleted_keys_is_read_from_the_response() {
         fn check(
             entry: &InternalRaftRequest,
             response: Option<&dyn WriteResponse>,
@@ -352,7 +352,7 @@ mod tests {
     /// The keys are found even in the most deeply nested transaction that the server can decode. Otherwise, a client
     /// could hide its changes from the audit log by nesting them.
     #[test]
-    fn a_request_of_the_maximum_depth_has_its_keys() {
+    fn keys_are_found_at_the_maximum_nesting_depth() {
         let mut nested = txn(vec![put("a")], vec![]);
         let mut deepest = nested.clone();
         while TxnRequest::decode(&*nested.encode_to_vec()).is_ok() {

@@ -93,25 +93,25 @@ mod tests {
     use tracing::Level;
 
     fn open(path: &Path) -> RotatingFile {
-        let rotation = Rotation::parse("{}").expect("the default");
-        RotatingFile::open(path, rotation).expect("a file")
+        let rotation = Rotation::parse("{}").expect("the default rotation is valid");
+        RotatingFile::open(path, rotation).expect("the log file opens")
     }
 
     fn start(path: &Path) -> (Arc<Buffer>, Writer) {
         let buffer = Arc::new(Buffer::new("m", false));
-        (Arc::clone(&buffer), Writer::start(buffer, open(path)).expect("a thread"))
+        (Arc::clone(&buffer), Writer::start(buffer, open(path)).expect("the writer thread starts"))
     }
 
     /// Returns the lines of the file, each without the fields up to and including the member's name `m`.
     fn lines(path: &Path) -> Vec<String> {
-        let text = fs::read_to_string(path).expect("a log");
+        let text = fs::read_to_string(path).expect("the log is readable");
         let end = |line: &str| line.split_once("\"m\",").map_or(line, |(_, end)| end).to_owned();
         text.lines().map(end).collect()
     }
 
     #[test]
     fn the_first_line_shows_whether_the_last_stop_was_orderly() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("audit.log");
         let (start_line, stop_line) = ("\"event\":\"start\",\"gap\":false}", "\"event\":\"stop\"}");
         for start_count in 1..=2 {
@@ -125,8 +125,8 @@ mod tests {
             assert_eq!(lines(&path), [start_line, stop_line].repeat(start_count));
         }
         // Cut the last `stop` line, as a crash during its write would.
-        let whole = fs::read(&path).expect("a log");
-        fs::write(&path, &whole[..whole.len() - 5]).expect("a file");
+        let whole = fs::read(&path).expect("the log is readable");
+        fs::write(&path, &whole[..whole.len() - 5]).expect("the file can be written");
         start(&path).1.stop();
         let lines = lines(&path);
         assert_eq!(lines[3..5], ["\"event\":\"st", "\"event\":\"start\",\"gap\":true}"]);
@@ -135,10 +135,12 @@ mod tests {
     /// The member must stop, although the disk stays full.
     #[test]
     fn a_stop_does_not_wait_for_free_space() {
-        let (folder, logs) =
-            (tempfile::tempdir().expect("a folder"), Logs::record("quorate_serve"));
+        let (folder, logs) = (
+            tempfile::tempdir().expect("a temporary folder can be created"),
+            Logs::record("quorate_serve"),
+        );
         let path = folder.path().join("audit.log");
-        symlink("/dev/full", &path).expect("a new name");
+        symlink("/dev/full", &path).expect("the link can be created");
         let buffer = Buffer::new("m", false);
         buffer.close();
         run(&buffer, &mut open(&path), Vec::new());

@@ -93,7 +93,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     #[test]
-    fn the_window_is_closed_while_many_requests_wait() {
+    fn requests_beyond_the_queue_limit_keep_the_flow_control_window_closed() {
         let _limit = WAITING_REQUESTS_MAX.set(2);
         // Each guard is a clone of `window`, so the reference count shows how many guards exist.
         let window = Arc::new(());
@@ -107,7 +107,7 @@ mod tests {
             assert_eq!(receiver.next().now_or_never(), Some(Some(request)));
             assert_eq!(guards(), paused, "request {request}");
         }
-        assert_eq!(receiver.next().now_or_never(), None, "more may follow");
+        assert_eq!(receiver.next().now_or_never(), None, "the queue is empty but still open");
         queue.push(5, || Arc::clone(&window));
         drop(queue);
         assert_eq!(receiver.next().now_or_never(), Some(Some(5)));

@@ -244,7 +244,7 @@ pub(super) mod tests {
 
         fn open(&mut self, _: &Head<'_>, responder: &Responder<CallResponse>) -> Route<()> {
             let sender = self.0.take().expect("there is one call");
-            assert!(sender.send(responder.clone()).is_ok(), "the test waits");
+            assert!(sender.send(responder.clone()).is_ok(), "the test holds the receiver");
             Route::Streaming(())
         }
 
@@ -278,7 +278,7 @@ pub(super) mod tests {
         // `/a/b`.
         let settings = b"\0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0";
         let block = b"\x83\x86\x04\x04/a/b\x0f\x10\x10application/grpc";
-        let length = u8::try_from(block.len()).expect("a short block");
+        let length = u8::try_from(block.len()).expect("the block length fits in one byte");
         let head = [&[0, 0, length, 1, 4, 0, 0, 0, 1], &block[..]].concat();
         let bytes = [&start[..], settings, &head].concat();
         client.write_all(&bytes).await.expect("the pipe has space");
@@ -288,7 +288,7 @@ pub(super) mod tests {
     /// A request waits if its token is unknown, because another member may have issued the token a moment ago. Further
     /// requests that the client sends during this wait must be queued, and each must get a response.
     #[tokio::test]
-    async fn requests_are_kept_while_the_token_is_unknown() {
+    async fn requests_are_queued_while_the_token_is_unknown() {
         let _limit = WAITING_REQUESTS_MAX.set(1);
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let member = Member::start_with(config).await;
@@ -302,7 +302,7 @@ pub(super) mod tests {
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         for _ in 0..3 {
             watch.message(create.encode_to_vec().into());
-            assert!(watch.queue.is_some(), "the member waits");
+            assert!(watch.queue.is_some(), "the request waits for the token's index");
         }
         // The first request is being handled, and the second is within `WAITING_REQUESTS_MAX`. So only the third has a
         // guard that keeps the stream's window closed.
@@ -312,7 +312,9 @@ pub(super) mod tests {
         let call = member.call(&root, Method::RoleAdd).await;
         // These entries advance the applied index beyond the index in the token.
         for name in ["a", "b", "c", "d", "e"] {
-            auth::role_add(call, AuthRoleAddRequest { name: name.into() }).await.expect("a role");
+            auth::role_add(call, AuthRoleAddRequest { name: name.into() })
+                .await
+                .expect("root may add a role");
         }
         // All three watchers are rejected, because the entry at that index has not created the token.
         let all_responses = async {
@@ -320,7 +322,9 @@ pub(super) mod tests {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(20), all_responses).await.expect("three responses");
+        timeout(Duration::from_secs(20), all_responses)
+            .await
+            .expect("all three requests get a response");
 
         // Two tasks must end: the connection's task when the client disconnects, and the task from `start_task` when it
         // takes the next request.
@@ -352,7 +356,7 @@ pub(super) mod tests {
         let caller = Caller { needs_leader: true, ..Caller::default() };
         let keep_alive = KeepAlive::new(&member.server, caller.clone(), responder.clone());
         let watch = Watch::new(member.resources(), caller, responder);
-        assert!(tasks() > before, "they wait for events");
+        assert!(tasks() > before, "the streams have started tasks");
         drop((keep_alive, watch));
         let all_ended = async {
             while tasks() > before {
@@ -393,7 +397,7 @@ pub(super) mod tests {
     /// The records have 900 bytes, which is below `fragment_bytes`. With the tags and lengths of the events, the
     /// response exceeds that limit, so it must be split.
     #[tokio::test]
-    async fn a_response_with_many_small_events_is_divided() {
+    async fn a_response_with_many_small_events_is_fragmented() {
         let member = Member::start().await;
         let kv = KeyValue { key: "12345678".into(), ..KeyValue::default() };
         let event =

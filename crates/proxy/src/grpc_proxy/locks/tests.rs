@@ -90,9 +90,9 @@ async fn read(body: &mut RecvStream) -> Bytes {
 
 /// Runs a mock member, which checks that each request has the namespace, and sends the prepared response.
 async fn member(stream: DuplexStream, conversions: Arc<Vec<Conversion>>) {
-    let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
+    let mut member = h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     while let Some(call) = member.accept().await {
-        let (request, to) = call.expect("a call");
+        let (request, to) = call.expect("the proxy sends a valid request");
         let conversions = Arc::clone(&conversions);
         tokio::spawn(async move {
             let (head, mut body) = request.into_parts();
@@ -126,7 +126,7 @@ async fn call(
     let request =
         Request::post(format!("http://local.test{path}")).header("grpc-encoding", encoding);
     let request = request.header("content-type", "application/grpc").body(());
-    let sent = client.send_request(request.expect("a request"), false);
+    let sent = client.send_request(request.expect("the request is valid"), false);
     let (response, mut body) = sent.expect("the stream is open");
     body.send_data(message, true).expect("the stream is open");
     let mut body = response.await.expect("the proxy responds").into_body();
@@ -147,7 +147,7 @@ async fn clients_do_not_see_the_namespace_of_their_locks_and_elections() {
     };
     let proxy = proxy(dial, |proxy| proxy.keys.namespace = "ns/".to_owned());
     let handshake = h2::client::handshake(open(&proxy, Port::Clients)).await;
-    let (mut client, connection) = handshake.expect("HTTP/2");
+    let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
     tokio::spawn(connection);
     for (path, [request, _, _, expected]) in conversions.iter() {
         for (encoding, request) in [("identity", request.clone()), ("gzip", compress(request))] {

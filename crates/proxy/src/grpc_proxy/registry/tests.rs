@@ -16,7 +16,8 @@ fn connect(server: &FakeServer) -> Client {
 /// Returns the names and addresses in the response to a request for the member list.
 fn members(registry: &Registry) -> Vec<(String, String)> {
     let frame = registry.members();
-    let list = MemberListResponse::decode(frame.slice(grpc::PREFIX_LEN..)).expect("a response");
+    let list =
+        MemberListResponse::decode(frame.slice(grpc::PREFIX_LEN..)).expect("the response decodes");
     list.members.into_iter().map(|member| (member.name, member.client_urls.concat())).collect()
 }
 
@@ -68,7 +69,7 @@ async fn the_list_contains_all_running_proxies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_registrations_and_reads_are_repeated_after_the_exact_pause() {
+async fn failed_registrations_and_reads_are_retried_after_the_retry_delay() {
     let _limit = REGISTRY_RETRY_DELAY.set(Duration::from_millis(70));
     let server = FakeServer::default();
     for method in ["LeaseGrant", "Range"] {

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use tracing::Level;
 
 #[tokio::test(start_paused = true)]
-async fn all_clients_of_the_proxy_follow_the_members_after_a_failure() {
+async fn endpoint_sync_updates_all_clients_even_after_a_failed_member_list() {
     let server = FakeServer::default();
     let dial = {
         let server = server.clone();
@@ -66,7 +66,7 @@ async fn the_log_names_the_endpoints_only_after_a_change() {
 fn error_of(flags: &[&str]) -> String {
     // If the proxy accepted the flags, it would connect only to this member, and listen only on this port.
     let member = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = member.local_addr().expect("it has an address").to_string();
+    let address = member.local_addr().expect("the socket is bound").to_string();
     error_at(&address, &free_address().to_string(), flags)
 }
 
@@ -77,7 +77,7 @@ fn error_at(member: &str, listen: &str, flags: &[&str]) -> String {
 }
 
 #[test]
-fn flags_that_do_not_go_together_are_rejected() {
+fn inconsistent_flags_are_rejected() {
     let metrics = format!("https://{}", free_address());
     let registry = ["--resolver-prefix", "proxies", "--resolver-ttl", "5"];
     let without_url = [&registry[..], &["--advertise-client-url="]].concat();
@@ -161,7 +161,7 @@ fn fail_with_used_port(server: &FakeServer, flags: &[&str]) -> String {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let member = runtime.block_on(server.listen()).to_string();
     let used = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let listen = used.local_addr().expect("it has an address").to_string();
+    let listen = used.local_addr().expect("the socket is bound").to_string();
     error_at(&member, &listen, flags)
 }
 
@@ -212,7 +212,7 @@ fn fail_without_tasks(call: &mut Call) -> Result<(), Exit> {
 fn a_proxy_that_cannot_listen_does_not_register() {
     static ROOT: Command = Command::group("", "", &[&WITHOUT_TASKS]);
     let used = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = used.local_addr().expect("it has an address").to_string();
+    let address = used.local_addr().expect("the socket is bound").to_string();
     let words = ["start", "--resolver-prefix=proxies", "--resolver-ttl=5", "--endpoints", &address];
     for listen in [&["--listen-addr", &address], &["--metrics-addr", &format!("http://{address}")]]
     {
@@ -265,7 +265,7 @@ async fn tls_listener(folder: &Path, ca: &Authority) -> (Listener, String) {
     let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
     let listener = listen(&endpoint, Security::Tls(Arc::new(acceptor))).await;
     let listener = listener.expect("a port is free");
-    let address = listener.local_address().expect("it has an address");
+    let address = listener.local_address().expect("the socket is bound");
     (listener, address)
 }
 
@@ -351,7 +351,7 @@ fn check_pings(call: &mut Call) -> Result<(), Exit> {
 }
 
 #[test]
-fn pings_are_never_more_frequent_than_members_accept() {
+fn keep_alive_flags_are_applied_with_a_minimum_ping_interval() {
     static ROOT: Command = Command::group("", "", &[&PING]);
     for (time, permit, timeout) in
         ["0s", "69ms", "71ms"].map(|time| [(time, "true", "0s"), (time, "false", "5s")]).concat()

@@ -15,7 +15,7 @@ const fn millis(millis: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_has_the_exact_time_for_its_first_bytes() {
+async fn a_client_that_sends_nothing_is_disconnected_at_the_opening_timeout() {
     let _limit = PROXY_OPENING_TIMEOUT.set(millis(70));
     let proxy = with_namespace(&FakeServer::default(), "");
     let (mut stream, start) = (open(&proxy, Port::Clients), Instant::now());
@@ -33,7 +33,7 @@ async fn the_proxy_pauses_after_each_failure_to_accept_a_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_have_an_error_when_the_member_has_not_responded_in_time() {
+async fn health_and_metrics_requests_fail_at_their_timeouts() {
     let _health = PROXY_HEALTH_TIMEOUT.set(millis(70));
     let _metrics = PROXY_METRICS_TIMEOUT.set(millis(90));
     let server = FakeServer::default();
@@ -52,23 +52,25 @@ async fn windows() -> [usize; 2] {
     let dial = move || {
         let ((near, far), sender) = (duplex(1 << 20), sender.clone());
         tokio::spawn(async move {
-            let mut member = h2::server::handshake(far).await.expect("HTTP/2");
-            let (_request, mut respond) = member.accept().await.expect("a call").expect("a call");
+            let mut member =
+                h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+            let (_request, mut respond) =
+                member.accept().await.expect("the proxy sends a call").expect("the call is valid");
             let response = respond.send_response(Response::new(()), false);
             let mut body = response.expect("the stream is open");
             body.reserve_capacity(1 << 20);
             // The connection must be polled to receive the size of the window.
             drop(timeout(millis(10), member.accept()).await);
-            sender.send(body.capacity()).await.expect("the test waits for it");
+            sender.send(body.capacity()).await.expect("the test holds the receiver");
         });
         near
     };
     let proxy = proxy(dial, |_| {});
     let handshake = h2::client::handshake(open(&proxy, Port::Clients)).await;
-    let (mut client, connection) = handshake.expect("HTTP/2");
+    let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
     tokio::spawn(connection);
     let request = Request::post("http://local.test/v3lockpb.Lock/Lock").body(());
-    let sent = client.send_request(request.expect("a request"), false);
+    let sent = client.send_request(request.expect("the request is valid"), false);
     let (_response, mut body) = sent.expect("the stream is open");
     body.reserve_capacity(1 << 20);
     sleep(millis(10)).await;

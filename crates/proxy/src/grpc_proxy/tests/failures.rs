@@ -37,7 +37,7 @@ impl Connection {
         let mut builder = h2::client::Builder::new();
         let stream = open(proxy, Port::Clients);
         let handshake = builder.initial_window_size(window).handshake(stream).await;
-        let (sender, connection) = handshake.expect("HTTP/2");
+        let (sender, connection) = handshake.expect("the HTTP/2 handshake succeeds");
         let mut task = JoinSet::new();
         task.spawn(async move { drop(connection.await) });
         Connection { sender, _task: task }
@@ -52,7 +52,7 @@ impl Connection {
     ) -> (ResponseFuture, SendStream<Bytes>) {
         let request = Request::post(format!("http://local.test{path}"));
         let request = request.header("content-type", "application/grpc").body(());
-        let sent = self.sender.send_request(request.expect("a request"), false);
+        let sent = self.sender.send_request(request.expect("the request is valid"), false);
         let (response, mut body) = sent.expect("the stream is open");
         body.send_data(data, is_end).expect("the stream is open");
         (response, body)
@@ -87,7 +87,7 @@ pub(super) fn with_namespace(server: &FakeServer, namespace: &str) -> Arc<Proxy>
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_that_cannot_be_read_are_rejected() {
+async fn malformed_requests_are_rejected() {
     let proxy = with_namespace(&FakeServer::default(), "ns/");
     let watch = "/etcdserverpb.Watch/Watch";
     let time_to_live = "/etcdserverpb.Lease/LeaseTimeToLive";
@@ -125,7 +125,8 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     for method in ["Range", "Txn", "LeaseTimeToLive", "Campaign"] {
         server.set_next_outcome(method, denied());
     }
-    let mut stream = client.range_stream(RangeRequest::default()).await.expect("it responds");
+    let mut stream =
+        client.range_stream(RangeRequest::default()).await.expect("the proxy responds");
     let campaign = "/v3electionpb.Election/Campaign";
     let candidate = CampaignRequest { name: "a".into(), ..CampaignRequest::default() };
     let errors = [
@@ -142,12 +143,13 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     // Election messages without the field `leader` contain no name or key to which the namespace applies.
     let empty = CampaignResponse::default();
     server.set_next_outcome("Campaign", Outcome::message(&empty));
-    let response: CampaignResponse = client.call(campaign, &candidate).await.expect("it responds");
+    let response: CampaignResponse =
+        client.call(campaign, &candidate).await.expect("the proxy responds");
     assert_eq!(response, empty);
     server.set_next_outcome("Resign", Outcome::message(&ResignResponse::default()));
     let resign = "/v3electionpb.Election/Resign";
     let response: ResignResponse =
-        client.call(resign, &ResignRequest::default()).await.expect("it responds");
+        client.call(resign, &ResignRequest::default()).await.expect("the proxy responds");
     assert_eq!(response, ResignResponse::default());
 }
 
@@ -161,7 +163,8 @@ async fn a_response_can_be_larger_than_the_window_of_its_client() {
     let (response, _body) = connection.call("/etcdserverpb.KV/Range", range, true);
     let (data, status) = read(response).await;
     assert_eq!(status.code, grpc::Code::Ok, "{status:?}");
-    let found = RangeResponse::decode(data.slice(grpc::PREFIX_LEN..)).expect("it is complete");
+    let found =
+        RangeResponse::decode(data.slice(grpc::PREFIX_LEN..)).expect("the response is complete");
     assert_eq!(found.kvs[0].value.len(), 10_000);
 }
 
@@ -170,25 +173,26 @@ async fn a_request_without_a_path_is_rejected() {
     let proxy = with_namespace(&FakeServer::default(), "");
     let mut connection = Connection::open(&proxy, 1 << 16).await;
     let request = Request::builder().method(Method::CONNECT).uri("local.test:1").body(());
-    let sent = connection.sender.send_request(request.expect("a request"), true);
+    let sent = connection.sender.send_request(request.expect("the request is valid"), true);
     let (_, status) = read(sent.expect("the stream is open").0).await;
     assert_eq!(status.message, "the request has no path");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_can_have_a_socket_whose_name_is_no_host_name() {
+async fn a_unix_socket_path_need_not_be_a_valid_host_name() {
     let proxy = with_namespace(&FakeServer::default(), "");
-    proxy.members.set(vec![Address::parse("unix:///run/my etcd.sock").expect("a URL")]);
+    proxy.members.set(vec![Address::parse("unix:///run/my etcd.sock").expect("the URL is valid")]);
     connect(&proxy).put("a", "1").await.expect("the member responds");
 }
 
 /// Acts as a member that responds to one call with `part`, and sends no status. If `disconnects` is true, the response
 /// is still open when the connection closes a second later. Otherwise, the response ends after `part`.
 async fn incomplete_member(stream: DuplexStream, part: Bytes, disconnects: bool) {
-    let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
-    let (_request, mut respond) = member.accept().await.expect("a call").expect("it is valid");
-    let mut response = respond.send_response(Response::new(()), false).expect("it is open");
-    response.send_data(part, !disconnects).expect("it is open");
+    let mut member = h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
+    let (_request, mut respond) =
+        member.accept().await.expect("the proxy sends a call").expect("the call is valid");
+    let mut response = respond.send_response(Response::new(()), false).expect("the stream is open");
+    response.send_data(part, !disconnects).expect("the stream is open");
     // The connection must be polled to send the data.
     drop(timeout(SECOND, member.accept()).await);
 }
@@ -247,16 +251,21 @@ async fn a_canceled_stream_ends_at_the_member() {
             let (near, far) = duplex(1 << 16);
             let sender = sender.clone();
             tokio::spawn(async move {
-                let mut member = h2::server::handshake(far).await.expect("HTTP/2");
-                let (_, mut respond) = member.accept().await.expect("a call").expect("it is valid");
+                let mut member =
+                    h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+                let (_, mut respond) = member
+                    .accept()
+                    .await
+                    .expect("the proxy sends a call")
+                    .expect("the call is valid");
                 let stream = respond.send_response(Response::new(()), false);
-                let mut stream = stream.expect("it is open");
+                let mut stream = stream.expect("the stream is open");
                 let message = frame(&LeaderResponse::default());
-                stream.send_data(message, false).expect("it is open");
+                stream.send_data(message, false).expect("the stream is open");
                 tokio::select! {
                     _ = member.accept() => panic!("the proxy has closed the connection"),
                     reason = poll_fn(|context| stream.poll_reset(context)) => {
-                        sender.send(reason.expect("the stream is reset")).await.expect("it waits");
+                        sender.send(reason.expect("the stream is reset")).await.expect("the test holds the receiver");
                     }
                 }
             });
@@ -275,7 +284,7 @@ async fn a_canceled_stream_ends_at_the_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_does_not_respond_loses_its_calls() {
+async fn calls_fail_when_the_member_does_not_acknowledge_a_ping() {
     let server = FakeServer::default();
     let proxy = with_namespace(&server, "");
     connect(&proxy).put("a", "1").await.expect("the member responds");
@@ -304,7 +313,7 @@ fn calls() -> Vec<(&'static str, Bytes)> {
 /// The proxy must end all tasks and watches of a client that has disconnected. Otherwise, it would leak their memory,
 /// and their calls at the members would stay open.
 #[tokio::test(start_paused = true)]
-async fn nothing_remains_of_clients_that_disconnect_at_any_time() {
+async fn a_disconnect_at_any_point_of_a_call_leaks_no_task_or_watch() {
     for namespace in ["", "ns/"] {
         let server = FakeServer::default();
         server.put(&format!("{namespace}a"), &"x".repeat(10_000));
@@ -350,7 +359,7 @@ async fn http1(proxy: &Arc<Proxy>, request: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn http1_requests_without_a_response_of_a_member_have_an_error() {
+async fn http1_requests_fail_if_the_member_closes_the_connection() {
     // One member closes the connection at once. The other one reads the request, and then closes the connection.
     let closes = || duplex(1).0;
     let reads = || {
@@ -369,14 +378,14 @@ async fn http1_requests_without_a_response_of_a_member_have_an_error() {
 }
 
 #[tokio::test]
-async fn http1_requests_have_an_error_while_no_member_is_reachable() {
+async fn http1_requests_get_status_502_while_no_member_is_reachable() {
     // The port is bound but does not listen, so it refuses connections, and no other program can use it.
-    let socket = TcpSocket::new_v4().expect("a socket");
+    let socket = TcpSocket::new_v4().expect("a socket can be created");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
-    let url = format!("http://{}", socket.local_addr().expect("it has an address"));
+    let url = format!("http://{}", socket.local_addr().expect("the socket is bound"));
     let server = FakeServer::default();
     let proxy = proxy(dial(&server), |proxy| {
-        let address = Address::parse(&url).expect("a URL");
+        let address = Address::parse(&url).expect("the URL is valid");
         let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
         let dialers = (Dialer::in_process(dial(&server)), Dialer::plain());
         proxy.members = Members::new(vec![address], dialers.0, dialers.1, keep_alive);
@@ -401,13 +410,13 @@ async fn a_member_can_only_change_the_protocol_if_the_client_has_requested_it() 
     let proxy = proxy(dial, |_| {});
     http1(&proxy, "GET /v3/page").await;
     sleep(SECOND).await;
-    assert_eq!(Arc::strong_count(&proxy), 1, "the connection remains open");
+    assert_eq!(Arc::strong_count(&proxy), 1, "a task of the connection still runs");
 }
 
 /// The cluster requires a login, so the proxy cannot check its health by reading a key, and requests the member's
 /// health page. Each row has the member's response, and the reason that the proxy reports (empty if healthy).
 #[tokio::test(start_paused = true)]
-async fn a_cluster_with_users_is_as_healthy_as_its_member() {
+async fn with_authentication_the_health_check_uses_the_members_health_page() {
     for (response, expected) in [
         ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", ""),
         ("HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\n\r\n", "the member is not healthy"),
@@ -428,7 +437,7 @@ async fn a_cluster_with_users_is_as_healthy_as_its_member() {
             near
         };
         let proxy = proxy(dial(&server), |proxy| {
-            let address = Address::parse("http://member.test:1").expect("a URL");
+            let address = Address::parse("http://member.test:1").expect("the URL is valid");
             let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
             let dialers = (Dialer::in_process(dial(&server)), Dialer::in_process(pages));
             proxy.members = Members::new(vec![address], dialers.0, dialers.1, keep_alive);
@@ -442,7 +451,7 @@ async fn a_cluster_with_users_is_as_healthy_as_its_member() {
 
 /// A proxy that caches keys (`Leasing`) rejects calls with a token, because the cache cannot check permissions.
 #[tokio::test(start_paused = true)]
-async fn the_cache_of_keys_is_not_available_to_users() {
+async fn a_leasing_proxy_rejects_calls_with_a_token() {
     let server = FakeServer::default();
     let direct = client::Config::in_process(dial(&server)).connect().expect("valid settings");
     let leasing = Leasing::new(&direct, "owners/", 60).await.expect("the server responds");
@@ -461,7 +470,7 @@ async fn the_cache_of_keys_is_not_available_to_users() {
 /// Requests to a member's JSON gateway would bypass the cache. The proxy would not notice their changes, and would
 /// return old values.
 #[tokio::test(start_paused = true)]
-async fn a_proxy_with_a_cache_of_keys_has_no_json_gateway() {
+async fn a_leasing_proxy_has_no_json_gateway() {
     let server = FakeServer::default();
     let direct = client::Config::in_process(dial(&server)).connect().expect("valid settings");
     let leasing = Leasing::new(&direct, "owners/", 60).await.expect("the server responds");
@@ -475,7 +484,7 @@ async fn the_log_contains_the_errors_of_connections() {
     let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
     let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
     let listener = listener.expect("a port is free");
-    let address = listener.local_address().expect("it has an address");
+    let address = listener.local_address().expect("the socket is bound");
     let proxy = with_namespace(&FakeServer::default(), "");
     tokio::spawn(accept(listener, proxy, Port::Clients));
     let mut client = TcpStream::connect(address).await.expect("the proxy listens");
@@ -486,5 +495,5 @@ async fn the_log_contains_the_errors_of_connections() {
             sleep(Duration::from_millis(1)).await;
         }
     });
-    logged.await.expect("the data is no HTTP/2 frame");
+    logged.await.expect("the proxy logs the invalid HTTP/2 frame");
 }

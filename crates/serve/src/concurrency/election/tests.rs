@@ -85,7 +85,7 @@ async fn a_leader_proclaims_and_resigns() {
 
 /// `Proclaim` and `Resign` are rejected without the field `leader`, before a lease is granted.
 #[tokio::test]
-async fn requests_need_a_leader() {
+async fn proclaim_and_resign_require_the_leader_field() {
     let store = FakeStore::new(&[]);
     let expected = (Code::Unknown, "\"leader\" field must be provided".to_owned());
     let proclaimed = proclaim(&store, ProclaimRequest::default()).await;
@@ -124,7 +124,7 @@ async fn candidates_are_elected_in_order() {
 }
 
 #[tokio::test]
-async fn a_candidate_stays_if_its_watch_ends() {
+async fn a_campaign_fails_but_keeps_its_key_if_its_watch_ends() {
     let store = FakeStore::new(&[1, 2]);
     elect(&store, 1, "v").await;
     let (second, _keep) = start(&store, 2);

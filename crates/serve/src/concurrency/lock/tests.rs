@@ -84,7 +84,7 @@ async fn waiting_clients_get_the_lock_in_order() {
 }
 
 #[tokio::test]
-async fn a_revoked_lease_gets_no_lock() {
+async fn a_waiting_request_fails_if_its_lease_was_revoked() {
     let store = FakeStore::new(&[1, 2]);
     acquire(&store, 1).await;
     let (second, _keep) = start(&store, 2);
@@ -114,7 +114,7 @@ async fn a_cancelled_request_deletes_its_key() {
 
 /// etcd's errors keep their text, and get the code `Unknown`. An error whose text is not one of etcd's keeps its code.
 #[tokio::test]
-async fn store_errors_have_the_code_unknown() {
+async fn etcds_errors_get_the_code_unknown_and_others_keep_their_code() {
     let store = FakeStore::new(&[]);
     let error = lock(&store, request(5), pending()).await.unwrap_err();
     let text = "etcdserver: requested lease not found".to_owned();
@@ -129,7 +129,7 @@ async fn store_errors_have_the_code_unknown() {
 /// A client waits for the lock by watching the key of its predecessor. If that watch ends, the request fails, and the
 /// client's key is deleted. Each row has the last response of the watch, and the resulting error.
 #[tokio::test]
-async fn the_end_of_a_watch_ends_the_wait() {
+async fn a_waiting_request_fails_and_deletes_its_key_if_its_watch_ends() {
     let compacted = WatchResponse { compact_revision: 5, canceled: true, ..Default::default() };
     let canceled = |reason: &str| WatchResponse {
         canceled: true,

@@ -49,15 +49,16 @@ impl TestClient {
 
     async fn next(&mut self) -> WatchResponse {
         let frame = timeout(Duration::from_secs(10), self.frames.recv()).await;
-        let frame = frame.expect("there is a response").expect("the stream is open");
-        WatchResponse::decode(frame.slice(5..)).expect("a response")
+        let frame = frame.expect("a response arrives in time").expect("the stream is open");
+        WatchResponse::decode(frame.slice(5..)).expect("the response decodes")
     }
 
     /// Returns the revisions of the events in all responses that have arrived.
     fn received(&mut self) -> Vec<i64> {
         let mut received = Vec::new();
         while let Ok(frame) = self.frames.try_recv() {
-            let events = WatchResponse::decode(frame.slice(5..)).expect("a response").events;
+            let events =
+                WatchResponse::decode(frame.slice(5..)).expect("the response decodes").events;
             received.extend(events.into_iter().filter_map(|event| Some(event.kv?.mod_revision)));
         }
         received
@@ -215,7 +216,7 @@ impl SlowClient {
     fn read(&mut self, history: &[Change]) -> bool {
         let Ok(frame) = self.client.frames.try_recv() else { return false };
         let WatchResponse { watch_id, header, created, canceled, events, .. } =
-            WatchResponse::decode(frame.slice(5..)).expect("a response");
+            WatchResponse::decode(frame.slice(5..)).expect("the response decodes");
         let revision = header.unwrap_or_default().revision;
         if canceled {
             assert!(self.canceled.remove(&watch_id), "the client has not canceled {watch_id}");
@@ -271,7 +272,7 @@ async fn change(server: &FakeServer, direct: &Client, random: &mut Rng) -> Vec<C
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_clients_receive_each_requested_event_once_and_no_early_confirmation() {
+async fn slow_clients_receive_each_event_once_and_no_early_progress_notification() {
     for seed in 0..12 {
         let mut random = Rng::new(seed);
         let _history = SHARED_WATCH_HISTORY.set(random.pick(&[1, 2, 5, 256]));
@@ -349,7 +350,7 @@ async fn an_unanswered_progress_request_is_repeated_after_each_interval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_can_start_at_each_revision_of_the_history_and_before_it() {
+async fn only_a_start_revision_before_the_shared_history_needs_a_separate_watch() {
     let _history = SHARED_WATCH_HISTORY.set(3);
     let server = FakeServer::default();
     let watches = watches(&server);
@@ -373,7 +374,7 @@ async fn a_client_can_start_at_each_revision_of_the_history_and_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_can_start_before_the_first_watch_of_its_keys() {
+async fn a_watch_that_starts_before_the_shared_watch_catches_up() {
     let server = FakeServer::default();
     let revisions = ["1", "2", "3"].map(|value| server.put("a", value));
     let watches = watches(&server);
@@ -477,10 +478,10 @@ async fn a_client_gets_a_separate_watch_when_its_queue_is_full() {
     // watch, and all later messages stay in the queue.
     let mut builder = h2::client::Builder::new();
     let handshake = builder.initial_window_size(0).handshake(open(&proxy, Port::Clients)).await;
-    let (mut client, connection) = handshake.expect("HTTP/2");
+    let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
     tokio::spawn(connection);
     let request = Request::post("http://local.test/etcdserverpb.Watch/Watch").body(());
-    let sent = client.send_request(request.expect("a request"), false);
+    let sent = client.send_request(request.expect("the request is valid"), false);
     let (_response, mut body) = sent.expect("the stream is open");
     let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
     let request_union = Some(RequestUnion::CreateRequest(create));
