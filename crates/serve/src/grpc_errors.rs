@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn only_grpc_calls_are_accepted() {
+    fn requests_without_http2_or_a_grpc_content_type_are_rejected() {
         let status = |version, scheme: &str, content_type: &'static str| {
             let request = Request::post(format!("{scheme}://a/etcdserverpb.KV/Put"));
             let request = request.version(version).header(header::CONTENT_TYPE, content_type);

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_get_the_remaining_files() {
+    fn the_client_connection_limit_excludes_reserved_file_descriptors() {
         let _limits = [RESERVED_FILES.set(150), CLIENT_CONNECTIONS_MIN.set(64)];
         let _metrics = METRICS_CONNECTIONS_MAX.set(64);
         assert_eq!(connections_max(20_000, 0), 20_000 - 150 - 64 - 5_000);

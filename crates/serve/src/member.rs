@@ -382,7 +382,7 @@ mod tests {
     use tokio::time::timeout;
 
     #[test]
-    fn a_client_in_the_process_waits_for_the_server_to_read() {
+    fn a_write_to_a_full_in_process_pipe_waits() {
         let _limit = IN_PROCESS_BYTES_MAX.set(10);
         let (mut near, _far) = pipe();
         let written = near.write(&[0; 20]).now_or_never();
@@ -401,7 +401,7 @@ mod tests {
         ];
         let flags = cluster.iter().chain(flags);
         let Action::Run(settings) = parse(flags, []).expect("valid flags") else {
-            panic!("the flags start a member")
+            panic!("the flags do not start a member")
         };
         let opened = Opened::open(check(&settings).expect("valid settings")).await;
         opened.expect("free ports").start().await.expect("the member starts")
@@ -490,7 +490,7 @@ mod tests {
         response.read_to_string(&mut page).await.expect("a whole page");
         assert!(page.contains("\nquorate_audit_log_lost_lines_total 0\n"), "{page}");
         member.stop().await;
-        let text = std::fs::read_to_string(audit).expect("a log");
+        let text = std::fs::read_to_string(audit).expect("the audit log is readable");
         assert_eq!(text.matches(r#""method":"Put""#).count(), 2, "{text}");
     }
 }

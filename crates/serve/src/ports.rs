@@ -435,7 +435,7 @@ mod tests {
         let here = Endpoint::Tcp("127.0.0.1:0".to_owned());
         let port = Listener::bind(&here, SocketOptions::default(), Security::Plain).await;
         let port = port.expect("a free port");
-        let address = port.local_address().expect("it has one");
+        let address = port.local_address().expect("the listener is bound");
         (port, address)
     }
 
@@ -446,7 +446,7 @@ mod tests {
         let ports = [port];
         let start = async {
             for _ in 0..2 {
-                let mut stream = TcpStream::connect(&address).await.expect("it listens");
+                let mut stream = TcpStream::connect(&address).await.expect("the peer port is open");
                 assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
             }
             "started"
@@ -465,15 +465,16 @@ mod tests {
     #[tokio::test]
     async fn connections_of_peers_are_closed_after_an_error() {
         if std::env::var_os(CHILD).is_none() {
-            let mut child = Command::new(std::env::current_exe().expect("a test has a program"));
+            let mut child =
+                Command::new(std::env::current_exe().expect("the test binary has a path"));
             let name = "ports::tests::connections_of_peers_are_closed_after_an_error";
             child.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
-            let output = child.output().expect("it can be started");
+            let output = child.output().expect("the child process starts");
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             return;
         }
         let ((port, address), logs) = (listen().await, Logs::record("quorate_serve"));
-        let mut stream = TcpStream::connect(&address).await.expect("it listens");
+        let mut stream = TcpStream::connect(&address).await.expect("the peer port is open");
         let files = Resource::RLIMIT_NOFILE;
         let (current, most) = getrlimit(files).expect("a process has limits");
         setrlimit(files, 0, most).expect("a process may lower its limit");
@@ -490,14 +491,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_without_data_responds_to_members_that_look_for_their_cluster() {
+    async fn an_empty_member_serves_the_new_cluster_path_while_it_starts() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data_dir = folder.path().to_owned();
         let config = Config { data_dir, auto_join: true, ..Config::default() };
         let empty = EmptyMember::of(&config).await.expect("valid settings");
         let (port, address) = listen().await;
         let start = async {
-            let mut stream = TcpStream::connect(&address).await.expect("it listens");
+            let mut stream = TcpStream::connect(&address).await.expect("the peer port is open");
             let request = b"GET /quorate/new-cluster HTTP/1.1\r\nHost: localhost\r\n\r\n";
             stream.write_all(request).await.expect("an open connection");
             let mut response = String::new();

@@ -156,7 +156,7 @@ mod tests {
     /// A client that waits for "100 Continue" may send no body if it receives the final response instead. So the server
     /// must not wait for the body.
     #[tokio::test(start_paused = true)]
-    async fn the_connection_is_closed_if_the_client_does_not_send_its_body() {
+    async fn a_response_before_100_continue_closes_the_connection_at_once() {
         let service = service_fn(|request| async {
             let (request, unread_body) = UnreadBody::track(request);
             drop(request);
@@ -179,10 +179,15 @@ mod tests {
     /// The service has read a part of the body, so the client has received "100 Continue", and sends the rest. The
     /// connection can stay open.
     #[tokio::test(start_paused = true)]
-    async fn the_rest_of_a_requested_body_is_received() {
+    async fn a_response_after_100_continue_keeps_the_connection_open() {
         let service = service_fn(|request| async {
             let (mut request, unread_body) = UnreadBody::track(request);
-            request.body_mut().frame().await.expect("a part").expect("no error");
+            request
+                .body_mut()
+                .frame()
+                .await
+                .expect("the body has a frame")
+                .expect("the body is readable");
             drop(request);
             let mut response = Response::new(whole("early"));
             unread_body.receive(true, &mut response).await;
@@ -215,13 +220,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_client_receives_its_response_before_it_has_sent_all() {
+    async fn draining_an_unread_body_stops_at_the_timeout() {
         let _limit = UNREAD_BODY_TIMEOUT.set(Duration::from_millis(2100));
         assert_eq!(response_after(&[(500, 1); 10]).await, 2100);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_may_send_some_bytes_before_its_response() {
+    async fn draining_an_unread_body_stops_at_the_byte_limit() {
         let _limit = UNREAD_BODY_BYTES_MAX.set(10);
         assert_eq!(response_after(&[(100, 4), (100, 6)]).await, 200);
         assert_eq!(response_after(&[(100, 4), (100, 5), (100, 1)]).await, 300);

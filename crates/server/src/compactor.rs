@@ -141,7 +141,9 @@ mod tests {
     /// Runs a compactor for `minutes` minutes. Minutes are counted from 1, and the current revision equals the minute.
     /// Returns the minute and the compacted revision of each compaction.
     fn run(keep: AutoCompaction, minutes: u32, is_leader: impl Fn(i64) -> bool) -> Vec<(i64, i64)> {
-        let minute = |now: Duration| i64::try_from(now.as_secs() / 60).expect("a short test") + 1;
+        let minute = |now: Duration| {
+            i64::try_from(now.as_secs() / 60).expect("the minutes fit in an i64") + 1
+        };
         let mut compactor = Compactor::new(keep, Duration::ZERO, 1);
         let mut done = Vec::new();
         while compactor.wake_at() <= MINUTE * minutes {
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_period_below_an_hour() {
+    fn a_retention_below_an_hour_compacts_once_per_retention_period() {
         let done = run(AutoCompaction::Periodic(10 * MINUTE), 40, |_| true);
         // There is no compaction in the first period. Later ones use the last revision recorded
         // before the period.
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_period_above_an_hour() {
+    fn a_retention_above_an_hour_compacts_hourly() {
         let done = run(AutoCompaction::Periodic(120 * MINUTE), 250, |_| true);
         // The first compaction waits for the whole period, and later ones for an hour. The revision is recorded every 6
         // minutes, so up to 6 minutes more than the period are kept.
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_tried_again_soon() {
+    fn a_failed_compaction_is_retried_at_the_next_check() {
         let mut compactor =
             Compactor::new(AutoCompaction::Periodic(10 * MINUTE), Duration::ZERO, 1);
         for minute in 1..10 {

@@ -26,7 +26,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     #[tokio::test(start_paused = true)]
-    async fn results_are_concurrent_and_in_order() {
+    async fn futures_run_concurrently_and_results_keep_their_order() {
         let began = Instant::now();
         let results = join_few([30, 10, 20].into_iter().map(async |seconds| {
             sleep(Duration::from_secs(seconds)).await;

@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_has_the_keys_that_it_deletes() {
+    fn a_revocation_records_the_keys_that_it_deletes() {
         let config = Config { audit_leases: true, ..Config::default() };
         let mut single = SingleMember::start(config);
         let shared = Arc::clone(single.member.shared());
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_lease_is_reported_after_a_timeout() {
+    fn an_expired_lease_is_reported_even_if_its_revoke_request_times_out() {
         let config = Config { audit_leases: true, ..Config::default() };
         let mut single = SingleMember::start(config);
         let shared = Arc::clone(single.member.shared());
@@ -409,7 +409,9 @@ mod tests {
                 single.propose(grant(id, "")).expect("a valid request");
             }
             let sender = sender.clone();
-            let observer = move |lease: ExpiredLease| sender.send((name, lease.id)).expect("space");
+            let observer = move |lease: ExpiredLease| {
+                sender.send((name, lease.id)).expect("the channel has capacity")
+            };
             single.member.shared().lease_audit.observe(observer);
         }
         let audits = members.each_ref().map(|single| &single.member.shared().lease_audit);
@@ -453,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn the_creator_of_a_lease_from_before_the_start_is_unknown_with_authentication() {
+    fn an_unrecorded_creator_is_unknown_with_authentication_and_empty_without() {
         let config = Config { audit_leases: true, ..Config::default() };
         let mut single = SingleMember::start(config);
         let shared = Arc::clone(single.member.shared());

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reported_step_is_also_reported_at_its_end() {
+    fn the_completion_of_a_step_is_reported_only_if_its_progress_was() {
         let at = |step, done| Progress { step, done, total: 100 };
         let mut filter = ProgressFilter::default();
         assert!(!filter.is_due(&at("reading", 50)) && !filter.is_due(&at("reading", 100)));
@@ -98,6 +98,6 @@ mod tests {
         assert!(filter.is_due(&at("writing", 50)));
         assert!(!filter.is_due(&at("writing", 60)));
         assert!(filter.is_due(&at("writing", 100)));
-        assert!(!filter.is_due(&at("writing", 100)), "it is printed once");
+        assert!(!filter.is_due(&at("writing", 100)), "the completion is reported only once");
     }
 }

@@ -79,7 +79,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn old_names_have_the_same_results() {
+    async fn deprecated_aliases_still_work() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");

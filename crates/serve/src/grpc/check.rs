@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_operations_are_rejected() {
+    fn transactions_with_overlapping_writes_are_rejected() {
         let check = |success: Vec<RequestOp>, is_valid: bool| {
             let request = TxnRequest { success: success.clone(), ..TxnRequest::default() };
             let want = if is_valid { Ok(()) } else { Err(Error::DuplicateKey) };

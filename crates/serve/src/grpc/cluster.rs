@@ -98,11 +98,12 @@ mod tests {
 
     /// The id of a removed member can never be used again, but its URLs can.
     #[tokio::test]
-    async fn the_id_of_a_new_member_depends_on_the_time() {
+    async fn the_id_of_a_new_member_is_not_derived_from_its_urls_alone() {
         let (member, caller) = (testing::Member::start().await, Caller::default());
         // The listener only reserves a port for the new member, which never responds.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let urls = vec![format!("http://{}", listener.local_addr().expect("an address"))];
+        let urls =
+            vec![format!("http://{}", listener.local_addr().expect("the listener is bound"))];
         let request = MemberAddRequest { peer_urls: urls.clone(), is_learner: true };
         let call = member.call(&caller, Method::MemberAdd).await;
         let added = member_add(call, request).await.expect("a learner needs no connection");

@@ -149,7 +149,7 @@ mod tests {
     /// If a lock request names no lease, the service grants one. Without a leader, this grant must be rejected like
     /// that of a client, and the audit log must record the rejection.
     #[tokio::test]
-    async fn a_lock_receives_no_lease_without_a_leader() {
+    async fn the_lease_grant_of_a_lock_is_rejected_and_audited_without_a_leader() {
         let heartbeat_interval = Duration::from_millis(10);
         let config =
             Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
@@ -158,7 +158,7 @@ mod tests {
         let store = InProcessStore { resources: member.resources().clone(), caller };
         let _port = member.add_silent_voter().await;
         let lost = tokio::time::timeout(Duration::from_secs(20), member.server.leader_lost());
-        lost.await.expect("there is no majority");
+        lost.await.expect("the leader steps down without a quorum");
         let rejected = store.lease_grant(LeaseGrantRequest { id: 7, ttl: 60 }).await;
         let rejected = rejected.expect_err("there is no leader").to_string();
         assert_eq!(rejected, api::Error::NoLeader.text());

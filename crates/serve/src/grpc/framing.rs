@@ -187,21 +187,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn responses_are_read_in_any_pieces() {
+    async fn messages_round_trip_with_any_chunk_size() {
         for is_compressed in [false, true] {
             let replies = ["a", "", "some more"].map(|key| Ok(Reply::new(pair(key))));
             let last = Err(Status::from(api::Error::NoLeader));
             let replies = stream::iter(replies.into_iter().chain([last])).boxed();
             let response = message_response(replies, is_compressed);
             assert_eq!(response.headers().contains_key(ENCODING_FIELD), is_compressed);
-            let all = response.into_body().collect().await.expect("no error");
+            let all = response.into_body().collect().await.expect("the body is complete");
             let trailers = all.trailers().expect("a status after the messages");
             assert_eq!(Status::read(trailers), Some(api::Error::NoLeader.into()));
             let bytes = all.to_bytes();
             for size in [1, 3, 7, 1000] {
                 let found = read(&bytes, size, is_compressed).await;
-                let found: Vec<_> =
-                    found.into_iter().map(|message| message.expect("no error")).collect();
+                let found: Vec<_> = found
+                    .into_iter()
+                    .map(|message| message.expect("the message is valid"))
+                    .collect();
                 let sent = ["a", "", "some more"].map(|key| Bytes::from(pair(key).encode_to_vec()));
                 assert_eq!(found, sent, "in pieces of {size}");
             }
@@ -254,10 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn only_gzip_is_read() {
+    fn gzip_is_the_only_accepted_compression() {
         let announced = |encoding: &'static str| {
             is_compressed(&HeaderMap::from_iter([(
-                ENCODING_FIELD.parse().expect("a name"),
+                ENCODING_FIELD.parse().expect("a valid header name"),
                 HeaderValue::from_static(encoding),
             )]))
         };

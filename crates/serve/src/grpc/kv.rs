@@ -211,16 +211,16 @@ mod tests {
         let (other, mut response) = (Arc::default(), pin!(response));
         let all = member.resources().budget().reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
         // The reservation succeeds, because all memory is still free.
-        let all = all.expect("free memory");
-        assert!(response.as_mut().now_or_never().is_none(), "there is no free memory");
+        let all = all.expect("the budget has free memory");
+        assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
         // Change the value to 300 bytes during the wait. The callers check that the response has this new value.
         member.put("a", 300).await;
         drop(all);
-        response.await.expect("free memory")
+        response.await.expect("the memory was released")
     }
 
     #[test]
-    fn all_ranges_of_both_branches_determine_whether_a_transaction_is_serializable() {
+    fn a_transaction_is_serializable_only_if_all_its_ranges_are() {
         let op = |serializable| {
             let range = RangeRequest { key: "a".into(), serializable, ..RangeRequest::default() };
             RequestOp { request: Some(Op::RequestRange(range)) }
@@ -239,11 +239,11 @@ mod tests {
         let inner = TxnRequest { success: vec![op(true)], ..TxnRequest::default() };
         let inner = RequestOp { request: Some(Op::RequestTxn(inner)) };
         let outer = TxnRequest { success: vec![inner], ..TxnRequest::default() };
-        assert!(!is_serializable(&outer), "as in etcd");
+        assert!(!is_serializable(&outer), "a nested transaction is never serializable, as in etcd");
     }
 
     #[tokio::test]
-    async fn a_request_that_is_dropped_has_an_error() {
+    async fn a_dropped_callback_fails_the_request_with_the_error_stopped() {
         let (done, response) = callback::<()>();
         drop(done);
         assert_eq!(receive(response).await, Err(api::Error::Stopped.into()));
@@ -259,15 +259,18 @@ mod tests {
         member.put("a", 200).await;
         let root = member.enable_auth().await;
         let (budget, other) = (member.resources().budget(), Arc::default());
-        let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await.expect("free memory");
+        let all = budget
+            .reserve(&other, MemoryNeed::Whole(u64::MAX))
+            .await
+            .expect("the budget has free memory");
         let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
         let call = member.call(&root, Method::Range).await;
         let mut response = pin!(range_async(call, range));
-        assert!(response.as_mut().now_or_never().is_none(), "there is no free memory");
+        assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
         // The range continues in a task, which identifies the user first.
         tokio::task::yield_now().await;
         let role = AuthRoleAddRequest { name: "a".into() };
-        auth::role_add(call, role).await.expect("a new role");
+        auth::role_add(call, role).await.expect("the role is new");
         drop(all);
         let rejected = response.await.map(drop).expect_err("the permissions have changed");
         assert_eq!(rejected, api::Error::AuthOldRevision.into());
@@ -277,12 +280,15 @@ mod tests {
     /// The request timeout also limits the wait for memory. A deletion must not take effect later, because its client
     /// would have given up by then, and may have put the keys again.
     #[tokio::test]
-    async fn a_deletion_waits_no_longer_for_memory_than_for_its_entry() {
+    async fn a_deletion_that_waits_for_memory_times_out_without_deleting() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 200).await;
         let (budget, other) = (member.resources().budget(), Arc::default());
-        let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await.expect("free memory");
+        let all = budget
+            .reserve(&other, MemoryNeed::Whole(u64::MAX))
+            .await
+            .expect("the budget has free memory");
         let delete =
             DeleteRangeRequest { key: "a".into(), prev_kv: true, ..DeleteRangeRequest::default() };
         let call = member.call(&caller, Method::DeleteRange).await;
@@ -298,7 +304,7 @@ mod tests {
     /// Building a large response from the store takes long, and would delay the other calls on the caller's thread.
     /// So only a small response is built there.
     #[tokio::test]
-    async fn another_thread_reads_the_large_response_of_a_transaction() {
+    async fn a_large_transaction_response_is_built_on_another_thread() {
         let _limit = SMALL_RESPONSE_BYTES.set(600);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 300).await;
@@ -313,7 +319,7 @@ mod tests {
             txn(call, TxnRequest { success, ..TxnRequest::default() }, |response| {
                 done(response.map(|_| std::thread::current().id()));
             });
-            receive(reader).await.expect("free memory") == std::thread::current().id()
+            receive(reader).await.expect("the range succeeds") == std::thread::current().id()
         };
         assert_eq!((builds_here("b").await, builds_here("c").await), (true, false));
         member.server.stop().await;
@@ -338,7 +344,7 @@ mod tests {
         let call = member.call(&caller, Method::Txn).await;
         let found = wait_for_memory(&member, txn_async(call, read)).await.response;
         let Some(Response::ResponseRange(found)) = &found.responses[0].response else {
-            panic!("the transaction has a range");
+            panic!("the first response is not a range response");
         };
         assert_eq!((found.count, found.kvs[0].value.len()), (1, 300));
 

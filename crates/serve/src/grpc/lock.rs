@@ -125,13 +125,13 @@ mod tests {
     /// The key of a client that disconnects while it waits must be deleted. Otherwise, all later clients would wait
     /// until the lease of that key expires. Here, `select!` drops the second call, as a disconnect does.
     #[tokio::test]
-    async fn a_disconnected_client_waits_no_longer() {
+    async fn a_cancelled_lock_or_campaign_deletes_its_key() {
         let (member, caller) = (Member::start().await, Caller::default());
         let call = member.call(&caller, Method::Lock).await;
         let request = || LockRequest { name: "l".into(), lease: 0 };
         lock(call, request()).await.expect("the lock is free");
         tokio::select! {
-            _ = lock(call, request()) => panic!("the lock is not free"),
+            _ = lock(call, request()) => panic!("a second client acquired the held lock"),
             () = member.wait_for_keys("l/", 2) => {}
         }
         member.wait_for_keys("l/", 1).await;
@@ -140,11 +140,11 @@ mod tests {
         let request = || CampaignRequest { name: "e".into(), ..CampaignRequest::default() };
         let leader = campaign(call, request()).await.expect("there is no leader").leader;
         tokio::select! {
-            _ = campaign(call, request()) => panic!("there is a leader"),
+            _ = campaign(call, request()) => panic!("a second candidate won the election"),
             () = member.wait_for_keys("e/", 2) => {}
         }
         member.wait_for_keys("e/", 1).await;
-        resign(call, ResignRequest { leader }).await.expect("this is the leader");
+        resign(call, ResignRequest { leader }).await.expect("the leader may resign");
         member.wait_for_keys("e/", 0).await;
         member.server.stop().await;
     }

@@ -221,15 +221,16 @@ mod tests {
 
     /// Clients use `remaining_bytes` to show the progress, and the hash to verify the file.
     #[tokio::test]
-    async fn a_snapshot_has_its_remaining_length_and_ends_with_its_hash() {
+    async fn a_snapshot_stream_reports_the_remaining_bytes_and_ends_with_its_hash() {
         let (member, caller) = (Member::start().await, Caller::default());
         for key in ["a", "b", "c"] {
             member.put(key, 100_000).await;
         }
         let call = member.call(&caller, Method::Snapshot).await;
-        let parts = snapshot(call, SnapshotRequest {}).await.expect("a snapshot");
-        let parts: Vec<_> = parts.map(|part| part.expect("a part")).collect().await;
-        let (hash, parts) = parts.split_last().expect("a hash");
+        let parts = snapshot(call, SnapshotRequest {}).await.expect("the snapshot starts");
+        let parts: Vec<_> =
+            parts.map(|part| part.expect("the snapshot is readable")).collect().await;
+        let (hash, parts) = parts.split_last().expect("the stream is not empty");
         assert!(parts.len() > 1, "{} parts", parts.len());
         let mut database = Vec::new();
         let total = parts[0].remaining_bytes + parts[0].blob.len() as u64;
@@ -261,14 +262,16 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), decided).await.expect("a cluster version");
+        tokio::time::timeout(Duration::from_secs(20), decided)
+            .await
+            .expect("the cluster version is decided in time");
         let call = member.call(&caller, Method::Downgrade).await;
         for (action, target) in [(DowngradeAction::Enable, "3.6.0"), (DowngradeAction::Cancel, "")]
         {
             let request = DowngradeRequest { action: action as i32, version: "3.6.0".into() };
             downgrade(call, request).await.expect("a valid request");
             let status = status_of(call, StatusRequest {}).await.expect("a valid request");
-            let info = status.downgrade_info.expect("it is always set");
+            let info = status.downgrade_info.expect("the status always has the downgrade info");
             assert_eq!((info.enabled, &*info.target_version), (!target.is_empty(), target));
         }
         member.server.stop().await;

@@ -118,15 +118,18 @@ mod tests {
     /// A client can request a range, and never read the whole response. The unsent part must still count towards the
     /// budget.
     #[tokio::test]
-    async fn the_last_part_keeps_the_memory_until_it_is_sent() {
+    async fn the_memory_of_a_range_stays_reserved_until_its_last_part_is_sent() {
         let member = Member::start().await;
         member.put("a", 100_000).await;
         let (view, header) = (member.server.view(), member.server.headers().at(2));
         let query = RangeQuery { key: "a".into(), ..RangeQuery::default() };
-        let records = view.locate_range(&query).expect("one key");
+        let records = view.locate_range(&query).expect("the range is valid");
         let (budget, client) = (member.resources().budget(), Arc::default());
         let free = budget.free();
-        let share = budget.reserve(&client, MemoryNeed::Whole(100_000)).await.expect("free memory");
+        let share = budget
+            .reserve(&client, MemoryNeed::Whole(100_000))
+            .await
+            .expect("the budget has free memory");
         let mut message = RangeMessage::new(RangeInParts { header, records, share: Some(share) });
         let mut out = Buffer::default();
         http2::Parts::next(&mut message, &mut out).expect("the record can be read");
@@ -148,17 +151,17 @@ mod tests {
         }
         let (view, header) = (member.server.view(), member.server.headers().at(7));
         let all = RangeQuery { key: "a".into(), range_end: "z".into(), ..RangeQuery::default() };
-        let records = view.locate_range(&all).expect("six keys");
+        let records = view.locate_range(&all).expect("the range is valid");
         let mut message = RangeMessage::new(RangeInParts { header, records, share: None });
         let (len, mut out, mut sizes) = (message.len(), Buffer::default(), Vec::new());
         while out.len() < len {
             let before = message.next_index;
             http2::Parts::next(&mut message, &mut out).expect("the records can be read");
-            assert!(message.next_index > before, "a part without records");
+            assert!(message.next_index > before, "the part has no records");
             sizes.push(message.next_index - before);
         }
         assert_eq!(sizes, [2, 1, 1, 1, 1]);
-        let result = view.range(&all).expect("six keys");
+        let result = view.range(&all).expect("the range is valid");
         assert_eq!(out.to_vec(), range_bytes(EncodedRange { header, result }));
         member.server.stop().await;
     }

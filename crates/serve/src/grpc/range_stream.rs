@@ -129,7 +129,8 @@ mod tests {
         let call = member.call(&caller, Method::RangeStream).await;
         let chunks = range_stream(call, all.clone()).await.expect("a valid request");
         let keys = |chunk: RangeStreamResponse| chunk.range_response.map(|range| range.kvs.len());
-        let sizes: Vec<_> = chunks.map(|chunk| keys(chunk.expect("free memory"))).collect().await;
+        let sizes: Vec<_> =
+            chunks.map(|chunk| keys(chunk.expect("the budget has free memory"))).collect().await;
         assert_eq!(sizes.iter().flatten().sum::<usize>(), 11, "{sizes:?}");
         assert!(sizes.len() > 1, "{sizes:?}");
         assert_eq!(member.resources().budget().free(), 1 << 10);
@@ -155,7 +156,7 @@ mod tests {
         let first = chunks.next().await.expect("a chunk").expect("root may read all keys");
         assert_eq!(first.range_response.map(|response| response.kvs.len()), Some(10));
         let role = AuthRoleAddRequest { name: "a".into() };
-        auth::role_add(call, role).await.expect("a new role");
+        auth::role_add(call, role).await.expect("the role is new");
         assert_eq!(chunks.next().await, Some(Err(api::Error::AuthOldRevision.into())));
         assert_eq!(chunks.next().await, None);
         member.server.stop().await;

@@ -129,12 +129,15 @@ mod tests {
     use std::pin::pin;
 
     #[tokio::test]
-    async fn small_responses_need_no_share_of_the_memory() {
+    async fn small_responses_reserve_no_memory() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let member = Member::start().await;
         for (bytes, needs_share) in [(100, false), (101, true)] {
-            let share =
-                member.resources().reserve(bytes, &Arc::default()).await.expect("free memory");
+            let share = member
+                .resources()
+                .reserve(bytes, &Arc::default())
+                .await
+                .expect("the budget has free memory");
             assert_eq!(share.is_some(), needs_share, "{bytes} bytes");
         }
         member.server.stop().await;
@@ -143,7 +146,7 @@ mod tests {
     /// A role is added while a request waits for memory, which makes the identity from before the wait outdated. The
     /// user still has the permission, so `prepare` must return an identity that passes the check.
     #[tokio::test]
-    async fn users_may_change_while_a_response_waits_for_memory() {
+    async fn the_caller_is_identified_again_after_waiting_for_memory() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let member = Member::start_with(config).await;
@@ -151,16 +154,16 @@ mod tests {
         let root = member.enable_auth().await;
         let (resources, other) = (member.resources(), Arc::default());
         let all = resources.budget().reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
-        let all = all.expect("free memory");
+        let all = all.expect("the budget has free memory");
         let delete =
             DeleteRangeRequest { key: "a".into(), prev_kv: true, ..DeleteRangeRequest::default() };
         let mut prepared = pin!(resources.prepare(&delete, &root));
-        assert!(prepared.as_mut().now_or_never().is_none(), "there is no free memory");
+        assert!(prepared.as_mut().now_or_never().is_none(), "the request must wait for memory");
         let call = member.call(&root, Method::RoleAdd).await;
         let role = AuthRoleAddRequest { name: "a".into() };
-        auth::role_add(call, role).await.expect("a new role");
+        auth::role_add(call, role).await.expect("the role is new");
         drop(all);
-        let (_share, identity) = prepared.await.expect("free memory");
+        let (_share, identity) = prepared.await.expect("the memory was released");
         let store = member.server.auth();
         assert_eq!(store.check_write(identity.info(), &delete.key, &delete.range_end), Ok(()));
         member.server.stop().await;

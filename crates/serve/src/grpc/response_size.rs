@@ -67,7 +67,11 @@ mod tests {
         let delete = DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
         let without_values = DeleteRangeRequest { prev_kv: false, ..delete.clone() };
         let sizes = async |caller: &Caller| {
-            let identity = member.server.identify(&caller.credentials).await.expect("a user");
+            let identity = member
+                .server
+                .identify(&caller.credentials)
+                .await
+                .expect("the credentials are accepted");
             let requests: [&dyn ResponseSize; 3] = [&txn, &delete, &without_values];
             requests.map(|request| request.response_bytes(&member.server, &identity) >= 1000)
         };

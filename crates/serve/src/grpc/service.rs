@@ -235,9 +235,9 @@ mod tests {
         match member.grpc.call(method, headers, &caller, requests.boxed()).await {
             Ok(CallReplies::Stream(replies)) => {
                 let mut errors = replies.filter_map(|reply| ready(reply.err()));
-                errors.next().await.expect("an error")
+                errors.next().await.expect("the stream has an error")
             }
-            replies => replies.map(drop).expect_err("an error"),
+            replies => replies.map(drop).expect_err("the call must fail"),
         }
     }
 
@@ -286,7 +286,7 @@ mod tests {
             Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
         let member = Member::start_with(config).await;
         let headers = HeaderMap::from_iter([(
-            "hasleader".parse().expect("a name"),
+            "hasleader".parse().expect("a valid header name"),
             HeaderValue::from_static("true"),
         )]);
         let streams = async {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn only_serializable_ranges_are_served_by_learners() {
+    fn only_a_valid_range_request_can_be_serializable() {
         let range = |serializable| RangeRequest { serializable, ..RangeRequest::default() };
         let requests = [true, false].map(|serializable| range(serializable).encode_to_vec().into());
         assert!(is_serializable(Method::Range, &requests[0]));

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_has_the_size_of_the_executed_branch() {
+    fn the_stats_of_a_transaction_count_only_the_executed_branch() {
         let put = |key: &'static str| PutRequest { key: key.into(), ..PutRequest::default() };
         let op = |key| RequestOp { request: Some(Request::RequestPut(put(key))) };
         let txn = TxnRequest {
@@ -122,11 +122,15 @@ mod tests {
             let expected = [number(ops.len()), ops.iter().map(size).sum(), 0, size(&response)];
             assert_eq!(numbers(&logged_txn(&data, Some(&response))), expected);
         }
-        assert_eq!(numbers(&logged_txn(&data, None)), [0; 4], "a rejected transaction");
+        assert_eq!(
+            numbers(&logged_txn(&data, None)),
+            [0; 4],
+            "a rejected transaction counts as zero"
+        );
     }
 
     #[test]
-    fn a_range_has_the_number_of_keys_without_the_limit() {
+    fn the_stats_of_a_range_count_all_keys_despite_its_limit() {
         let request = RangeRequest { key: "a".into(), limit: 2, ..RangeRequest::default() };
         let extent = Extent { records: 2, count: 5, bytes: 70 };
         assert_eq!(numbers(&range(&request, Some(extent))), [0, size(&request), 5, 70]);
@@ -134,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn puts_and_deletions_have_the_sizes_of_their_messages() {
+    fn the_stats_of_puts_and_deletions_have_message_sizes_but_no_values() {
         let request = PutRequest { key: "a".into(), value: "secret".into(), ..<_>::default() };
         let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
         let response = DeleteRangeResponse { deleted: 3, ..DeleteRangeResponse::default() };

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_disconnects_is_not_counted() {
+    async fn a_client_disconnect_is_not_counted_as_a_receive_failure() {
         let (member, caller) = (Member::start().await, Caller::default());
         for (code, count) in [(Code::Cancelled, 0), (Code::Internal, 1)] {
             let requests = stream::iter([Err(Status::new(code, ""))]).boxed();
@@ -399,14 +399,14 @@ mod tests {
         // The confirmations of watchers 1 and 2, and then two notifications, which only watcher 2 has requested.
         for expected in [1, 2, 2, 2] {
             let response = tokio::time::timeout(Duration::from_secs(20), session.next()).await;
-            let response = response.expect("a response").expect("no error");
+            let response = response.expect("a response").expect("the stream is open");
             assert_eq!(response.watch_id, expected, "{response:?}");
         }
         member.server.stop().await;
     }
 
     #[tokio::test]
-    async fn streams_have_different_times_for_progress_notifications() {
+    async fn progress_notification_periods_have_up_to_ten_percent_jitter() {
         let interval = Duration::from_secs(1000);
         let config = Config { watch_progress_interval: interval, ..Config::default() };
         let member = Member::start_with(config).await;
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_is_divided_if_it_is_larger_than_any_request() {
+    async fn a_response_is_fragmented_if_it_exceeds_the_request_size_limit() {
         let (member, caller) = (Member::start().await, Caller::default());
         let mut session = WatchSession::new(member.resources(), &caller, stream::pending().boxed());
         let limit = member.server.config().max_request_bytes + OVERHEAD_BYTES;
@@ -470,7 +470,7 @@ mod tests {
     /// Such a response results from a deletion of many small keys. With `fast_calls`, the thread that serves all
     /// watches divides it, so a slow division would delay every watch.
     #[test]
-    fn a_response_with_many_events_is_divided_quickly() {
+    fn a_response_with_many_events_is_fragmented_quickly() {
         let kv = Some(KeyValue { key: "key".into(), mod_revision: 9, ..KeyValue::default() });
         let events = vec![Event { kv, ..Event::default() }; 100_000];
         let response = WatchResponse { events, ..WatchResponse::default() };

@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_belongs_to_the_kind_of_its_request() {
+    fn a_put_reply_is_a_response_only_for_a_put_request() {
         let reply = || Reply::Put(PutResponse::default());
         assert_eq!(PutRequest::response(reply()), Some(PutResponse::default()));
         assert_eq!(DeleteRangeRequest::response(reply()), None);

@@ -76,7 +76,7 @@ mod tests {
     use http::Request;
 
     #[test]
-    fn the_host_of_an_absolute_url_precedes_the_header() {
+    fn the_host_of_an_absolute_url_overrides_the_host_header() {
         let hosts = BTreeSet::from(["a.example".to_owned()]);
         let access = Access { hosts, ..Access::default() };
         for (url, host, is_rejected) in [

@@ -30,7 +30,7 @@ mod tests {
     use http::HeaderValue;
 
     #[test]
-    fn the_choice_equals_etcds() {
+    fn gzip_is_negotiated_as_in_etcd() {
         assert!(!wants_gzip(&HeaderMap::new()));
         for (accepted, want) in [
             ("", false),

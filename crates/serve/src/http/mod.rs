@@ -237,7 +237,7 @@ mod tests {
 
     #[cfg(feature = "profiles")]
     #[tokio::test]
-    async fn profiles_need_their_flag_and_a_client_port() {
+    async fn profiles_are_served_only_if_enabled_and_only_on_a_client_port() {
         let member = Member::start().await;
         let metrics = Arc::new(Metrics::new(false));
         let client_port = Http::new(member.server.clone(), Arc::clone(&metrics), Access::default());

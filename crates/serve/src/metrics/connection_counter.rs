@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_duration_of_each_call_is_measured_on_request() {
+    fn the_duration_of_each_call_is_measured_if_enabled() {
         // `true`: measure the duration of every call.
         let metrics = Arc::new(RequestMetrics::new(true));
         let counter = ConnectionCounter::new(Arc::clone(&metrics));

@@ -214,7 +214,7 @@ mod tests {
     use usage::Sender;
 
     #[tokio::test]
-    async fn a_cancelled_scrape_is_no_longer_open() {
+    async fn a_cancelled_scrape_is_not_counted_as_open() {
         let (member, metrics) = (Member::start().await, Metrics::new(false));
         drop(metrics.page(&member.server, false).now_or_never());
         assert_eq!(metrics.open_scrapes.get(), 0);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn health_checks_have_their_last_result_and_their_number() {
+    fn health_check_metrics_report_the_last_result_and_the_totals() {
         let metrics = Metrics::new(false);
         for is_healthy in [true, false, false, true] {
             metrics.record_check("readyz", "a", is_healthy);
@@ -264,7 +264,9 @@ mod tests {
     fn the_page_can_be_decompressed() {
         let mut text = String::new();
         let page = compress("etcd_server_has_leader 1\n");
-        flate2::read::GzDecoder::new(&page[..]).read_to_string(&mut text).expect("it is gzip");
+        flate2::read::GzDecoder::new(&page[..])
+            .read_to_string(&mut text)
+            .expect("the page is valid gzip");
         assert_eq!(text, "etcd_server_has_leader 1\n");
     }
 }

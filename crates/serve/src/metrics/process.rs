@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_space_can_be_limited() {
+    fn the_address_space_limit_is_parsed() {
         let limits = |limit: &str| {
             format!("Max cpu time  1  2  seconds\nMax address space  {limit}  9000  bytes\n")
         };
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn octets_are_found_by_name() {
+    fn netstat_octets_are_found_by_column_name() {
         let netstat = "TcpExt: A B\nTcpExt: 1 2\nIpExt: X InOctets OutOctets\nIpExt: 1 22 333\n";
         assert_eq!(octets(netstat), (22, 333));
         assert_eq!(octets(""), (0, 0));

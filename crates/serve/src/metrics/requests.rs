@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_versions_are_limited() {
+    fn the_number_of_distinct_client_versions_is_limited() {
         let _limit = CLIENT_VERSIONS_MAX.set(3);
         let metrics = RequestMetrics::new(false);
         let ids = [None, Some("3.5"), Some("3.6"), Some("3.7"), Some("3.5"), Some("3.8")]

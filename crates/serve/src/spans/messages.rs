@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operation_of_a_call_is_a_span_below_the_call() {
+    fn the_operation_of_a_call_is_a_child_span() {
         let (trace, id, parent) = ([1; 16], [2; 8], [3; 8]);
         let start = SpanStart { trace, id, parent, name: "a/B", server: None, start_ns: 4 };
         let operation = Operation { name: "put", attributes: vec![text("key", "a")] };

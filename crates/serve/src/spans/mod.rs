@@ -214,7 +214,8 @@ mod tests {
     fn the_client_decides_whether_a_call_is_sampled() {
         let trace = "0af7651916cd43dd8448eb211c80319c";
         let parse = |text: &str| Parent::parse(text.as_bytes());
-        let sampled = parse(&format!("00-{trace}-b7ad6b7169203331-01")).expect("a valid field");
+        let sampled =
+            parse(&format!("00-{trace}-b7ad6b7169203331-01")).expect("a valid traceparent header");
         assert!(sampled.is_sampled);
         assert_eq!((sampled.trace[0], sampled.span[7]), (0x0a, 0x31));
         assert!(
@@ -241,7 +242,10 @@ mod tests {
         assert!(unsampled.start("a/B", None, None).is_none());
         let (sampled_all, _ended) = tracer(MILLION, 1);
         assert!(sampled_all.start("a/B", None, Some(&header("00"))).is_none());
-        assert_eq!(sampled_all.start("a/B", None, None).expect("always").start.parent, [0; 8]);
+        assert_eq!(
+            sampled_all.start("a/B", None, None).expect("every call is sampled").start.parent,
+            [0; 8]
+        );
     }
 
     #[test]
@@ -255,21 +259,24 @@ mod tests {
     fn spans_are_dropped_when_the_queue_is_full() {
         let (tracer, mut finished) = tracer(MILLION, 1);
         for _ in 0..3 {
-            tracer.start("a/B", None, None).expect("always").end(Code::Ok);
+            tracer.start("a/B", None, None).expect("every call is sampled").end(Code::Ok);
         }
         assert_eq!(tracer.0.dropped.load(Ordering::Relaxed), 2);
-        let kept = finished.try_recv().expect("the queue has space for one");
+        let kept = finished.try_recv().expect("the first span is queued");
         assert!(kept.end_ns >= kept.start.start_ns);
     }
 
     /// The frequent calls (`fast_calls/`) do not pass through `GrpcService::call`. This test checks that the calls that
     /// do, such as `MemberList`, have spans as well.
     #[tokio::test]
-    async fn other_calls_have_spans_too() {
+    async fn calls_outside_the_fast_path_have_spans() {
         let (member, (tracer, mut finished)) = (Member::start().await, tracer(0, 1));
         member.grpc.metrics.trace(tracer);
         let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-        let headers = [(PARENT_HEADER.parse().expect("a name"), HeaderValue::from_static(parent))];
+        let headers = [(
+            PARENT_HEADER.parse().expect("a valid header name"),
+            HeaderValue::from_static(parent),
+        )];
         let requests = stream::iter([Ok(Bytes::new())]).boxed();
         let (headers, caller) = (HeaderMap::from_iter(headers), Caller::default());
         let reply = member.grpc.call(Method::MemberList, &headers, &caller, requests).await;

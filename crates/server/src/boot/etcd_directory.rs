@@ -222,16 +222,16 @@ mod tests {
         let home = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: home.path().to_owned(), ..Config::default() };
         let dirs = Dirs::new(&config, &Arc::default());
-        dirs.fs.create_dir_all(&dirs.snap).expect("there is space");
+        dirs.fs.create_dir_all(&dirs.snap).expect("the directory is writable");
         let read = |bucket, is_damaged: bool| {
             let (mut database, mut bytes) = (OneBucket(bucket), Vec::new());
             bolt::write_image(&mut database, PageBytes::default(), &mut bytes)
-                .expect("it is valid");
+                .expect("the image is valid");
             if is_damaged {
                 // The first page after the two that describe the database has the first keys.
                 bytes[2 * 4096..3 * 4096].fill(0);
             }
-            std::fs::write(dirs.snap.join(DATABASE), bytes).expect("there is space");
+            std::fs::write(dirs.snap.join(DATABASE), bytes).expect("the directory is writable");
             database_with_data(&dirs)
         };
         assert!(matches!(read("other", false), Ok(None)));

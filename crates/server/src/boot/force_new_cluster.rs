@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_continues_alone_with_all_committed_entries() {
+    fn a_forced_new_cluster_keeps_committed_entries_and_drops_the_others() {
         let disk: Arc<dyn Fs> = Arc::new(MemFs::new());
         let start = |force_new_cluster| {
             let config =
@@ -193,7 +193,8 @@ mod tests {
             assert_eq!(single.member.cluster().members().len(), 1);
             single.put(&format!("new-{number}"), "value");
             let query = RangeQuery { key: "a".into(), range_end: "z".into(), ..<_>::default() };
-            let range = single.member.view().range(&query).expect("the present exists");
+            let range =
+                single.member.view().range(&query).expect("the current revision is readable");
             let keys = range.records.into_iter().map(|kv| apply::decode_record(kv).key);
             let expected = ["new-0", "new-1", "new-2"].into_iter().take(number + 1);
             assert!(keys.eq(expected.chain(["old"])), "start {number}");
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_member_does_not_continue_alone() {
+    fn a_removed_member_cannot_force_a_new_cluster() {
         let single = SingleMember::start(Config::default());
         let fs = Arc::new(MemFs::new());
         let options = wal::Options { segment_bytes: 4096, sync: true };

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_only_looked_up_if_the_rest_is_equal() {
+    fn host_names_are_resolved_only_if_scheme_and_port_match() {
         assert!(is_same(&["http://x:1", "http://y:2"], &["http://y:2", "http://x:1"]));
         assert!(!is_same(&["http://x:1"], &["http://y:2"]));
         assert!(!is_same(&["http://x:1"], &["https://y:1"]));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_looks_up_host_names() {
+    fn the_default_matcher_uses_the_system_resolver() {
         // Rust does not parse `127.1` as an IP address, so the matcher looks it up. The system's resolver reads it as
         // `127.0.0.1`, and so queries no name server.
         let [name, address] = ["http://127.1:1", "http://127.0.0.1:1"].map(|url| [url.to_owned()]);

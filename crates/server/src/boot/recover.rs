@@ -178,7 +178,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_member_that_joins_does_not_continue_as_the_first_member() {
+    fn a_joining_member_does_not_take_the_id_of_the_only_stored_member() {
         let disk = Arc::new(vfs::MemFs::new());
         let opened = backend::open(disk, "/store".as_ref(), backend::Options::default());
         let (mut store, mut cluster) = (opened.expect("an empty disk").store, Cluster::default());

@@ -96,7 +96,7 @@ mod tests {
     use vfs::{MemFs, OpenMode, OsFs};
 
     #[test]
-    fn a_member_can_be_removed_several_times() {
+    fn each_removal_replaces_the_data_that_was_set_aside_before() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (data, log) = (dir.path().join("data/member"), dir.path().join("log"));
         let config = Config {
@@ -126,7 +126,7 @@ mod tests {
         // The log cannot be renamed, because it does not exist.
         write(&data, "third");
         set_aside(&OsFs, &config);
-        assert!(data.join("third").exists(), "the data stays where its log is");
+        assert!(data.join("third").exists(), "the data stays if the log cannot be renamed");
         let errors = logs.take(Level::ERROR);
         assert!(errors[0].starts_with("cannot set the data of the removed member aside"));
     }
@@ -144,9 +144,10 @@ mod tests {
         let disk = MemFs::new();
         for file in ["/data/member/store/1.seg", "/log/0000000000000000-0000000000000000.wal"] {
             let file = Path::new(file);
-            disk.create_dir_all(file.parent().expect("a directory")).expect("the disk works");
+            disk.create_dir_all(file.parent().expect("the path has a parent"))
+                .expect("the disk works");
             disk.open(file, OpenMode::CreateNew).expect("the disk works");
-            disk.sync_dir(file.parent().expect("a directory")).expect("the disk works");
+            disk.sync_dir(file.parent().expect("the path has a parent")).expect("the disk works");
         }
         let mut interrupted = 0;
         for operations in 0..10 {
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_without_a_name_is_not_deleted() {
+    fn a_log_path_that_ends_in_dot_dot_is_left_in_place_with_an_error() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (data, log) = (dir.path().join("data"), dir.path().join("log"));
         for path in [&data.join("member"), &log.join("inner")] {

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_member_has_no_hash_and_no_version() {
+    async fn hash_and_version_requests_to_an_unresponsive_member_fail() {
         let (other, _listener) = MockMember::silent();
         let (_dir, server) = other.start_leader().await;
         tokio::time::pause();

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_starts_where_the_last_one_ended() {
+    fn a_comparison_skips_compared_compacted_and_excess_revisions() {
         let mut history = History::default();
         assert_eq!(history.next(1, -1), None);
         assert_eq!(history.next(9, -1), Some(2));
@@ -134,8 +134,8 @@ mod tests {
         assert_eq!(history.next(12, 11), Some(12), "compacted changes can differ between members");
         assert_eq!(history.next(12, 12), None);
         let _limit = HISTORY_CHANGES_MAX.set(3);
-        assert_eq!(history.next(12, -1), Some(10), "all changes since the last part");
-        assert_eq!(history.next(13, -1), Some(11), "the latest changes");
+        assert_eq!(history.next(12, -1), Some(10), "the new changes are within the limit");
+        assert_eq!(history.next(13, -1), Some(11), "only the latest changes are compared");
         assert_eq!(history.next(i64::MAX, -1), Some(i64::MAX - 2));
     }
 

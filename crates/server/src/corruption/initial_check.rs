@@ -98,7 +98,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     #[tokio::test]
-    async fn a_member_with_other_keys_than_its_cluster_does_not_start() {
+    async fn a_member_does_not_start_if_its_hash_differs_from_a_peers() {
         let reply = Arc::<Mutex<Vec<u8>>>::default();
         let present = Arc::clone(&reply);
         let other = MockMember::start(move |path, _| match path {
@@ -107,8 +107,8 @@ mod tests {
         });
         let (dir, server) = other.start_leader().await;
         server.propose(put("key", "value")).await.expect("the request is valid");
-        let own = server.hash_by_revision(0).await.expect("it is not aborted");
-        let own = own.expect("the present exists");
+        let own = server.hash_by_revision(0).await.expect("the hash is not aborted");
+        let own = own.expect("the current revision is readable");
         server.stop().await;
         let data_dir = dir.path().to_owned();
         let config = Config { data_dir, check_at_start: true, ..Config::default() };

@@ -129,7 +129,7 @@ mod tests {
         };
         let monitor = monitor_current_keys(server.clone(), Duration::from_millis(1));
         tokio::select! {
-            () = monitor => panic!("it runs until the member stops"),
+            () = monitor => panic!("the monitor returned before the member stopped"),
             () = two_errors => {}
         }
         server.stop().await;
@@ -142,7 +142,9 @@ mod tests {
         // The other member reports a hash only for the first compaction (revision 2), and it differs from the leader's.
         let other = MockMember::start(move |path, body| {
             let revision = match path {
-                "/members/hashkv" => HashKvRequest::read(body).expect("it is valid").revision,
+                "/members/hashkv" => {
+                    HashKvRequest::read(body).expect("the hash request is valid").revision
+                }
                 _ => return (404, Vec::new()),
             };
             revisions.lock().expect("the lock is not poisoned").push(revision);
@@ -156,7 +158,7 @@ mod tests {
         for revision in 2..5 {
             server.propose(put("key", "value")).await.expect("the request is valid");
             let compaction = CompactionRequest { revision, physical: true };
-            server.compact(compaction).await.expect("there is such a revision");
+            server.compact(compaction).await.expect("the revision exists");
         }
         let mut hashes = CompactionHashes::default();
         check_compactions(&server, &mut hashes).await;
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_compactions_of_a_member_without_others_stay_unchecked() {
+    async fn the_compactions_of_a_single_member_stay_unchecked() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
@@ -177,7 +179,7 @@ mod tests {
         for revision in [2, 3] {
             server.propose(put("key", "value")).await.expect("the request is valid");
             let compaction = CompactionRequest { revision, physical: true };
-            server.compact(compaction).await.expect("there is such a revision");
+            server.compact(compaction).await.expect("the revision exists");
         }
         let mut hashes = CompactionHashes::default();
         check_compactions(&server, &mut hashes).await;

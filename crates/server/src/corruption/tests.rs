@@ -87,7 +87,7 @@ fn the_first_member_with_different_keys_is_corrupt() {
 }
 
 #[test]
-fn members_outside_of_the_quorum_are_corrupt() {
+fn members_whose_hash_differs_from_the_quorums_are_corrupt() {
     let failed = |id| no_hash(id, HashError::Failed);
     // Each case has the replies of the followers, and the corrupt members. The leader's hash is 7. `None` means that
     // the comparison has no result, and the id 0 means the whole cluster.
@@ -158,7 +158,7 @@ fn differences_are_logged_as_by_etcd() {
 }
 
 #[test]
-fn compaction_hashes_are_compared_from_the_newest_on() {
+fn only_hashes_after_the_last_confirmed_one_are_compared_newest_first() {
     let hashes: Vec<_> = (1..=4).map(|revision| hash(7, revision - 1, revision)).collect();
     let mut compactions = CompactionHashes::default();
     let revisions = |compactions: &CompactionHashes| -> Vec<i64> {

@@ -221,12 +221,12 @@ mod tests {
         compare_unchecked(server.clone()).await.expect("the keys are the same");
         assert!(!*server.shared.unchecked.borrow());
         unlock.send(()).expect("the thread waits");
-        thread.join().expect("it does not panic");
+        thread.join().expect("the thread does not panic");
         server.stop().await;
     }
 
     #[tokio::test]
-    async fn a_failed_comparison_is_repeated_after_the_limit() {
+    async fn a_failed_comparison_waits_for_the_retry_period() {
         let period = Duration::from_millis(70);
         let _limit = UNCHECKED_RETRY_PERIOD.set(period);
         let (_dir, server, _) = start().await;

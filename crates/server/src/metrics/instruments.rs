@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_belongs_to_its_bucket() {
+    fn the_upper_bound_of_a_bucket_is_inclusive() {
         let check = |number: u64, bucket: Option<usize>| {
             // The bounds are 10, 20 and 40.
             let histogram = Histogram::integers(10, 3);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_need_not_double() {
+    fn a_histogram_accepts_arbitrary_bounds() {
         let bounds = [5, 10, 25].map(Duration::from_millis);
         let histogram = Histogram::seconds_up_to(&bounds);
         for millis in [5, 6, 25, 26] {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_exported_in_their_unit() {
+    fn durations_are_exported_in_seconds() {
         let histogram = Histogram::seconds(Duration::from_micros(100), 2);
         histogram.record(Duration::from_micros(150));
         let reading = histogram.read();

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_has_the_times_of_its_batches() {
+    fn the_stage_times_of_a_write_come_from_its_batches() {
         let clock = StageClock::default();
         for (last_id, now) in [(10, 1000), (20, 1030), (30, 1900)] {
             clock.proposed(last_id, ms(now));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_is_the_duration_even_without_records() {
+    fn stage_times_add_up_to_the_duration_even_without_recorded_batches() {
         let clock = StageClock::default();
         clock.logged(1, u64::MAX);
         let StageTimes { queue, log, raft, apply, response } = clock.times(1, ms(5), ms(7));

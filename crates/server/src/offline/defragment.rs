@@ -106,7 +106,7 @@ mod tests {
         drop(single);
         let mut reported = Vec::new();
         let (before, after) = defragment(dir.path(), &mut |progress| reported.push(progress.done))
-            .expect("it is sound");
+            .expect("the store is intact");
         // The first two values of `key`, with 2000 bytes, are removed.
         assert!(after < before - 1900, "{before} {after}");
         assert_eq!(reported, [1000, 2000, 3000, 4000, before]);
@@ -130,7 +130,7 @@ mod tests {
             defragment_store(&config, &dirs, &metrics, &mut |_| ())
         };
         let whole = disk.duplicate();
-        let (before, after) = defragment(&whole).expect("there is space");
+        let (before, after) = defragment(&whole).expect("the disk is not full");
         assert!(after < before - 1900, "{before} {after}");
         let mut errors = 0;
         // Each operation on the disk fails once.
@@ -147,7 +147,8 @@ mod tests {
             assert!(left <= after, "operation {operation}: {left}, not {after}");
             let single = SingleMember::start_on(Arc::new(full), config.clone());
             let query = RangeQuery { key: "key".into(), ..RangeQuery::default() };
-            let range = single.member.view().range(&query).expect("the present exists");
+            let range =
+                single.member.view().range(&query).expect("the current revision is readable");
             assert_eq!(apply::decode_record(range.records[0].clone()).value.len(), 1500);
         }
         assert!(errors > 2, "{errors}");
@@ -167,11 +168,11 @@ mod tests {
         single.sync_store();
         assert!(single.member.with_machine(|machine| machine.mvcc().is_compacting()));
         drop(single);
-        let (before, after) = defragment(dir.path(), &mut |_| ()).expect("it is sound");
+        let (before, after) = defragment(dir.path(), &mut |_| ()).expect("the store is intact");
         assert!(after < before - 4000, "{before} {after}");
         let dirs = Dirs::new(&config, &Arc::<Metrics>::default());
-        let store = install::open_store(&dirs).expect("it is sound");
-        let restored = restore(&config, store).expect("it is sound");
+        let store = install::open_store(&dirs).expect("the store is intact");
+        let restored = restore(&config, store).expect("the store is intact");
         assert!(!restored.machine.mvcc().is_compacting());
     }
 }

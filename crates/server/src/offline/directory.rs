@@ -365,36 +365,36 @@ mod tests {
             new.write_parts(&fs, (&partial, &log), &mut image, 0, &mut |_| ())
         };
         // The last step fails, because it would replace a directory with content.
-        std::fs::create_dir_all(data_dir.join("member/other")).expect("there is space");
+        std::fs::create_dir_all(data_dir.join("member/other")).expect("the directory is writable");
         write().expect_err("a member exists");
-        assert_eq!(OsFs.read_dir(&wal_dir).expect("it exists"), Vec::<String>::new());
-        std::fs::remove_dir_all(&data_dir).expect("it exists");
+        assert_eq!(OsFs.read_dir(&wal_dir).expect("the directory exists"), Vec::<String>::new());
+        std::fs::remove_dir_all(&data_dir).expect("the directory exists");
         write().expect("the directories are empty");
-        assert!(wal::exists(&OsFs, &wal_dir).expect("it exists"));
+        assert!(wal::exists(&OsFs, &wal_dir).expect("the directory exists"));
     }
 
     #[test]
-    fn only_directories_with_the_files_of_a_user_are_rejected() {
+    fn target_directories_must_differ_and_contain_no_user_files() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let [data_dir, wal_dir] = ["data", "wal"].map(|name| dir.path().join(name));
         let check =
             || check_new(&OsFs, &data_dir, Some(&wal_dir)).map_err(|error| error.to_string());
         assert_eq!(check(), Ok(()), "the directories do not exist");
         for name in [PARTIAL, LOST_AND_FOUND] {
-            std::fs::create_dir_all(data_dir.join(name)).expect("there is space");
-            std::fs::create_dir_all(wal_dir.join(name)).expect("there is space");
+            std::fs::create_dir_all(data_dir.join(name)).expect("the directory is writable");
+            std::fs::create_dir_all(wal_dir.join(name)).expect("the directory is writable");
         }
-        assert_eq!(check(), Ok(()), "a run was interrupted");
-        std::fs::write(wal_dir.join("file"), "").expect("there is space");
-        let error = check().expect_err("there is a file");
+        assert_eq!(check(), Ok(()), "leftovers of an interrupted run are ignored");
+        std::fs::write(wal_dir.join("file"), "").expect("the directory is writable");
+        let error = check().expect_err("the log directory has a file");
         assert!(error.starts_with("wal-dir ") && error.contains("is not empty"), "{error}");
         let same =
             check_new(&OsFs, &data_dir, Some(&data_dir.join("."))).map_err(|its| its.to_string());
-        assert!(same.expect_err("they are the same").contains("is the data directory"));
+        assert!(same.expect_err("both paths name one directory").contains("is the data directory"));
     }
 
     #[test]
-    fn a_database_is_replaced_completely_or_not_at_all() {
+    fn a_database_is_replaced_atomically() {
         /// A source whose `visit` succeeds the given number of times, and then fails.
         struct Failing(usize);
 
@@ -411,31 +411,34 @@ mod tests {
 
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("db");
-        std::fs::write(&path, "old").expect("there is space");
-        let names = || OsFs.read_dir(dir.path()).expect("it exists");
+        std::fs::write(&path, "old").expect("the directory is writable");
+        let names = || OsFs.read_dir(dir.path()).expect("the directory exists");
         // The source is read twice: to compute the layout, and to write the database.
         for calls in 0..2 {
             let replaced = replace_database(&path, &mut Failing(calls), 9, &mut |_| ());
             replaced.expect_err("the source fails");
             assert_eq!(
-                (std::fs::read(&path).expect("it exists"), names()),
+                (std::fs::read(&path).expect("the file exists"), names()),
                 (b"old".to_vec(), vec!["db".to_owned()])
             );
         }
         replace_database(&path, &mut Failing(2), 9, &mut |_| ()).expect("the source is complete");
-        let reader = crate::boot::install::open_database(&OsFs, &path).expect("it is a database");
-        assert!(reader.bucket(b"key").expect("it is sound").is_some());
+        let reader =
+            crate::boot::install::open_database(&OsFs, &path).expect("the database is valid");
+        assert!(reader.bucket(b"key").expect("the database is readable").is_some());
         assert_eq!(names(), ["db"]);
         // `waiting` stands for a server that has opened the old file, and waits for its lock. The old file must become
         // unusable, unless it has a hard link in a backup.
         for has_backup in [false, true] {
-            let waiting = std::fs::File::open(&path).expect("it exists");
+            let waiting = std::fs::File::open(&path).expect("the file exists");
             if has_backup {
-                std::fs::hard_link(&path, dir.path().join("backup")).expect("there is space");
+                std::fs::hard_link(&path, dir.path().join("backup"))
+                    .expect("the directory is writable");
             }
-            replace_database(&path, &mut Failing(2), 9, &mut |_| ()).expect("it is complete");
+            replace_database(&path, &mut Failing(2), 9, &mut |_| ())
+                .expect("the source is complete");
             assert_eq!(bolt::Reader::open(waiting).is_ok(), has_backup);
-            crate::boot::install::open_database(&OsFs, &path).expect("it is a database");
+            crate::boot::install::open_database(&OsFs, &path).expect("the database is valid");
         }
     }
 
@@ -460,12 +463,12 @@ mod tests {
         assert_eq!(operations, [1, 1, 2, 1, 1, 2, 1, 2]);
         out.meter.finish();
         assert_eq!(reported, [0, 9, 19, 49, 59, 99]);
-        assert_eq!(fs.read(Path::new("/db")).expect("it exists"), [7; 59]);
+        assert_eq!(fs.read(Path::new("/db")).expect("the file exists"), [7; 59]);
     }
 
     #[test]
-    fn an_empty_path_has_no_absolute_path() {
-        let current = std::env::current_dir().expect("it exists");
+    fn relative_paths_become_absolute_but_an_empty_path_stays_empty() {
+        let current = std::env::current_dir().expect("the directory exists");
         assert_eq!(absolute(Path::new("data")), current.join("data"));
         assert_eq!(absolute(Path::new("")), Path::new(""));
     }

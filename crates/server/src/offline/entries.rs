@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_known_from_its_release_on() {
+    fn an_entry_is_unknown_to_releases_older_than_its_fields() {
         let put = InternalRaftRequest { put: Some(PutRequest::default()), ..Default::default() };
         assert_eq!(unknown_to(release(4), &entry(&put)), None);
         assert_eq!(unknown_to(release(4), &Entry::default()), None);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_version_above_the_release_ends_its_servers() {
+    fn a_cluster_version_entry_is_unknown_to_older_releases() {
         let set = ClusterVersionSetRequest { ver: "3.6.0".to_owned() };
         let set = InternalRaftRequest { cluster_version_set: Some(set), ..Default::default() };
         assert!(unknown_to(release(5), &entry(&set)).unwrap().contains("3.6.0"));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_release_of_an_entry_knows_all_of_its_fields() {
+    fn an_entry_requires_the_release_of_its_newest_field() {
         let first = |request: &InternalRaftRequest| first_release(&entry(request));
         let new = InternalRaftRequest::default;
         assert_eq!(first(&InternalRaftRequest { put: Some(PutRequest::default()), ..new() }), None);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_of_the_old_api_are_for_old_servers() {
+    fn v2_requests_are_known_to_etcd_3_5_but_not_to_3_6() {
         // A v2 request with the method `PUT` and the path `/0/x`, as etcd 3.5 encodes it.
         let old = Entry { data: Some(b"\x12\x03PUT\x1a\x04/0/x"[..].into()), ..Entry::default() };
         assert_eq!(unknown_to(release(5), &old), None);

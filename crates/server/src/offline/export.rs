@@ -263,7 +263,7 @@ mod tests {
 
         /// Replaces `part` of the data directory, "wal" or "store", with its older copy.
         fn put_back(&self, part: &str) {
-            fs::remove_dir_all(self.part(part)).expect("it exists");
+            fs::remove_dir_all(self.part(part)).expect("the directory exists");
             copy_files(&self.dir.path().join(part), &self.part(part));
         }
 
@@ -281,19 +281,19 @@ mod tests {
     }
 
     fn copy_files(from: &Path, to: &Path) {
-        fs::create_dir_all(to).expect("there is space");
-        for entry in fs::read_dir(from).expect("it exists") {
-            let entry = entry.expect("it can be read");
-            fs::copy(entry.path(), to.join(entry.file_name())).expect("there is space");
+        fs::create_dir_all(to).expect("the directory is writable");
+        for entry in fs::read_dir(from).expect("the directory exists") {
+            let entry = entry.expect("the directory is readable");
+            fs::copy(entry.path(), to.join(entry.file_name())).expect("the directory is writable");
         }
     }
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "the test needs no durable files")]
-    fn the_log_in_another_directory_is_named_with_a_flag() {
+    fn a_log_in_another_directory_needs_wal_dir() {
         let source = Source::new(Config::default(), |_| ());
         let log = source.dir.path().join("log");
-        fs::rename(source.part("wal"), &log).expect("it exists");
+        fs::rename(source.part("wal"), &log).expect("the directory exists");
         let error = source.export(None, 7).expect_err("there is no log");
         assert!(error.contains("data/member/wal: name its directory with --wal-dir"), "{error}");
         assert_eq!(source.export(Some(&log), 7).expect("the log is complete").revision, 2);
@@ -303,10 +303,10 @@ mod tests {
     /// the snapshot.
     fn read(data_dir: &Path) -> (u64, HardState, Vec<Entry>) {
         let (fs, dir): (Arc<dyn Fs>, _) = (Arc::new(OsFs), data_dir.join("member/wal"));
-        let start = wal::valid_snapshot_entries(&*fs, &dir).expect("it is a log");
-        let start = start.last().expect("a log has a start");
+        let start = wal::valid_snapshot_entries(&*fs, &dir).expect("the log is valid");
+        let start = start.last().expect("a log has an initial snapshot record");
         let (_, contents) =
-            Wal::open(fs, &dir, start, wal::Options::default()).expect("it is complete");
+            Wal::open(fs, &dir, start, wal::Options::default()).expect("the log is complete");
         (start.index(), contents.hard_state, contents.entries)
     }
 
@@ -357,10 +357,10 @@ mod tests {
         });
         // The store lacks the last entry.
         source.put_back("store");
-        let error = source.export(None, 4).expect_err("it has an entry of etcd 3.5");
+        let error = source.export(None, 4).expect_err("the log has an entry of etcd 3.5");
         assert!(error.starts_with("etcd 3.4 cannot apply entry "), "{error}");
         assert!(error.contains("the field auth_status, known since etcd 3.5"), "{error}");
-        assert_eq!(source.export(None, 5).expect("etcd 3.5 can apply it").entries, 1);
+        assert_eq!(source.export(None, 5).expect("etcd 3.5 can apply the entry").entries, 1);
     }
 
     #[test]
@@ -409,9 +409,9 @@ mod tests {
     fn a_log_without_the_ids_of_its_member_is_rejected() {
         let source = Source::new(Config::default(), |_| ());
         let log = source.part("wal");
-        fs::remove_dir_all(&log).expect("it exists");
+        fs::remove_dir_all(&log).expect("the directory exists");
         let new = Wal::create(Arc::new(OsFs), &log, b"no message", wal::Options::default());
-        new.and_then(Wal::close).expect("there is space");
+        new.and_then(Wal::close).expect("the directory is writable");
         let error = source.export(None, 7).expect_err("the log has no ids");
         assert!(error.starts_with(&format!("{}: ", log.display())), "{error}");
     }

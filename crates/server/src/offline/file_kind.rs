@@ -58,12 +58,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_people_name_by_mistake_are_recognised() {
+    fn common_non_database_files_are_rejected_with_their_kind() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("backup.db");
         let check = |content: &[u8]| {
-            fs::write(&path, content).expect("there is space");
-            not_a_database(&path).expect("it can be read")
+            fs::write(&path, content).expect("the directory is writable");
+            not_a_database(&path).expect("the file is readable")
         };
         let mut tar = vec![0; 600];
         tar[257..262].copy_from_slice(b"ustar");
@@ -73,14 +73,16 @@ mod tests {
             (b"<?xml version=\"1.0\"?>\n<Error/>", "text"),
             (&tar, "tar -xf"),
         ] {
-            let reason = check(content).expect("not a database");
+            let reason = check(content).expect("the file is not a database");
             assert!(reason.contains(text) && reason.contains("backup.db"), "{reason}");
         }
         assert_eq!(check(&[0; 600]), None);
-        let of_directory = not_a_database(dir.path()).expect("it exists").expect("it is wrong");
+        let of_directory = not_a_database(dir.path())
+            .expect("the path exists")
+            .expect("a directory is not a database");
         assert!(of_directory.contains("a directory"), "{of_directory}");
-        let of_device = not_a_database(Path::new("/dev/null")).expect("it exists");
-        let of_device = of_device.expect("it is wrong");
+        let of_device = not_a_database(Path::new("/dev/null")).expect("the path exists");
+        let of_device = of_device.expect("a device is not a database");
         assert!(of_device.contains("/dev/null is a pipe or a device"), "{of_device}");
         assert!(not_a_database(&dir.path().join("missing")).is_err());
     }

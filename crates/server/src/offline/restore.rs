@@ -348,8 +348,9 @@ mod tests {
     ) -> Result<RestoredMember, String> {
         let path = dir.join("backup.db");
         let mut bytes = Vec::new();
-        bolt::write_image(database, bolt::PageBytes::default(), &mut bytes).expect("it is valid");
-        std::fs::write(&path, bytes).expect("there is space");
+        bolt::write_image(database, bolt::PageBytes::default(), &mut bytes)
+            .expect("the image is valid");
+        std::fs::write(&path, bytes).expect("the directory is writable");
         let mut options_of_restore = Restore {
             snapshot: &path,
             data_dir: dir.join("data"),
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn the_revisions_before_a_raised_one_are_compacted() {
+    fn bumping_the_revision_compacts_earlier_revisions() {
         let mut single = SingleMember::start(Config::default());
         single.put("key", "old");
         single.put("key", "new");
@@ -377,7 +378,8 @@ mod tests {
         for (bump, revision) in [(0, 3), (100, 103)] {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let set = |restore: &mut Restore<'_>| restore.bump_revision = bump;
-            let restored = restore_database(dir.path(), &mut image(), set).expect("it is valid");
+            let restored =
+                restore_database(dir.path(), &mut image(), set).expect("the database is valid");
             assert_eq!(restored.revision, revision);
             let (data_dir, wal_dir) = (dir.path().join("data"), Some(dir.path().join("log")));
             let config = Config { data_dir, wal_dir, ..Config::default() };
@@ -387,7 +389,7 @@ mod tests {
                 let range = member.member.view().range(&query);
                 range.map(|range| apply::decode_record(range.records[0].clone()).value)
             };
-            assert_eq!(read(&member, 0).expect("the present can be read"), "new");
+            assert_eq!(read(&member, 0).expect("the current revision is readable"), "new");
             let past = read(&member, 2);
             assert_eq!(matches!(past, Err(mvcc::Error::Compacted)), bump > 0, "{past:?}");
             member.put("key", "next");
@@ -396,13 +398,14 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_cluster_has_revisions_left() {
+    fn a_revision_bump_near_the_maximum_is_rejected() {
         let single = SingleMember::start(Config::default());
         for bump in [u64::MAX, i64::MAX as u64, i64::MAX as u64 - 1] {
             let dir = tempfile::tempdir().expect("a temporary directory");
             let mut image = single.member.with_machine(|machine| machine.image());
             let set = |restore: &mut Restore<'_>| restore.bump_revision = bump;
-            let error = restore_database(dir.path(), &mut image, set).expect_err("it is too large");
+            let error =
+                restore_database(dir.path(), &mut image, set).expect_err("the bump is too large");
             assert!(error.contains("--bump-revision is too large"), "{error}");
         }
     }
@@ -434,7 +437,7 @@ mod tests {
             restore.initial_cluster = "default=http://localhost:1";
             restore.initial_advertise_peer_urls = "http://localhost:1";
         });
-        assert_eq!(restored.expect("it is valid").member_id, format_id(removed.id));
+        assert_eq!(restored.expect("the database is valid").member_id, format_id(removed.id));
         let (data_dir, wal_dir) = (dir.path().join("data"), Some(dir.path().join("log")));
         let config = Config { data_dir, wal_dir, ..Config::default() };
         let mut member = SingleMember::start_on(Arc::new(OsFs), config);
@@ -458,7 +461,7 @@ mod tests {
             let set = |restore: &mut Restore<'_>| restore.wal_dir.clone_from(&wal_dir);
             restore_database(dir.path(), &mut image, set).expect("the directory is new");
             let data_dir = dir.path().join("data");
-            let mut names = OsFs.read_dir(&data_dir).expect("it exists");
+            let mut names = OsFs.read_dir(&data_dir).expect("the directory exists");
             names.retain(|name| name != "log");
             assert_eq!(names, ["member"], "{wal_dir:?}");
             let config = Config { data_dir, wal_dir, ..Config::default() };
@@ -471,9 +474,11 @@ mod tests {
         let mut key = Items(vec![("key", "no revision")]);
         let mut other = Items(vec![("other", "key")]);
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let error = restore_database(dir.path(), &mut other, |_| ()).expect_err("it has no keys");
+        let error = restore_database(dir.path(), &mut other, |_| ())
+            .expect_err("the key bucket is missing");
         assert!(error.contains("backup.db is a database, but no etcd's"), "{error}");
-        let error = restore_database(dir.path(), &mut key, |_| ()).expect_err("it has no keys");
+        let error =
+            restore_database(dir.path(), &mut key, |_| ()).expect_err("the key is not a revision");
         assert!(error.contains("key no revision is no revision"), "{error}");
         let error = restore_database(dir.path(), &mut key, |restore| {
             restore.initial_cluster = "default=localhost:2380";
@@ -492,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_hashed_in_parts_and_each_is_reported() {
+    fn the_hash_check_reports_progress_per_chunk_and_detects_a_mismatch() {
         let _limit = HASH_CHUNK_BYTES.set(4);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("backup.db");
@@ -500,11 +505,12 @@ mod tests {
         // reports.
         let check = |content: &[u8], hashed: &[u8]| {
             let hash = aws_lc_rs::digest::digest(&SHA256, hashed);
-            std::fs::write(&path, [content, hash.as_ref()].concat()).expect("there is space");
+            std::fs::write(&path, [content, hash.as_ref()].concat())
+                .expect("the directory is writable");
             let mut reported = Vec::new();
             let error =
                 hash_error(&path, &mut |progress| reported.push((progress.done, progress.total)));
-            (error.expect("it can be read").is_some(), reported)
+            (error.expect("the file is readable").is_some(), reported)
         };
         assert_eq!(
             check(b"ten bytes.", b"ten bytes."),
@@ -520,12 +526,18 @@ mod tests {
         let first_revision = "\0\0\0\0\0\0\0\u{2}_\0\0\0\0\0\0\0\0";
         let mut database = Items(vec![("key", first_revision), ("other", "item")]);
         let dir = tempfile::tempdir().expect("a temporary directory");
-        restore_database(dir.path(), &mut database, |_| ()).expect("it is valid");
+        restore_database(dir.path(), &mut database, |_| ()).expect("the database is valid");
         let path = dir.path().join("data/member/snap/db");
-        let restored = open_database(&OsFs, &path).expect("it is valid");
-        let other = restored.bucket(b"other").expect("it is valid").expect("it was restored");
-        let mut items = other.cursor().expect("it is valid");
-        assert_eq!(items.next_item().expect("it is valid"), Some((&b"item"[..], &b"value"[..])));
-        assert_eq!(items.next_item().expect("it is valid"), None);
+        let restored = open_database(&OsFs, &path).expect("the database is valid");
+        let other = restored
+            .bucket(b"other")
+            .expect("the database is valid")
+            .expect("the bucket was restored");
+        let mut items = other.cursor().expect("the database is valid");
+        assert_eq!(
+            items.next_item().expect("the database is valid"),
+            Some((&b"item"[..], &b"value"[..]))
+        );
+        assert_eq!(items.next_item().expect("the database is valid"), None);
     }
 }

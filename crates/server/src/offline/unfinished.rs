@@ -81,8 +81,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let [directory, file, missing, finished] =
             ["directory", "file", "missing", "finished"].map(|name| dir.path().join(name));
-        fs::create_dir_all(directory.join("inner")).expect("there is space");
-        fs::write(&file, b"content").expect("there is space");
+        fs::create_dir_all(directory.join("inner")).expect("the directory is writable");
+        fs::write(&file, b"content").expect("the directory is writable");
         // Tests that run at the same time have other files in this list.
         let listed = || {
             let mut paths = paths().clone();
@@ -93,13 +93,17 @@ mod tests {
         let unfinished = Unfinished::new(all.clone());
         let renamed = Unfinished::new(vec![finished.clone()]);
         assert_eq!(listed(), [&all[..], std::slice::from_ref(&finished)].concat());
-        fs::write(&finished, b"content").expect("there is space");
+        fs::write(&finished, b"content").expect("the directory is writable");
         assert_eq!(renamed.finish(|| Ok::<_, ()>(7)), Ok(7));
         assert_eq!(listed(), all);
         remove_all(&listed());
-        let remaining =
-            fs::read_dir(dir.path()).expect("it exists").map(|entry| entry.map(|its| its.path()));
-        assert_eq!(remaining.collect::<io::Result<Vec<_>>>().expect("it exists"), [finished]);
+        let remaining = fs::read_dir(dir.path())
+            .expect("the directory is readable")
+            .map(|entry| entry.map(|its| its.path()));
+        assert_eq!(
+            remaining.collect::<io::Result<Vec<_>>>().expect("the directory is readable"),
+            [finished]
+        );
         let failed = Unfinished::new(Vec::new()).finish(|| Err::<(), _>("no space"));
         assert_eq!(failed, Err("no space"));
         drop(unfinished);

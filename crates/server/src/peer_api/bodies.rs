@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_has_the_format_of_go() {
+    fn a_hash_response_has_the_json_format_of_etcd() {
         let hash = KeyHash { hash: 9, compact_revision: -1, hash_revision: 5 };
         let written = |hash, revision| {
             let response = HashKvResponse { hash, revision };

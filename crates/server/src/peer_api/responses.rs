@@ -218,7 +218,10 @@ mod tests {
              x-etcd-cluster-id: {cluster_id}\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
-        stream.write_all(&[head.as_bytes(), body].concat()).await.expect("the member reads it");
+        stream
+            .write_all(&[head.as_bytes(), body].concat())
+            .await
+            .expect("the member reads the request");
         let mut response = String::new();
         stream.read_to_string(&mut response).await.expect("the response is text");
         let (head, body) = response.split_once("\r\n\r\n").expect("a complete response");
@@ -285,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_leader_that_measures_the_time_of_leases_renews_them() {
+    async fn lease_requests_are_rejected_unless_the_member_is_the_primary_lessor() {
         let (_dir, server) = start().await;
         let address = serve(&server).await;
         let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
@@ -330,7 +333,7 @@ mod tests {
         }
         // A successful renewal shows that the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(7).await, Ok(600));
-        let url = PeerUrl::parse(&format!("http://{address}")).expect("an address is valid");
+        let url = PeerUrl::parse(&format!("http://{address}")).expect("the URL is valid");
         let (dialer, cluster_id) = (Dialer::plain(), server.cluster_id());
         let request = async |path, body: Vec<u8>| {
             let request = PeerRequest::post_protobuf(path, body.into(), 1000);
@@ -342,18 +345,19 @@ mod tests {
         for (id, ttl) in [(7, Some(600)), (8, Some(900)), (9, None)] {
             let renewal = LeaseKeepAliveRequest { id }.encode_to_vec();
             let renewed = request("/leases", renewal).await;
-            let renewed = renewed.map(|body| LeaseKeepAliveResponse::decode(body).expect("valid"));
+            let renewed = renewed
+                .map(|body| LeaseKeepAliveResponse::decode(body).expect("the response is valid"));
             assert_eq!(renewed.map(|renewed| (renewed.id, renewed.ttl)), ttl.map(|ttl| (id, ttl)));
         }
         let renewals = RenewBatchRequest { ids: vec![8, 9, 7] }.encode_to_vec();
-        let renewed = request(RENEWALS_PATH, renewals).await.expect("the member leads");
-        let renewed = RenewBatchResponse::decode(renewed).expect("it is valid");
+        let renewed = request(RENEWALS_PATH, renewals).await.expect("the member is the leader");
+        let renewed = RenewBatchResponse::decode(renewed).expect("the response is valid");
         assert_eq!(renewed.ttls, [900, 0, 600]);
         for (keys, expected) in [(true, &["a", "b"][..]), (false, &[])] {
             let times = Some(LeaseTimeToLiveRequest { id: 7, keys });
             let times = LeaseInternalRequest { lease_time_to_live_request: times }.encode_to_vec();
             let times = request("/leases/internal", times).await.expect("the lease exists");
-            let times = LeaseInternalResponse::decode(times).expect("it is valid");
+            let times = LeaseInternalResponse::decode(times).expect("the response is valid");
             let times = times.lease_time_to_live_response.expect("the lease exists");
             assert_eq!((times.id, times.granted_ttl), (7, 600));
             // The remaining time is rounded down.
@@ -368,7 +372,7 @@ mod tests {
         let _limits = (HASH_REQUEST_BYTES_MAX.set(30), LEADER_REQUEST_BYTES_MAX.set(40));
         let (_dir, server) = start().await;
         let address = serve(&server).await;
-        let url = PeerUrl::parse(&format!("http://{address}")).expect("an address is valid");
+        let url = PeerUrl::parse(&format!("http://{address}")).expect("the URL is valid");
         let (dialer, cluster_id) = (Dialer::plain(), server.cluster_id());
         let status = async |question: PeerRequest| {
             let timeout = Duration::from_secs(20);

@@ -27,7 +27,7 @@ fn nested(success: Vec<RequestOp>) -> RequestOp {
 /// The success branch is counted, or the failure branch if the success branch changes nothing. The expected values are
 /// the common prefix of the changed keys, and the bytes of the keys and values in puts.
 #[test]
-fn the_changes_of_a_transaction_are_those_of_one_branch() {
+fn only_one_branch_of_a_transaction_is_counted() {
     let check = |success: Vec<RequestOp>, failure: Vec<RequestOp>, prefix, put_bytes| {
         let txn = TxnRequest { success, failure, ..<_>::default() };
         assert_eq!(txn.changes(), Changes { prefix, put_bytes }, "{txn:?}");
@@ -51,7 +51,7 @@ fn a_nested_deletion_within_the_prefix_counts_as_a_change() {
 }
 
 #[test]
-fn a_read_only_transaction_has_the_prefix_of_all_its_keys() {
+fn a_read_only_transaction_counts_for_the_common_prefix_of_its_keys() {
     let compare = |key: &'static str| Compare { key: key.into(), ..<_>::default() };
     let txn = TxnRequest {
         compare: vec![compare("/a/b/1")],

@@ -48,7 +48,7 @@ impl Test {
         let (key, value) = (key.to_owned().into(), value.to_owned().into());
         let put = PutRequest { key, value, lease, ..PutRequest::default() };
         let response = kv::put_async(self.call().await, put).await.expect("a valid request");
-        response.header.expect("a header").revision
+        response.header.expect("the response has a header").revision
     }
 
     async fn delete(&self, key: &str) {
@@ -99,9 +99,9 @@ async fn an_undo_restores_all_keys_in_several_transactions() {
         let preview = test
             .undo(UndoRequest { dry_run: true, ..undo_all(revision) })
             .await
-            .expect("a preview");
+            .expect("the dry run succeeds");
         assert_eq!(values(test.all().await), before, "a dry run changes nothing");
-        let unchanged_since = preview.header.expect("a header").revision;
+        let unchanged_since = preview.header.expect("the response has a header").revision;
         let request = UndoRequest { unchanged_since, ..undo_all(revision) };
         let undone = test.undo(request).await.expect("no other client changes keys");
         assert_eq!(values(test.all().await), state, "revision {revision}");
@@ -111,7 +111,7 @@ async fn an_undo_restores_all_keys_in_several_transactions() {
             before.keys().chain(state.keys()).filter(|key| before.get(*key) != state.get(*key));
         let different: BTreeSet<_> = different.collect();
         assert!(undone.changes.iter().map(|change| &change.key).eq(different));
-        let header = undone.header.expect("a header");
+        let header = undone.header.expect("the response has a header");
         assert_eq!(header.revision, test.member.server.revision());
     }
     test.member.server.stop().await;
@@ -142,7 +142,7 @@ async fn an_undo_is_rejected_if_a_key_has_changed_since_the_dry_run() {
 }
 
 #[tokio::test]
-async fn an_undo_counts_all_changes_and_returns_those_of_a_page() {
+async fn an_undo_counts_all_changes_but_lists_only_one_page() {
     let _limit = KEYS_PAGE_BYTES.set(1);
     let test = Test::start().await;
     let revision = test.put("a", "1", 0).await;
@@ -170,18 +170,18 @@ async fn the_error_of_a_value_that_is_too_large_names_its_key() {
 /// A key that still exists keeps its current lease. A deleted key is attached to its old lease again, if that lease
 /// still exists.
 #[tokio::test]
-async fn restored_keys_have_only_leases_that_exist() {
+async fn an_undo_attaches_keys_only_to_existing_leases() {
     let test = Test::start().await;
     for id in 1..=3 {
         let grant = LeaseGrantRequest { id, ttl: 1000 };
-        lease::grant(test.call().await, grant).await.expect("a new lease");
+        lease::grant(test.call().await, grant).await.expect("the lease is new");
     }
     test.put("changed", "old", 1).await;
     test.put("deleted", "old", 2).await;
     let revision = test.put("expired", "old", 3).await;
     test.put("changed", "new", 2).await;
     test.delete("deleted").await;
-    lease::revoke(test.call().await, LeaseRevokeRequest { id: 3 }).await.expect("a lease");
+    lease::revoke(test.call().await, LeaseRevokeRequest { id: 3 }).await.expect("the lease exists");
     // The lease of "expired" is gone. Such a key can be a lock, which would stay forever without a lease. So the undo
     // of a range omits the key, and only an undo of this single key restores it.
     assert_eq!(test.undo(undo_all(revision)).await.map(|undone| undone.puts), Ok(2));
@@ -251,7 +251,7 @@ async fn pages_of_keys_have_a_maximum_size() {
             search(test.call().await, SearchRequest::default()).await.expect("a valid request");
         let found = found.next().await.expect("a response").expect("the revision is readable");
         let undone = test.undo(UndoRequest { dry_run: true, ..undo_all(1) }).await;
-        let undone = undone.expect("a preview");
+        let undone = undone.expect("the dry run succeeds");
         let pages = [page.response.entries, found.entries, undone.changes];
         assert_eq!(pages.map(|page| page.len()), [expected; 3], "{bytes} bytes");
     }
@@ -280,7 +280,7 @@ async fn a_search_fails_if_its_revision_is_compacted() {
 }
 
 #[tokio::test]
-async fn a_history_has_pages_of_limited_size() {
+async fn the_history_of_a_key_is_returned_in_pages_of_limited_size() {
     let test = Test::start().await;
     for len in [10, 600_000, 600_000, 1_500_000, 10] {
         test.put("a", &"v".repeat(len), 0).await;
@@ -293,14 +293,21 @@ async fn a_history_has_pages_of_limited_size() {
         let page = history(test.call().await, request).await.expect("a valid request");
         let reserved = free - test.member.resources().budget().free();
         let revisions = page.response.revisions;
-        let sizes = revisions.iter().map(|revision| u64::try_from(revision.bytes).expect("a size"));
+        let sizes = revisions
+            .iter()
+            .map(|revision| u64::try_from(revision.bytes).expect("the size fits the integer type"));
         assert!(reserved >= sizes.sum(), "{reserved} bytes are reserved");
         assert!(revisions.iter().all(|revision| {
             let value = revision.kv.as_ref().map(|kv| kv.value.len());
-            value.map(|len| i64::try_from(len).expect("a size")) == Some(revision.bytes)
+            value.map(|len| i64::try_from(len).expect("the size fits the integer type"))
+                == Some(revision.bytes)
         }));
         pages.push(revisions.iter().map(|revision| revision.bytes).collect::<Vec<_>>());
-        before = revisions.last().and_then(|last| last.kv.as_ref()).expect("a key").mod_revision;
+        before = revisions
+            .last()
+            .and_then(|last| last.kv.as_ref())
+            .expect("the page has a revision")
+            .mod_revision;
         if !page.response.more {
             break;
         }
@@ -320,7 +327,7 @@ async fn a_history_has_pages_of_limited_size() {
 }
 
 #[tokio::test]
-async fn the_maximum_size_of_a_history_includes_keys_and_values() {
+async fn the_size_limit_of_a_history_page_counts_keys_and_values() {
     let test = Test::start().await;
     for value in ["12345", "23456", "34567"] {
         test.put("a", value, 0).await;
@@ -336,7 +343,7 @@ async fn the_maximum_size_of_a_history_includes_keys_and_values() {
 }
 
 #[tokio::test]
-async fn a_serializable_history_needs_no_majority() {
+async fn a_serializable_history_request_needs_no_quorum() {
     let test = Test::start_with(Config { strict_reconfig_check: false, ..Config::default() }).await;
     test.put("a", "1", 0).await;
     let _port = test.member.add_silent_voter().await;
@@ -352,8 +359,8 @@ async fn add_user(member: &Member, root: &Caller, name: &str, may_write: bool) -
     let call = member.call(root, Method::UserAdd).await;
     let options = Some(UserAddOptions { no_password: true });
     let user = AuthUserAddRequest { name: name.into(), options, ..<_>::default() };
-    auth::user_add(call, user).await.expect("a new user");
-    auth::role_add(call, AuthRoleAddRequest { name: name.into() }).await.expect("a new role");
+    auth::user_add(call, user).await.expect("the user is new");
+    auth::role_add(call, AuthRoleAddRequest { name: name.into() }).await.expect("the role is new");
     let perm_type = if may_write { Type::Readwrite } else { Type::Read }.into();
     let perm = Some(Permission { perm_type, key: "/a/".into(), range_end: "/a0".into() });
     let grant = AuthRoleGrantPermissionRequest { name: name.into(), perm };
@@ -426,12 +433,12 @@ async fn users_see_and_restore_only_their_keys() {
 /// `/b/1`, which the user may not write. The undo must check this in advance. Otherwise, it would restore `/a/1` in its
 /// first transaction, and be denied in the second.
 #[tokio::test]
-async fn an_undo_is_denied_before_its_first_change() {
+async fn an_undo_without_permission_for_a_lease_is_denied_before_any_write() {
     let config =
         Config { client_cert_auth: true, bcrypt_cost: 4, max_txn_ops: 1, ..Config::default() };
     let mut test = Test::start_with(config).await;
     let grant = LeaseGrantRequest { id: 7, ttl: 1000 };
-    lease::grant(test.call().await, grant).await.expect("a new lease");
+    lease::grant(test.call().await, grant).await.expect("the lease is new");
     test.put("/a/1", "old", 0).await;
     test.put("/a/2", "old", 7).await;
     let revision = test.put("/b/1", "", 7).await;
@@ -448,7 +455,7 @@ async fn an_undo_is_denied_before_its_first_change() {
     let before = test.member.server.revision();
     test.caller = writer.clone();
     assert_eq!(test.undo(undo()).await.map(|undone| undone.puts), denied());
-    assert_eq!(test.member.server.revision(), before, "a part was written");
+    assert_eq!(test.member.server.revision(), before, "the denied undo has written keys");
     test.caller = root;
     test.delete("/b/1").await;
     test.caller = writer;

@@ -331,7 +331,7 @@ mod tests {
     use crate::testing::Member;
 
     #[tokio::test]
-    async fn a_change_of_another_client_is_not_overwritten() {
+    async fn an_undo_does_not_overwrite_a_concurrent_change() {
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 1).await;
         member.put("b", 1).await;
@@ -384,7 +384,7 @@ mod tests {
             let (free, key) = (budget.free(), "a".into());
             let request = UndoRequest { key, revision: 1, dry_run: true, ..<_>::default() };
             let call = member.call(&caller, Method::ExploreUndo).await;
-            let _response = undo(call, request).await.expect("a preview");
+            let _response = undo(call, request).await.expect("the dry run succeeds");
             assert_eq!((free - budget.free()) >> 10, reserved_kib, "{bytes} bytes");
         }
         member.server.stop().await;

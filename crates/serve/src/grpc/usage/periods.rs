@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_caller_responds_after_its_time() {
+    async fn callers_that_share_a_period_each_wait_for_their_own_duration() {
         let periods = Periods::default();
         let begin = Instant::now();
         let mut long = pin!(length(&periods, 60));
@@ -140,12 +140,16 @@ mod tests {
         assert_eq!(length(&periods, 1).await, SECOND * 11);
         assert_eq!(begin.elapsed(), SECOND * 11);
         assert_eq!(long.await, SECOND * 60);
-        assert_eq!(length(&periods, 1).await, SECOND, "there were no callers");
+        assert_eq!(
+            length(&periods, 1).await,
+            SECOND,
+            "a new period starts if no other caller waits"
+        );
     }
 
     /// Otherwise, two callers that repeat their requests would share a period without an end.
     #[tokio::test(start_paused = true)]
-    async fn a_caller_ends_a_period_that_is_long_enough_for_all() {
+    async fn a_period_ends_once_it_is_long_enough_for_all_its_callers() {
         let periods = Periods::default();
         let mut lengths = Vec::new();
         let (mut first, mut second) = (pin!(length(&periods, 5)), Box::pin(length(&periods, 5)));
@@ -159,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_caller_that_disconnects_does_not_keep_its_period() {
+    async fn the_period_of_a_disconnected_caller_is_discarded() {
         let periods = Periods::default();
         let mut dropped = Box::pin(length(&periods, 60));
         assert!(dropped.as_mut().now_or_never().is_none());

@@ -61,12 +61,12 @@ async fn open(
         stream::unfold(requests, |mut requests| async { Some((requests.recv().await?, requests)) });
     let mut client = WatchClient::new(channel.clone());
     let responses = timeout(TIMEOUT, client.watch(requests)).await.expect("a response");
-    (sender, responses.expect("a stream").into_inner())
+    (sender, responses.expect("the watch stream opens").into_inner())
 }
 
 async fn next(responses: &mut Streaming<WatchResponse>) -> WatchResponse {
     let response = timeout(TIMEOUT, responses.message()).await.expect("a response");
-    response.expect("no error").expect("the stream continues")
+    response.expect("the watch does not fail").expect("the stream continues")
 }
 
 async fn wait_until(condition: impl Fn() -> bool) {
@@ -125,7 +125,9 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
             assert_eq!(response.watch_id, i64::try_from(received.len()).expect("a small number"));
             received.insert(response.watch_id, Vec::new());
         }
-        let revisions = received.get_mut(&response.watch_id).expect("it was created before");
+        let revisions = received
+            .get_mut(&response.watch_id)
+            .expect("the watcher is confirmed before its events");
         let kvs = response.events.iter().flat_map(|event| &event.kv);
         revisions.extend(kvs.map(|kv| kv.mod_revision));
         events += response.events.len();

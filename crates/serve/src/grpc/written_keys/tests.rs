@@ -112,7 +112,7 @@ fn deletions_to_the_end(ops: &[RequestOp], mut starts: BTreeSet<Bytes>) -> Optio
 }
 
 #[test]
-fn random_transactions_have_the_results_of_simple_models() {
+fn the_checks_agree_with_simple_models_on_random_transactions() {
     let (mut rng, mut accepted) = (Rng::new(1), [0; 2]);
     for _ in 0..5_000 {
         let (len_max, depth) = (1 + rng.below(5), rng.below(3));

@@ -41,7 +41,7 @@ const CONSOLE: &str = "host: localhost:1\norigin: http://localhost:1\nsec-fetch-
 /// A page of another site must not be able to call the API through the user's browser. With DNS rebinding, such a site
 /// lets its own name resolve to this server, so the port rejects unknown host names with 421 (Misdirected Request).
 #[tokio::test]
-async fn only_the_console_reaches_the_calls() {
+async fn the_port_accepts_api_calls_only_from_the_console_page() {
     let member = Member::start().await;
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
     for (case, request, fields, expected) in [
@@ -61,13 +61,13 @@ async fn only_the_console_reaches_the_calls() {
             403,
         ),
         (
-            "the question of a browser whether another site may send a call",
+            "a CORS preflight request of another site",
             "OPTIONS /v3/kv/range",
             "host: localhost:1\norigin: http://evil.example\naccess-control-request-method: POST\n\
              access-control-request-headers: x-quorate-console",
             403,
         ),
-        ("a program", CALL, "host: localhost:1", 403),
+        ("a call without the console's headers", CALL, "host: localhost:1", 403),
         (
             "a WebSocket of another site",
             "GET /v3/watch",
@@ -88,7 +88,7 @@ async fn only_the_console_reaches_the_calls() {
 /// The console port checks permissions as the client port does. A token in a cookie does not identify a user, because
 /// browsers also add cookies to requests of other sites.
 #[tokio::test]
-async fn a_cookie_is_no_login() {
+async fn a_token_in_a_cookie_does_not_authenticate_a_user() {
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
     let member = Member::start_with(config).await;
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
@@ -106,7 +106,7 @@ async fn a_cookie_is_no_login() {
 /// While authentication is disabled, a console port that other machines can reach rejects requests with 403 and logs a
 /// warning, unless `--console-allow-without-auth` is set. Loopback addresses and Unix sockets are not restricted.
 #[tokio::test]
-async fn other_machines_need_authentication() {
+async fn a_non_loopback_port_is_closed_until_authentication_is_enabled() {
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
     let member = Member::start_with(config).await;
     let allowed = ConsoleSettings { allows_without_auth: true, ..ConsoleSettings::default() };
@@ -134,7 +134,7 @@ async fn other_machines_need_authentication() {
 /// When the console forwards a call to another member, it presents the separate client certificate if there is one, and
 /// otherwise the server certificate. `generated` stands for `--auto-tls`, whose certificates cannot be verified.
 #[test]
-fn other_members_receive_the_certificate_for_clients() {
+fn forwarded_calls_use_the_client_certificate_or_else_the_server_certificate() {
     let path = |name: &str| Some(name.into());
     let server = TlsOptions {
         cert_file: path("server.crt"),
@@ -169,12 +169,12 @@ fn only_urls_with_tls_need_certificates() {
     let remote = Remote { id: 1, tls: TlsOptions { trusted_ca_file, ..TlsOptions::default() } };
     let connect = |url: &str| remote.connect(vec![url.to_owned()], "token").map(drop);
     assert!(connect("http://127.0.0.1:1").is_ok());
-    let error = connect("https://127.0.0.1:1").expect_err("there is no such file").to_string();
+    let error = connect("https://127.0.0.1:1").expect_err("the CA file is missing").to_string();
     assert!(error.contains("missing.crt"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_to_a_member_without_a_response_have_a_timeout() {
+async fn a_call_to_an_unresponsive_member_times_out() {
     let _limit = remote::REMOTE_CALL_TIMEOUT.set(Duration::from_millis(700));
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
@@ -193,7 +193,7 @@ async fn calls_to_a_member_without_a_response_have_a_timeout() {
 /// The header `x-quorate-member` selects the member that executes a call. It accepts only the id of a member, so a
 /// caller cannot make the server connect to an arbitrary address.
 #[tokio::test]
-async fn only_members_of_the_cluster_can_be_named() {
+async fn the_member_header_accepts_only_ids_of_cluster_members() {
     let member = Member::start().await;
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
     let own = member.server.id().to_string();

@@ -150,7 +150,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn only_unauthenticated_clients_receive_a_challenge() {
+    fn only_the_code_unauthenticated_sets_www_authenticate() {
         let challenge = |code| {
             let response = error_response(&Status::new(code, "etcdserver: invalid auth token"));
             response.headers().get(header::WWW_AUTHENTICATE).cloned()
@@ -174,7 +174,7 @@ mod tests {
     /// A certificate names a user only with `--client-cert-auth`. The gateway identifies users only by tokens, so it
     /// rejects such a client once authentication is enabled. Without the flag, the certificate is ignored.
     #[tokio::test]
-    async fn clients_with_a_certificate_may_send_json_unless_it_names_a_user() {
+    async fn a_client_certificate_is_rejected_only_with_client_cert_auth() {
         for client_cert_auth in [false, true] {
             let folder = tempfile::tempdir().expect("a temporary folder");
             let data_dir = folder.path().join("data");
@@ -243,7 +243,7 @@ mod tests {
 
     /// Some backup scripts send the request without a body, instead of `{}`.
     #[tokio::test]
-    async fn a_snapshot_needs_no_body() {
+    async fn a_snapshot_request_needs_no_body() {
         let member = Member::start().await;
         let path = "/v3/maintenance/snapshot";
         let request = Request::post(path).body(Body::empty()).expect("a valid request");
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_description_is_served_next_to_the_calls() {
+    async fn the_openapi_description_is_served_for_get_but_not_for_post() {
         let member = Member::start().await;
         let path = "/v3/openapi.json";
         let send = async |request: http::request::Builder| {

@@ -90,12 +90,15 @@ mod tests {
 
     #[test]
     fn every_route_is_described() {
-        let description: Value = serde_json::from_str(&description()).expect("it is JSON");
+        let description: Value =
+            serde_json::from_str(&description()).expect("the description is valid JSON");
         assert_eq!(description["paths"].as_object().map(Map::len), Some(ROUTES.len()));
         let put = &description["paths"]["/v3/kv/put"]["post"]["requestBody"]["content"]["application/json"]
             ["schema"];
-        let name =
-            put["$ref"].as_str().and_then(|path| path.rsplit('/').next()).expect("a reference");
+        let name = put["$ref"]
+            .as_str()
+            .and_then(|path| path.rsplit('/').next())
+            .expect("the schema is a `$ref`");
         let key = &description["components"]["schemas"][name]["properties"]["key"];
         assert_eq!(*key, json!({"type": "string", "format": "byte"}));
         /// Checks that each `$ref` in `value` names an existing schema.

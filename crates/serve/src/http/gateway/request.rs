@@ -254,16 +254,19 @@ mod tests {
     use prost::Message as _;
 
     #[tokio::test]
-    async fn messages_are_read_in_any_pieces() {
+    async fn json_messages_are_read_with_any_chunk_size() {
         let text = "{\"progress_request\":{}}\n {\"cancel_request\":{\"watch_id\":7}}{}";
-        let message = Message::by_name("etcdserverpb.WatchRequest").expect("it is there");
+        let message =
+            Message::by_name("etcdserverpb.WatchRequest").expect("the message type exists");
         for len in [1, 3, 1000] {
             let parts: Vec<_> = text.as_bytes().chunks(len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
             let mut reader = JsonReader::new(body, 1000);
             let mut messages = Vec::new();
-            while let Some(bytes) = reader.next(message, false).await.expect("it is sound") {
-                messages.push(WatchRequest::decode(&bytes[..]).expect("it is a message"));
+            while let Some(bytes) = reader.next(message, false).await.expect("the JSON is valid") {
+                messages.push(
+                    WatchRequest::decode(&bytes[..]).expect("the bytes are a `WatchRequest`"),
+                );
             }
             assert_eq!(messages.len(), 3, "{messages:?}");
             assert_eq!(messages[2], WatchRequest::default());
@@ -271,7 +274,7 @@ mod tests {
     }
 
     async fn stream_messages(text: String, max: usize) -> Vec<Result<Bytes, Status>> {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("it is there");
+        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
         let messages = messages(method, false, max, whole(text)).await;
         messages.expect("the first message is valid").collect().await
     }
@@ -279,7 +282,7 @@ mod tests {
     /// An empty body counts as one empty message, unless the client sends a stream. A stream then has no messages.
     #[tokio::test]
     async fn an_empty_body_is_an_empty_message() {
-        let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("it is there");
+        let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("the method exists");
         for (has_one_message, expected) in [(true, vec![Ok(Bytes::new())]), (false, vec![])] {
             let messages = messages(method, has_one_message, 1000, whole(" \n")).await;
             let messages: Vec<_> = messages.expect("a valid body").collect().await;
@@ -304,8 +307,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_disconnects_ends_the_call() {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("it is there");
+    async fn a_client_disconnect_cancels_the_call() {
+        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
         let parts =
             [Ok("{}{}".into()), Err(Status::new(Code::Unknown, "the connection is closed"))];
         let messages = messages(method, false, 1000, in_parts(stream::iter(parts))).await;
@@ -315,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_message_of_a_stream_has_its_own_limit() {
+    async fn the_size_limit_applies_to_each_message_of_a_stream_separately() {
         let _limit = JSON_EXTRA_BYTES.set(30);
         let messages = stream_messages(r#"{"progress_request":{}}"#.repeat(100), 10).await;
         assert_eq!(messages.len(), 100);
@@ -324,7 +327,7 @@ mod tests {
 
     /// The limit for JSON is higher than the limit for messages, so the converted message needs a check of its own.
     #[tokio::test]
-    async fn a_message_is_not_larger_than_over_grpc() {
+    async fn a_converted_message_has_the_size_limit_of_grpc() {
         // The key consists of this many groups of 3 bytes. Each group is `QUFB` in base64.
         let triples = OVERHEAD_BYTES / 3;
         // The fields `key` and `create_request` each add 4 bytes: a tag of 1 byte, and a length of 3.
@@ -339,8 +342,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_names_the_encoding_of_the_body() {
-        let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
+    async fn a_utf8_byte_order_mark_is_skipped_and_other_encodings_are_explained() {
+        let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
         let read = async |body: &[u8], len: usize| {
             let parts: Vec<_> = body.chunks(len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
@@ -354,17 +357,17 @@ mod tests {
         }
         let utf_16: Vec<u8> = json.iter().flat_map(|byte| [*byte, 0]).collect();
         for body in [utf_16.clone(), [&b"\xff\xfe"[..], &utf_16].concat(), b"\xff\xfe{}".to_vec()] {
-            let status = read(&body, 100).await.expect_err("it is no JSON");
+            let status = read(&body, 100).await.expect_err("the body is not JSON in UTF-8");
             assert!(status.message.ends_with("send it in UTF-8)"), "{status}");
         }
-        let status = read(b"\x1f\x8b\x08", 100).await.expect_err("it is no JSON");
+        let status = read(b"\x1f\x8b\x08", 100).await.expect_err("the body is not JSON in UTF-8");
         assert!(status.message.ends_with("send it uncompressed)"), "{status}");
     }
 
     #[tokio::test]
-    async fn json_can_be_larger_than_the_request() {
+    async fn json_may_have_twice_the_request_limit_plus_an_allowance() {
         let _limit = JSON_EXTRA_BYTES.set(30);
-        let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
+        let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
         // With a request limit of 10 bytes, an incomplete value may have 2 * 10 + 30 bytes of JSON. The text before the
         // spaces has 13 bytes.
         for (len, is_accepted) in [(50, true), (51, false)] {
@@ -381,8 +384,8 @@ mod tests {
     async fn the_size_of_a_request_is_limited() {
         let body = whole(format!("{{\"key\":\"{}", "a".repeat(2000)));
         let mut reader = JsonReader::new(body, 1000);
-        let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
-        let rejected = reader.next(message, true).await.expect_err("it is refused");
+        let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
+        let rejected = reader.next(message, true).await.expect_err("the request is too large");
         assert_eq!(rejected.code, Code::ResourceExhausted);
     }
 }

@@ -139,9 +139,11 @@ mod tests {
     /// Returns the HTTP status and the body of the response for `replies`. `timeout` is the value of the header
     /// `grpc-timeout`; an empty value means no deadline.
     async fn response(replies: Replies, timeout: &'static str) -> (u16, String) {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("it is there");
-        let timeout =
-            [("grpc-timeout".parse().expect("a name"), HeaderValue::from_static(timeout))];
+        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
+        let timeout = [(
+            "grpc-timeout".parse().expect("a valid header name"),
+            HeaderValue::from_static(timeout),
+        )];
         let deadline = Deadline::read(&HeaderMap::from_iter(timeout)).expect("a valid timeout");
         let response = stream_response(method, replies, deadline).await;
         let status = response.status().as_u16();
@@ -191,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_message_of_another_type_is_an_internal_error() {
-        let method = Method::by_name("etcdserverpb.KV/Range").expect("it is there");
+        let method = Method::by_name("etcdserverpb.KV/Range").expect("the method exists");
         // Field 1 of this message is a string. In a `RangeResponse`, field 1 is the header, so the conversion fails.
         let reply = Reply::new(api::etcdserverpb::AuthRoleAddRequest { name: "role".into() });
         let response = unary_response(method, reply);

@@ -226,7 +226,7 @@ mod tests {
     use tracing::Level;
 
     #[tokio::test]
-    async fn waiting_messages_are_limited() {
+    async fn reading_from_the_socket_pauses_while_the_queue_is_full() {
         let _limit = WEB_SOCKET_MESSAGES_MAX.set(3);
         let received = Cell::new(0_u8);
         let messages = stream::repeat_with(|| {
@@ -239,7 +239,7 @@ mod tests {
         // socket: those taken so far, 3 in the queue, and 1 that waits for space.
         for (taken, total) in [(0, 4), (1, 5), (2, 7)] {
             for _ in 0..taken {
-                body.frame().await.expect("a message").expect("no error");
+                body.frame().await.expect("a message").expect("the body is readable");
             }
             assert_eq!(read_messages.as_mut().now_or_never(), None);
             assert_eq!(received.get(), total, "one message waits for space");
@@ -251,7 +251,7 @@ mod tests {
         let messages = [Message::text("{}"), Message::ping("a"), Message::text("[]")];
         let (body, read_messages) = message_body(stream::iter(messages.map(Ok::<_, Infallible>)));
         let (body, ()) = tokio::join!(body.collect(), read_messages);
-        assert_eq!(body.expect("no error").to_bytes(), "{}\n[]\n");
+        assert_eq!(body.expect("the body is readable").to_bytes(), "{}\n[]\n");
     }
 
     #[test]
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_found_in_any_pieces() {
+    fn lines_are_split_with_any_chunk_size() {
         let text = b"first\n\nthird\nrest";
         for len in 1..=text.len() {
             let (mut buffer, mut lines) = (LineBuffer::default(), Vec::new());
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_complete_handshakes_are_accepted() {
+    async fn an_upgrade_needs_a_key_and_a_failed_upgrade_is_logged() {
         let (member, logs) = (Member::start().await, Logs::record("quorate_serve"));
         let accept = |headers: &[(header::HeaderName, &'static str)]| {
             let mut request = Request::new(Body::empty());
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_ends_if_its_client_receives_no_more_responses() {
+    async fn a_call_ends_if_writing_to_its_socket_fails() {
         let member = Member::start().await;
         let ((_client, reader), (closed, writer)) = (duplex(100), duplex(100));
         drop(closed);

@@ -209,11 +209,14 @@ mod tests {
         let report = Report { data: HashMap::from([(stack, 3)]), timing: Default::default() };
         let mut profile = Vec::new();
         let encoded = encode(&report, Duration::from_secs(1));
-        GzDecoder::new(&encoded[..]).read_to_end(&mut profile).expect("it is gzip");
-        let profile = Profile::decode(&profile[..]).expect("it is a profile");
+        GzDecoder::new(&encoded[..]).read_to_end(&mut profile).expect("the profile is valid gzip");
+        let profile = Profile::decode(&profile[..]).expect("the profile is valid protobuf");
         assert_eq!(profile.sample[0].value[0], 3);
         assert_eq!(profile.sample[0].location_id, [profile.location[0].id]);
         let name = profile.function[0].name;
-        assert_eq!(profile.string_table[usize::try_from(name).expect("a place")], "Unknown");
+        assert_eq!(
+            profile.string_table[usize::try_from(name).expect("the string index is not negative")],
+            "Unknown"
+        );
     }
 }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn missing_profiles_are_explained() {
+    async fn errors_explain_an_unknown_profile_and_a_concurrent_recording() {
         let (status, text) = error_of("goroutine").await;
         assert_eq!(status, StatusCode::NOT_FOUND);
         assert!(text.starts_with("there is no profile \"goroutine\" here"), "{text}");
@@ -153,7 +153,7 @@ mod tests {
 
     #[cfg(not(feature = "heap-profiles"))]
     #[tokio::test]
-    async fn a_memory_profile_needs_a_special_build() {
+    async fn a_heap_profile_needs_the_feature_heap_profiles() {
         let (status, text) = error_of("heap").await;
         assert_eq!(status, StatusCode::NOT_FOUND);
         assert!(text.contains("cargo build --release --features heap-profiles"), "{text}");

@@ -205,7 +205,7 @@ mod tests {
     use crate::testing::Member;
 
     #[test]
-    fn only_members_with_snapshots_have_metrics_of_them() {
+    fn snapshot_metrics_list_only_peers_with_snapshot_transfers() {
         let all = [1, 2, 3, 4].map(|id| (id, Arc::<PeerMetrics>::default()));
         all[1].1.snapshots_being_sent.add(5);
         all[2].1.snapshots_received.inc();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn differences_of_histories_are_shown_after_the_first() {
+    async fn the_history_differences_metric_is_omitted_while_it_is_zero() {
         let member = Member::start().await;
         let metrics = member.server.metrics();
         for expected in [None, Some("quorate_history_differences_total 1")] {

@@ -49,7 +49,7 @@ mod tests {
     use usage::Sender;
 
     #[test]
-    fn any_prefix_is_text() {
+    fn special_bytes_of_a_prefix_are_escaped_in_its_label() {
         let usage = Usage::default();
         let names = [
             (&b""[..], r#"(other)"#),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn few_prefixes_have_samples() {
+    fn the_number_of_prefixes_with_samples_is_limited() {
         let usage = Usage::default();
         for number in 0..100 {
             usage.write(Sender::default(), format!("/{number}/").as_bytes(), number);

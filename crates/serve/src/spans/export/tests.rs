@@ -49,10 +49,10 @@ fn collector_with_response(
             let (received, message) = (Arc::clone(&received), response.clone());
             async move {
                 let body = request.into_body().collect().await.expect("a whole request").to_bytes();
-                let request = ExportRequest::decode(&body[5..]).expect("a message of spans");
+                let request = ExportRequest::decode(&body[5..]).expect("a valid export request");
                 let entry = (started.elapsed().as_millis(), request.len());
                 let number = {
-                    let mut received = received.lock().expect("no panic");
+                    let mut received = received.lock().expect("the lock is not poisoned");
                     received.push(entry);
                     received.len()
                 };
@@ -61,7 +61,7 @@ fn collector_with_response(
                 }
                 let code = if number <= failures { Code::Internal } else { Code::Ok };
                 let code = HeaderValue::from(i32::from(code));
-                let status = [("grpc-status".parse().expect("a name"), code)];
+                let status = [("grpc-status".parse().expect("a valid header name"), code)];
                 let frames = [Frame::data(message), Frame::trailers(HeaderMap::from_iter(status))];
                 let frames = futures_util::stream::iter(frames.map(Ok::<_, BoxError>));
                 let response = Response::builder().header("content-type", "application/grpc");
@@ -107,11 +107,14 @@ async fn spans_are_sent_in_batches() {
     sleep(millis(700)).await;
     exporter.end().await;
     // Full batches are sent at once, and the remaining spans at the end of each interval.
-    assert_eq!(*received.lock().expect("no panic"), [(0, 2), (0, 2), (700, 1), (1400, 1)]);
+    assert_eq!(
+        *received.lock().expect("the lock is not poisoned"),
+        [(0, 2), (0, 2), (700, 1), (1400, 1)]
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn spans_are_sent_after_an_error_of_the_collector() {
+async fn the_export_continues_after_a_collector_error_without_resending() {
     let _limit = SPAN_INTERVAL.set(millis(700));
     let (config, received) = failing_collector(1, true);
     let (tracer, exporter) = start(config);
@@ -120,11 +123,11 @@ async fn spans_are_sent_after_an_error_of_the_collector() {
     end_calls(&tracer, 1);
     exporter.end().await;
     // The two spans of the failed request are not sent again.
-    assert_eq!(*received.lock().expect("no panic"), [(700, 2), (800, 1)]);
+    assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 2), (800, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_spans_are_limited() {
+async fn spans_beyond_the_queue_limit_are_dropped_and_logged() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(100)];
     let _interval = SPAN_INTERVAL.set(millis(700));
     let (logs, (config, received)) = (testkit::Logs::record("quorate_serve"), collector(true));
@@ -135,14 +138,17 @@ async fn waiting_spans_are_limited() {
     sleep(millis(700)).await;
     end_calls(&tracer, 4);
     exporter.end().await;
-    assert_eq!(*received.lock().expect("no panic"), [(700, 3), (1400, 3), (1500, 3)]);
+    assert_eq!(
+        *received.lock().expect("the lock is not poisoned"),
+        [(700, 3), (1400, 3), (1500, 3)]
+    );
     let warnings = logs.take(tracing::Level::WARN);
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].ends_with(" dropped=2") && warnings[1].ends_with(" dropped=1"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_spans_are_logged_while_others_still_wait() {
+async fn dropped_spans_are_logged_while_the_collector_is_unresponsive() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(1)];
     let _times = [SPAN_INTERVAL.set(millis(10)), COLLECTOR_TIMEOUT.set(millis(100))];
     let logs = testkit::Logs::record("quorate_serve");
@@ -155,7 +161,7 @@ async fn dropped_spans_are_logged_while_others_still_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_collector_has_a_timeout() {
+async fn exports_to_an_unresponsive_collector_time_out() {
     let _limits = [
         SPAN_INTERVAL.set(millis(700)),
         COLLECTOR_TIMEOUT.set(millis(1300)),
@@ -168,7 +174,7 @@ async fn the_collector_has_a_timeout() {
     end_calls(&tracer, 2);
     sleep(millis(2000)).await;
     // The first request times out at 700 + 1300 ms, and the next one follows an interval later.
-    assert_eq!(*received.lock().expect("no panic"), [(700, 1), (2700, 2)]);
+    assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 1), (2700, 2)]);
     let start = Instant::now();
     exporter.end().await;
     assert_eq!(start.elapsed(), millis(400));

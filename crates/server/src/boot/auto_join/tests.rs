@@ -78,7 +78,7 @@ async fn details(others: &str) -> String {
 
 /// Replaces the members that a server knows. Its raft configuration does not change.
 fn set_members(server: &Server, members: Vec<Member>) {
-    let mut cluster = server.shared.cluster.write().expect("no test panics with it");
+    let mut cluster = server.shared.cluster.write().expect("the lock is not poisoned");
     *cluster = Arc::new(Cluster::with_members(members));
 }
 
@@ -105,7 +105,7 @@ async fn a_cluster_is_created_if_all_members_would_create_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_member_is_asked_again_after_the_limit() {
+async fn a_search_waits_for_an_unresponsive_member_until_the_reply_timeout() {
     let limit = Duration::from_millis(700);
     let _limit = AUTO_JOIN_REPLY_TIMEOUT.set(limit);
     let (silent, _listener) = MockMember::silent();
@@ -141,7 +141,7 @@ async fn members_of_different_clusters_prevent_a_start() {
 }
 
 #[tokio::test]
-async fn a_failed_admission_is_logged_with_its_reason() {
+async fn the_details_of_a_failed_admission_contain_its_reason() {
     // The member 6 has a URL that cannot be used.
     let members = format!(
         r#"[{{"id":5,"peerURLs":["{OWN_URL}"]}},{{"id":6,"peerURLs":["http://user@h:3"]}}]"#
@@ -200,16 +200,16 @@ async fn a_member_waits_until_a_cluster_of_etcd_has_an_entry_for_it() {
 /// etcd has no `/quorate/join`. So a member that has lost its data uses etcd's client API to remove its old entry
 /// (id 5), and to add itself as a learner (id 9).
 #[tokio::test]
-async fn the_client_api_changes_the_members_of_a_cluster_of_etcd() {
+async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     // The id and name of the entry with `OWN_URL`, and the bodies of the requests that have changed the members.
     let members = Arc::new(Mutex::new((Some((5, "a")), Vec::<String>::new())));
     let state = Arc::clone(&members);
     let url = Arc::new(Mutex::new(String::new()));
     let own_url = Arc::clone(&url);
     let etcd = MockMember::start(move |path, body| {
-        let mut state = state.lock().expect("no test panics with it");
+        let mut state = state.lock().expect("the lock is not poisoned");
         let (entry, changes) = &mut *state;
-        let url = own_url.lock().expect("no test panics with it").clone();
+        let url = own_url.lock().expect("the lock is not poisoned").clone();
         let change = |entry: &mut Option<(u64, &str)>, new| {
             *entry = new;
             (200, b"{}".to_vec())
@@ -238,30 +238,31 @@ async fn the_client_api_changes_the_members_of_a_cluster_of_etcd() {
             _ => (404, Vec::new()),
         }
     });
-    url.lock().expect("no test panics with it").clone_from(&etcd.url);
+    url.lock().expect("the lock is not poisoned").clone_from(&etcd.url);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config { data_dir: dir.path().to_owned(), ..config(&format!("b={}", etcd.url)) };
     let joined = find_cluster(&config, &Dialer::plain()).await.expect("the flags are valid");
     let joined = joined.expect("the cluster exists");
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);
-    let changes = members.lock().expect("no test panics with it").1.clone();
+    let changes = members.lock().expect("the lock is not poisoned").1.clone();
     assert_eq!(changes, [r#"{"ID":"5"}"#, &*add]);
 }
 
 #[tokio::test]
-async fn a_leader_admits_only_members_that_do_not_run() {
+async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let learner = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, server) = learner.start_leader().await;
     let member = |url: &str| Member { peer_urls: vec![url.to_owned()], ..Member::default() };
     // The learner has an entry and has never been active, so it is admitted without a second entry.
-    let admitted = server.admit_member(&member(&learner.url)).await.expect("it has an entry");
+    let admitted =
+        server.admit_member(&member(&learner.url)).await.expect("the learner is already a member");
     assert_eq!(admitted.members().len(), 2);
     let second = server.admit_member(&member("http://h:9")).await;
     assert_eq!(second.map(drop), Err(Error::Api(api::Error::TooManyLearners)));
     let own_url = server.config().advertise_peer_urls[0].clone();
     let Err(Error::Other(running)) = server.admit_member(&member(&own_url)).await else {
-        panic!("the leader was replaced")
+        panic!("the URL of the running leader must be rejected")
     };
     assert!(running.contains("still runs: use another URL, or stop that member"), "{running}");
     // A voter without its data would become a second learner.
@@ -305,7 +306,7 @@ async fn a_member_with_data_does_not_look_for_its_cluster() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let alone = Config { data_dir: dir.path().to_owned(), auto_join: true, ..Config::default() };
     assert!(EmptyMember::of(&alone).await.expect("the flags are valid").is_some());
-    let server = Server::start(alone.clone()).await.expect("no other member is necessary");
+    let server = Server::start(alone.clone()).await.expect("a single member starts alone");
     assert!(server.ready().await);
     server.stop().await;
     assert!(EmptyMember::of(&alone).await.expect("the flags are valid").is_none());
@@ -318,14 +319,17 @@ async fn a_member_with_data_does_not_look_for_its_cluster() {
 }
 
 #[tokio::test]
-async fn an_empty_member_replies_only_with_its_new_cluster() {
+async fn an_empty_member_serves_only_the_id_of_its_new_cluster() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config { data_dir: dir.path().to_owned(), ..config("b=http://h:2") };
-    let empty = EmptyMember::of(&config).await.expect("the flags are valid").expect("no data");
+    let empty = EmptyMember::of(&config)
+        .await
+        .expect("the flags are valid")
+        .expect("the member has no data");
     let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
     let port = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
     let port = port.expect("a free port");
-    let url = format!("http://{}", port.local_address().expect("an address"));
+    let url = format!("http://{}", port.local_address().expect("the listener is bound"));
     let url = peer::PeerUrl::parse(&url).expect("the URL is valid");
     let id = empty.new_cluster_id().expect("the flags list the member");
     let connections = Arc::clone(&empty.connections);
@@ -348,7 +352,7 @@ async fn an_empty_member_replies_only_with_its_new_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_reason_for_waiting_is_logged_when_it_changes_and_from_time_to_time() {
+async fn the_reason_for_waiting_is_logged_on_change_and_periodically() {
     let (logs, mut log) = (Logs::record("quorate_server"), WaitingLog::default());
     let other =
         |reason: &str| Obstacle::Other { reason: reason.to_owned(), details: String::new() };
@@ -362,7 +366,7 @@ async fn the_reason_for_waiting_is_logged_when_it_changes_and_from_time_to_time(
     record(other("two"), 1).await;
     assert_eq!(logs.take(Level::INFO).len(), 3);
     record(Obstacle::NoLeader { cluster: 7 }, 5).await;
-    assert_eq!(logs.take(Level::ERROR), [""; 0], "an election takes some time");
+    assert_eq!(logs.take(Level::ERROR), [""; 0], "no error is logged during a normal election");
     record(Obstacle::NoLeader { cluster: 7 }, 1).await;
     let errors = logs.take(Level::ERROR);
     assert!(errors[0].contains("restore a backup"), "{errors:?}");

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_times_of_log_lines_are_exact() {
+    async fn obstacles_are_logged_once_per_period_and_a_missing_leader_after_a_delay() {
         let _limits = (
             WAITING_LOG_PERIOD.set(Duration::from_millis(7)),
             NO_LEADER_TIME.set(Duration::from_millis(4)),

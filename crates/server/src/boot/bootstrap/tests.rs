@@ -60,9 +60,9 @@ impl Directory {
         let mut database = Vec::new();
         let mut image = member.with_machine(|machine| machine.image());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
-            .expect("the image is in order");
+            .expect("the image is valid");
         stop(member);
-        self.fs.remove_dir_all(Path::new("/data/member/store")).expect("it exists");
+        self.fs.remove_dir_all(Path::new("/data/member/store")).expect("the store exists");
         self.write(DATABASE, &database);
         self
     }
@@ -123,9 +123,11 @@ impl Directory {
 
     fn write(&self, path: &str, bytes: &[u8]) {
         let path = Path::new(path);
-        self.fs.create_dir_all(path.parent().expect("a file")).expect("a disk that works");
-        let file = self.fs.open(path, OpenMode::Truncate).expect("a disk that works");
-        file.write_at(bytes, 0).expect("a disk that works");
+        self.fs
+            .create_dir_all(path.parent().expect("the path has a parent"))
+            .expect("the disk works");
+        let file = self.fs.open(path, OpenMode::Truncate).expect("the disk works");
+        file.write_at(bytes, 0).expect("the disk works");
     }
 
     fn remove(&self, part: &str) {
@@ -134,7 +136,7 @@ impl Directory {
             "snap/db" => self.fs.remove(&path),
             _ => self.fs.remove_dir_all(&path),
         };
-        removed.expect("it exists");
+        removed.expect("the part exists");
     }
 
     fn names(&self, part: &str) -> Vec<String> {
@@ -180,10 +182,10 @@ fn stop(mut member: Member) {
     let shared = Arc::clone(member.shared());
     while member.store_synced() < member.applied() {
         let crate::shared::Clock::Simulated(millis) = &shared.clock else {
-            unreachable!("as started")
+            unreachable!("the member was started with a simulated clock")
         };
         millis.fetch_add(100, Ordering::Relaxed);
-        member.run(Stage::Store).expect("a disk that works");
+        member.run(Stage::Store).expect("the disk works");
     }
 }
 
@@ -193,8 +195,8 @@ fn put(member: &mut Member, key: &str) {
     let (sender, result) = sync_channel(1);
     let request = InternalRaftRequest { put, ..InternalRaftRequest::default() };
     member.submit(request, Box::new(move |its| sender.send(its.answer).expect("the test waits")));
-    settle(member).expect("a disk that works");
-    result.try_recv().expect("it was applied").expect("it is valid");
+    settle(member).expect("the disk works");
+    result.try_recv().expect("the put was applied").expect("the put is valid");
 }
 
 fn has(member: &Member, key: &str) -> bool {
@@ -210,7 +212,7 @@ fn with_snapshots() -> Config {
 /// Removes each combination of the parts of a directory. If any data remains, the member must start with all keys or
 /// fail.
 #[test]
-fn no_empty_cluster_starts_beside_a_part_of_the_data() {
+fn a_member_with_partial_data_never_starts_empty() {
     let native = ["wal", "snap", "store"];
     let of_etcd = ["wal", "snap/db"];
     let directories: [(&str, Directory, &[&str]); 4] = [
@@ -248,7 +250,7 @@ fn no_empty_cluster_starts_beside_a_part_of_the_data() {
 }
 
 #[test]
-fn a_damaged_file_is_never_an_older_state_at_the_next_start() {
+fn a_member_with_a_damaged_file_starts_with_all_keys_or_fails() {
     let directories = [
         ("young", Directory::filled(Config::default())),
         ("with snapshots", Directory::filled(with_snapshots())),
@@ -256,12 +258,12 @@ fn a_damaged_file_is_never_an_older_state_at_the_next_start() {
     ];
     for (name, directory) in &directories {
         for path in directory.files() {
-            let len = directory.fs.read(&path).expect("a file").len();
+            let len = directory.fs.read(&path).expect("the file exists").len();
             for damage in
                 ["empty", "half", "without its end", "zeros", "other bytes", "unreadable", "gone"]
             {
                 let copy = directory.copy();
-                let file = copy.fs.open(&path, OpenMode::Write).expect("a file");
+                let file = copy.fs.open(&path, OpenMode::Write).expect("the file exists");
                 let done = match damage {
                     "empty" => file.set_len(0),
                     "half" => file.set_len(len as u64 / 2),
@@ -274,11 +276,11 @@ fn a_damaged_file_is_never_an_older_state_at_the_next_start() {
                     }
                     _ => copy.fs.remove(&path),
                 };
-                done.expect("a disk that works");
+                done.expect("the disk works");
                 drop(file);
                 let case = format!("{name}, {}: {damage}", path.display());
                 let started = copy.start_twice(&case);
-                assert_ne!(started, Ok(false), "{case}: an empty state");
+                assert_ne!(started, Ok(false), "{case}: the member started without keys");
             }
         }
     }
@@ -286,13 +288,13 @@ fn a_damaged_file_is_never_an_older_state_at_the_next_start() {
 
 /// Interrupts the import of etcd's database after each file operation. The next start must have all keys.
 #[test]
-fn an_import_that_ends_anywhere_is_repeated() {
+fn an_import_recovers_from_a_crash_at_any_step() {
     let with_log = Directory::of_etcd(with_snapshots());
     let without_log = with_log.copy();
     without_log.remove("wal");
     for (name, directory) in [("with its log", with_log), ("without its log", without_log)] {
         let whole = directory.copy();
-        stop(whole.start().expect("a disk that works"));
+        stop(whole.start().expect("the disk works"));
         let operations = whole.fs.operations();
         assert!(operations > 20, "{operations}");
         for at in 0..operations {
@@ -311,9 +313,9 @@ fn an_import_that_ends_anywhere_is_repeated() {
 }
 
 #[test]
-fn an_imported_database_gets_another_name_and_etcd_can_return_to_it() {
+fn an_imported_database_is_renamed_and_can_rebuild_the_store() {
     let directory = Directory::of_etcd(with_snapshots());
-    let database = directory.fs.read(Path::new(DATABASE)).expect("a file");
+    let database = directory.fs.read(Path::new(DATABASE)).expect("the file exists");
     let databases = || {
         let names = directory.names("snap").into_iter();
         names.filter(|name| name.starts_with("db")).collect::<Vec<_>>()
@@ -332,7 +334,7 @@ fn an_imported_database_gets_another_name_and_etcd_can_return_to_it() {
 }
 
 #[test]
-fn a_database_with_more_than_the_member_has_keeps_its_name() {
+fn a_database_ahead_of_the_store_is_neither_imported_nor_renamed() {
     let database = Directory::of_etcd(Config::default()).fs.read(Path::new(DATABASE)).unwrap();
     let directory = Directory::new(Config::default());
     stop(directory.start().expect("a new directory"));
@@ -351,9 +353,9 @@ fn a_database_with_more_than_the_member_has_keeps_its_name() {
 }
 
 #[test]
-fn a_database_of_several_members_needs_its_log_or_a_flag() {
+fn a_database_with_several_members_needs_its_log_or_force_new_cluster() {
     let urls = "default=http://localhost:2380,b=http://localhost:1";
-    let initial_cluster = member::InitialCluster::parse(urls).expect("two members");
+    let initial_cluster = member::InitialCluster::parse(urls).expect("the URLs are valid");
     let of_two = Config { initial_cluster, ..Config::default() };
     let mut directory = Directory::new(of_two.clone());
     let single = Directory::of_etcd(Config::default());
@@ -370,16 +372,16 @@ fn a_database_of_several_members_needs_its_log_or_a_flag() {
     directory.config.force_new_cluster = true;
     assert_eq!(directory.start_twice("alone"), Ok(true));
     directory.config.force_new_cluster = false;
-    let member = directory.start().expect("it is alone now");
+    let member = directory.start().expect("the other member was removed");
     assert!(member.raft().leads);
 }
 
 /// Adds a second member to the cluster of `single`, and returns the resulting database.
 fn with_another_member(single: &Directory) -> Vec<u8> {
-    let mut member = single.start().expect("a sound directory");
+    let mut member = single.start().expect("the directory is intact");
     let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
     member.change(&crate::simulated::Change::Add(other), Box::new(drop));
-    settle(&mut member).expect("a disk that works");
+    settle(&mut member).expect("the disk works");
     let mut database = Vec::new();
     let mut image = member.with_machine(|machine| machine.image());
     bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database).unwrap();
@@ -390,11 +392,11 @@ fn with_another_member(single: &Directory) -> Vec<u8> {
 /// A member starts once without its log, which is on a missing disk for example, and accepts a write. When the old log
 /// is configured again, the store and the log have different histories, and the start must fail.
 #[test]
-fn a_log_that_comes_back_is_not_mixed_with_what_was_written_without_it() {
+fn an_old_log_is_rejected_after_the_member_has_written_without_it() {
     // Build a directory whose log has later entries than its database, as after a crash, and move the log away.
     let mut directory = Directory::of_etcd(Config::default());
     let database = directory.fs.read(Path::new(DATABASE)).unwrap();
-    let mut member = directory.start().expect("a directory of etcd");
+    let mut member = directory.start().expect("etcd's directory is imported");
     for number in 0..20 {
         put(&mut member, &format!("late-{number}"));
     }
@@ -405,7 +407,7 @@ fn a_log_that_comes_back_is_not_mixed_with_what_was_written_without_it() {
     directory.write(DATABASE, &database);
 
     let logs = Logs::record("quorate_server");
-    let mut member = directory.start().expect("it is alone");
+    let mut member = directory.start().expect("a single member starts without its log");
     let warnings = logs.take(Level::WARN);
     assert!(warnings[0].starts_with("the log of this member is missing"), "{warnings:?}");
     assert!(warnings[0].contains("/data/member/wal"), "{warnings:?}");
@@ -414,20 +416,20 @@ fn a_log_that_comes_back_is_not_mixed_with_what_was_written_without_it() {
     stop(member);
     directory.config.wal_dir = Some("/log".into());
     for _ in 0..2 {
-        let error = report(&directory.start().expect_err("there are two histories"));
+        let error = report(&directory.start().expect_err("the log and the store have diverged"));
         assert!(error.contains("--wal-dir") && error.contains("/data/member/store"), "{error}");
     }
     directory.remove("store");
-    let member = directory.start().expect("the log reaches back to the database");
+    let member = directory.start().expect("the log continues the database");
     assert!(has(&member, "key-1") && has(&member, "late-19") && !has(&member, "new"));
 }
 
 #[test]
-fn a_log_that_comes_back_with_later_snapshots_is_rejected_with_the_right_flag() {
+fn the_error_for_an_old_log_with_later_snapshots_names_wal_dir() {
     let config = Config { snapshot_count: 5, max_wals: 100, ..Config::default() };
     let mut directory = Directory::of_etcd(config);
     let database = directory.fs.read(Path::new(DATABASE)).unwrap();
-    let mut member = directory.start().expect("a directory of etcd");
+    let mut member = directory.start().expect("etcd's directory is imported");
     for number in 0..20 {
         put(&mut member, &format!("late-{number}"));
     }
@@ -435,11 +437,11 @@ fn a_log_that_comes_back_with_later_snapshots_is_rejected_with_the_right_flag() 
     directory.fs.rename(Path::new("/data/member/wal"), Path::new("/log")).unwrap();
     directory.remove("store");
     directory.write(DATABASE, &database);
-    let mut member = directory.start().expect("it is alone");
+    let mut member = directory.start().expect("a single member starts without its log");
     put(&mut member, "new");
     stop(member);
     directory.config.wal_dir = Some("/log".into());
-    let error = report(&directory.start().expect_err("there are two histories"));
+    let error = report(&directory.start().expect_err("the log and the store have diverged"));
     assert!(error.contains("--wal-dir of the last start"), "{error}");
 }
 
@@ -471,13 +473,13 @@ fn a_damaged_database_beside_a_complete_member_has_no_effect() {
 }
 
 #[test]
-fn a_misplaced_directory_is_rejected_with_the_right_flag() {
+fn the_error_for_a_misplaced_directory_explains_the_fix() {
     let directory = Directory::filled(Config::default());
     let rejected = |config: Config, texts: [&str; 2]| {
         let fs = directory.fs.duplicate();
         let before = fs.read_dir(Path::new("/")).unwrap();
         let changed = Directory { fs: fs.clone(), config };
-        let error = report(&changed.start().expect_err("it would start an empty cluster"));
+        let error = report(&changed.start().expect_err("the member would start an empty cluster"));
         assert!(texts.iter().all(|text| error.contains(text)), "{error}");
         assert_eq!(fs.read_dir(Path::new("/")).unwrap(), before, "nothing is created");
     };
@@ -486,7 +488,10 @@ fn a_misplaced_directory_is_rejected_with_the_right_flag() {
     rejected(with_wal_dir, ["--wal-dir", "/data/member/wal"]);
     let too_deep = Config { data_dir: MEMBER.into(), ..config.clone() };
     rejected(too_deep, ["--data-dir", "the directory above it, /data"]);
-    directory.fs.rename(Path::new(MEMBER), Path::new("/backup")).expect("it exists");
+    directory
+        .fs
+        .rename(Path::new(MEMBER), Path::new("/backup"))
+        .expect("the member directory exists");
     let backup = Config { data_dir: "/backup".into(), ..config.clone() };
     rejected(backup, ["--data-dir", "move its content into /backup/member"]);
     directory.write("/new/member.partial/snap/db", b"");
@@ -516,7 +521,7 @@ fn a_new_member_does_not_join_with_the_data_of_an_earlier_one() {
 fn a_new_member_without_entries_waits_for_the_leader_after_a_restart() {
     let directory = Directory::new(Config::default());
     for start in [Directory::join, Directory::start, Directory::start] {
-        let member = start(&directory).expect("a disk that works");
+        let member = start(&directory).expect("the disk works");
         let raft = member.raft();
         assert_eq!((member.id(), raft.lead, raft.last_index), (7, 0, 0));
     }
@@ -526,12 +531,12 @@ fn a_new_member_without_entries_waits_for_the_leader_after_a_restart() {
 fn the_installation_of_a_snapshot_is_completed_after_a_crash() {
     let directory = Directory::filled(Config::default());
     let older = directory.copy();
-    let mut member = directory.start().expect("a disk that works");
+    let mut member = directory.start().expect("the disk works");
     put(&mut member, "new");
     let (snapshot, database) = member.with_machine(|machine| {
         let (cluster, mut database) = (machine.cluster(), Vec::new());
         bolt::write_image(&mut machine.image(), bolt::PageBytes::default(), &mut database)
-            .expect("the image is in order");
+            .expect("the image is valid");
         let metadata = SnapshotMetadata {
             conf_state: Some(cluster.conf_state()),
             index: Some(machine.consistent_index()),
@@ -545,7 +550,7 @@ fn the_installation_of_a_snapshot_is_completed_after_a_crash() {
     drop(single);
     // A start without interruption completes the installation, and shows how many file operations it needs.
     let whole = older.copy();
-    assert!(has(&whole.start().expect("a disk that works"), "new"));
+    assert!(has(&whole.start().expect("the disk works"), "new"));
     for at in 0..whole.fs.operations() {
         let mut copy = older.copy();
         copy.fs.fail_power_after(at);
@@ -554,7 +559,7 @@ fn the_installation_of_a_snapshot_is_completed_after_a_crash() {
         copy.fs = if at % 3 == 0 { copy.fs.duplicate() } else { copy.fs.crash(at) };
         let case = format!("ended after {at} operations");
         assert_eq!(copy.start_twice(&case), Ok(true), "{case}");
-        assert!(has(&copy.start().expect("a disk that works"), "new"), "{case}");
+        assert!(has(&copy.start().expect("the disk works"), "new"), "{case}");
     }
 }
 
@@ -565,12 +570,12 @@ fn a_database_is_only_imported_if_the_log_continues_it() {
     let directory = directory.into_etcd();
     let fs = Arc::new(directory.fs.clone());
     let dirs = Dirs { fs, ..Dirs::new(&directory.config, &Arc::default()) };
-    let database = database_with_data(&dirs).expect("it can be read");
-    let index = database.expect("it has the members, although no keys").index;
+    let database = database_with_data(&dirs).expect("the database is readable");
+    let index = database.expect("the database has members, although no keys").index;
     // The log starts after the entry `log_start`. If the database ends before that entry, there is a gap. The argument
     // 0 means that the store is empty.
     for (log_start, is_usable) in [(index, true), (index + 1, false)] {
-        let newer = find_newer(&dirs, 0, log_start).expect("it can be read");
+        let newer = find_newer(&dirs, 0, log_start).expect("the database is readable");
         assert_eq!(newer.is_some(), is_usable, "{log_start}");
     }
 }

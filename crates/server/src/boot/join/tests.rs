@@ -19,7 +19,7 @@ async fn serve(listener: TcpListener, members: String) {
         let body = if asks_version { VERSIONS } else { &members };
         let head = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: c1\r\nConnection: close";
         let reply = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(reply.as_bytes()).await.expect("the client reads it");
+        stream.write_all(reply.as_bytes()).await.expect("the client reads the reply");
     }
 }
 
@@ -30,7 +30,8 @@ async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
     for _ in replies {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.expect("a port is free"));
     }
-    let url = |its: &TcpListener| format!("http://{}", its.local_addr().expect("it is bound"));
+    let url =
+        |its: &TcpListener| format!("http://{}", its.local_addr().expect("the listener is bound"));
     let (b, c) = (url(&listeners[0]), url(&listeners[1]));
     for (listener, own) in listeners.into_iter().zip(replies) {
         let others = format!(r#"{{"id":1,"peerURLs":["{b}"]}},{{"id":2,"peerURLs":["{c}"]}}"#);
@@ -61,7 +62,7 @@ async fn one_matching_reply_is_enough_to_join() {
     // The id is rejected if any reply shows that a member with this id has started before.
     let without_client_urls = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a"}"#;
     for replies in [[active, &added], [&added, active], [without_client_urls, &added]] {
-        let error = join(replies).await.expect_err("its disk was emptied");
+        let error = join(replies).await.expect_err("the member has lost its data");
         assert!(matches!(error, Fatal::Forgotten { id: 5, .. }), "{error}");
     }
 }
@@ -78,7 +79,7 @@ async fn a_member_does_not_join_while_the_others_report_different_ids() {
         let error = join(replies).await.expect_err("one member lags behind").to_string();
         assert!(error.contains("different ids of this member"), "{error}");
     }
-    assert_eq!(join([&added, &added]).await.expect("they agree").id, 7);
+    assert_eq!(join([&added, &added]).await.expect("both members report the same id").id, 7);
 }
 
 #[tokio::test]
@@ -92,14 +93,14 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
         MockMember::start(move |path, _| {
             requests += usize::from(path == "/members");
             let id = if is_lagging && requests == 1 { 5 } else { 7 };
-            let urls = urls.lock().expect("no test panics with it");
+            let urls = urls.lock().expect("the lock is not poisoned");
             let members = [(id, "http://h:1"), (1, &*urls[0]), (2, &*urls[1])]
                 .map(|(id, url)| format!(r#"{{"id":{id},"peerURLs":["{url}"]}}"#));
             (200, format!("[{}]", members.join(",")).into_bytes())
         })
     });
     let [b, c] = others.map(|other| other.url);
-    *urls.lock().expect("no test panics with it") = vec![b.clone(), c.clone()];
+    *urls.lock().expect("the lock is not poisoned") = vec![b.clone(), c.clone()];
     let initial_cluster = InitialCluster::parse(&format!("a=http://h:1,b={b},c={c}"));
     let initial_cluster = initial_cluster.expect("the URLs are valid");
     let config = Config { name: "a".to_owned(), initial_cluster, ..Config::default() };
@@ -110,12 +111,12 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
 /// Published client URLs normally show that a member has started before. For a member that has none, the cluster's
 /// version shows it: the version stays 3.0.0 until all initial members have started.
 #[tokio::test]
-async fn an_initial_member_without_client_urls_does_not_return_without_its_data() {
+async fn an_initial_member_without_client_urls_is_rejected_after_losing_its_data() {
     let _limit = FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20));
     let members_and_version = Arc::new(Mutex::new((String::new(), "3.0.0")));
     let replies = Arc::clone(&members_and_version);
     let other = MockMember::start(move |path, _| {
-        let (members, version) = replies.lock().expect("no test panics with it").clone();
+        let (members, version) = replies.lock().expect("the lock is not poisoned").clone();
         match path {
             "/members" => (200, members.into_bytes()),
             _ => {
@@ -134,15 +135,16 @@ async fn an_initial_member_without_client_urls_does_not_return_without_its_data(
     };
     let members = config.initial_cluster.members(&config.initial_cluster_token);
     let members = member::members_json(&members.expect("the members are valid"));
-    members_and_version.lock().expect("no test panics with it").0 = members;
+    members_and_version.lock().expect("the lock is not poisoned").0 = members;
     let started = check_new(&config, &Dialer::plain()).await;
     started.expect("the cluster has no version before all members have started");
-    members_and_version.lock().expect("no test panics with it").1 = "3.7.0";
+    members_and_version.lock().expect("the lock is not poisoned").1 = "3.7.0";
     let client_urls = vec!["http://h:2".to_owned()];
     let with_client_urls = Config { advertise_client_urls: client_urls, ..config.clone() };
     let started = check_new(&with_client_urls, &Dialer::plain()).await;
     started.expect("a member with client URLs has never published them");
-    let error = check_new(&config, &Dialer::plain()).await.expect_err("its disk was emptied");
+    let error =
+        check_new(&config, &Dialer::plain()).await.expect_err("the member has lost its data");
     assert!(matches!(error, Fatal::Forgotten { .. }), "{error}");
 }
 
@@ -171,18 +173,18 @@ async fn errors_name_the_members_without_a_usable_reply() {
 }
 
 #[tokio::test]
-async fn members_that_do_not_reply_are_asked_again_if_no_reply_matches() {
+async fn failed_requests_are_retried_if_no_reply_matches() {
     let members = Arc::<Mutex<String>>::default();
     let (present, mut requests) = (Arc::clone(&members), 0);
     let lagging =
         MockMember::start(|_, _| (200, br#"[{"id":1,"peerURLs":["http://h:9"]}]"#.to_vec()));
     let other = MockMember::start(move |path, _| {
         requests += usize::from(path == "/members");
-        let members = present.lock().expect("no test panics with it").clone();
+        let members = present.lock().expect("the lock is not poisoned").clone();
         (if requests == 1 { 500 } else { 200 }, members.into_bytes())
     });
     let urls = format!("a=http://h:1,b={},c={}", lagging.url, other.url);
-    *members.lock().expect("no test panics with it") = format!(
+    *members.lock().expect("the lock is not poisoned") = format!(
         r#"[{{"id":5,"peerURLs":["http://h:1"]}},{{"id":1,"peerURLs":["{}"]}},{{"id":2,"peerURLs":["{}"]}}]"#,
         lagging.url, other.url
     );
@@ -194,7 +196,7 @@ async fn members_that_do_not_reply_are_asked_again_if_no_reply_matches() {
 
 /// One reply does not match the flags, and another member has not replied. `Ok(None)` requests another round.
 #[test]
-fn requests_are_repeated_until_the_limit() {
+fn requests_are_retried_until_the_retry_time_has_elapsed() {
     let _limit = JOIN_RETRY_TIME.set(Duration::from_millis(700));
     let is_repeated = [699, 700].map(|waited| {
         let (mismatch, failures) = (Some(invalid(String::new())), vec![String::new()]);
@@ -207,7 +209,8 @@ fn requests_are_repeated_until_the_limit() {
 #[test]
 fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
     let error = |name: &str, version: Version| {
-        let initial_cluster = InitialCluster::parse("a=http://h:1,b=http://h:2").expect("URLs");
+        let initial_cluster =
+            InitialCluster::parse("a=http://h:1,b=http://h:2").expect("the URLs are valid");
         let config = Config { name: name.to_owned(), initial_cluster, ..Config::default() };
         let members = vec![member(5, "http://h:1"), member(7, "http://h:2")];
         let joined = JoinedCluster::from_members(&config, 0xc1, members, Some(version));
@@ -219,7 +222,7 @@ fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
     assert_eq!(error("a", Version { patch: own.patch + 1, ..own }), Ok(5));
     let text = error("a", newer).expect_err("the cluster is newer");
     assert!(text.starts_with("incompatible with current running cluster"), "{text}");
-    let text = error("c", own).expect_err("there is no such name");
+    let text = error("c", own).expect_err("the initial cluster has no member c");
     assert_eq!(text, r#"couldn't find local name "c" in the initial cluster configuration"#);
 }
 
@@ -280,7 +283,7 @@ fn the_id_of_an_active_member_is_not_reused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_waits_for_silent_members_until_the_limits() {
+async fn a_start_waits_for_unresponsive_members_until_the_reply_timeout() {
     let [founders, join] = [300, 500].map(Duration::from_millis);
     let _limits = (FOUNDERS_REPLY_TIMEOUT.set(founders), JOIN_REPLY_TIMEOUT.set(join));
     let (silent, _listener) = MockMember::silent();

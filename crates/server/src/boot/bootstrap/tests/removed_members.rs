@@ -20,9 +20,10 @@ fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
     of_etcd.write(DATABASE, &database);
     let fs = Arc::new(directory.fs.clone());
     let store = backend::open(fs, &Path::new(MEMBER).join("store"), backend::Options::default());
-    let reader = bolt::Reader::open(&database[..]).expect("it is a database");
+    let reader = bolt::Reader::open(&database[..]).expect("the database is valid");
     // With `(0, 0)`, the store keeps the index and the term of the database.
-    apply::import(&reader, &mut store.expect("it is new"), (0, 0)).expect("it is valid");
+    apply::import(&reader, &mut store.expect("the store is new"), (0, 0))
+        .expect("the import succeeds");
     for directory in [directory, of_etcd] {
         for force_new_cluster in [false, true] {
             let config = Config { force_new_cluster, ..directory.config.clone() };
@@ -60,10 +61,14 @@ fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
         };
         if force_new_cluster {
             let config = Config { force_new_cluster: false, ..config.clone() };
-            let error = directory.copy().open(&config, None).expect_err("it may be another member");
+            let error = directory
+                .copy()
+                .open(&config, None)
+                .expect_err("the data may belong to another member");
             assert!(report(&error).contains("or with --force-new-cluster"), "{error}");
         }
-        let member = directory.copy().start_with(&config, None).expect("it is the last member");
+        let member =
+            directory.copy().start_with(&config, None).expect("the flags identify the last member");
         assert!(member.raft().leads && has(&member, "key-1"), "{name} {url}");
     }
 }
