@@ -1,5 +1,6 @@
-//! Encodes and decodes records. A record is a revision, or a change of an entry in a small bucket, which is any of
-//! etcd's buckets other than `key`.
+//! Encodes and decodes records. There are two types of record:
+//! - A *revision* is one version of a key, or its tombstone: an entry of etcd's bucket `key`.
+//! - A *change* sets or deletes an entry in a small bucket. The small buckets are all other buckets of etcd.
 //!
 //! ```text
 //!  0         4          8       10     11   12
@@ -10,12 +11,14 @@
 //!            '------------------ crc covers ------------'
 //! ```
 //! Numbers are little-endian. `kind` is 0 for a revision, 0x10 + n to set an entry of small bucket n, and 0x20 + n to
-//! delete one. Key and value of a revision are those of etcd's bucket `key`.
+//! delete one. Key and value of a revision are those of etcd's bucket `key`. Byte 11 is reserved for flags,
+//! and must be 0.
 
 use crate::revision::PLAIN_BYTES;
 use crate::{Bucket, KeyValue, Revision, RevisionKey};
 
-/// Position of a record. It is valid until the store is opened again or the record is removed.
+/// Position of a record. It is valid until the store is opened again or the record is removed. It stays valid if
+/// a rewrite of the segment moves the record: the fields still describe the original position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Location {
     /// Number of the segment to which the record was appended.
@@ -27,8 +30,9 @@ pub struct Location {
 }
 
 impl Location {
-    /// Returns the size of the record's value, which is an encoded `mvccpb.KeyValue`. The record must be a put, because
-    /// the key of a deletion is longer than `PLAIN_BYTES`.
+    /// Returns the size of the record's value, which is an encoded `mvccpb.KeyValue`. The record must be a revision
+    /// that is not a tombstone. Only then is the record's key, an encoded revision number, `PLAIN_BYTES` long: a
+    /// tombstone's key has an additional marker byte.
     #[must_use]
     pub fn value_len(self) -> usize {
         (self.len as usize).saturating_sub(HEAD_BYTES + PLAIN_BYTES)
@@ -55,7 +59,7 @@ pub(crate) struct RecordRef<'a> {
 }
 
 impl<'a> RecordRef<'a> {
-    /// Parses the record of a revision. Returns the revision, true if it is a deletion, and the value.
+    /// Parses the record of a revision. Returns `(revision, is_tombstone, value)`.
     ///
     /// # Errors
     /// Describes the invalid part. The record's CRC is valid, so an error means a bug in the writer, not damage on
@@ -68,6 +72,7 @@ impl<'a> RecordRef<'a> {
     }
 }
 
+/// Size of a record's header: all fields before the key.
 pub(crate) const HEAD_BYTES: usize = 12;
 const SET: u8 = 0x10;
 const DELETE: u8 = 0x20;
@@ -99,7 +104,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, kind: Kind, key: &[u8], value: &[u8]) ->
     crc
 }
 
-/// Decodes the record at the start of `bytes` and checks its CRC.
+/// Decodes the record at the start of `bytes` and checks its CRC. No other function checks a record against its CRC.
 ///
 /// # Errors
 /// Describes the first invalid part.
@@ -149,7 +154,7 @@ mod tests {
             // Unrelated bytes before and after the record must not affect it.
             let mut bytes = vec![9; 3];
             let crc = encode(&mut bytes, kind, b"key", b"value");
-            bytes.extend_from_slice(b"behind");
+            bytes.extend_from_slice(b"trailing");
             let bytes = &bytes[3..];
             let record = decode(bytes).unwrap();
             let expected = RecordRef { kind, key: b"key", value: b"value", crc, len: 20 };
@@ -164,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_are_no_revisions_are_rejected() {
+    fn revisions_with_an_invalid_key_or_value_are_rejected() {
         let revision = Revision { main: 3, sub: 1 };
         let (key, value) = (RevisionKey::new(revision, true), b"\x0a\x01k");
         let parse = |key: &[u8], value: &[u8]| {

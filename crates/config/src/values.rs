@@ -40,10 +40,10 @@ pub(super) fn nanos(raw: &RawSettings, flag: Flag) -> i64 {
 }
 
 pub(super) fn urls(raw: &RawSettings, flag: Flag) -> Result<Vec<String>, ConfigError> {
-    parse_urls(raw.get(flag).split(',')).map_err(|wrong| value_error(flag, &wrong.to_string()))
+    parse_urls(raw.get(flag).split(',')).map_err(|error| value_error(flag, &error.to_string()))
 }
 
-/// Returns additional URLs to listen on, or an empty list if the flag is not set.
+/// Like [`listen_urls`], but returns an empty list if the flag is not set.
 pub(super) fn optional_listen_urls(raw: &RawSettings, flag: Flag) -> Result<Vec<Url>, ConfigError> {
     if raw.get(flag).is_empty() { Ok(Vec::new()) } else { listen_urls(raw, flag) }
 }
@@ -58,12 +58,13 @@ pub(super) fn listen_urls(raw: &RawSettings, flag: Flag) -> Result<Vec<Url>, Con
     let mut all = Vec::new();
     for text in urls(raw, flag)? {
         let mut address =
-            Address::parse(&text).map_err(|wrong| value_error(flag, &wrong.to_string()))?;
+            Address::parse(&text).map_err(|error| value_error(flag, &error.to_string()))?;
         if let Endpoint::Tcp(authority) = &mut address.endpoint {
             if let Some(port) = authority.strip_prefix("localhost:") {
                 *authority = format!("127.0.0.1:{port}");
             } else if authority.parse::<SocketAddr>().is_err() {
-                // Compat: host names are rejected, as each member could resolve them differently.
+                // Compat: as in etcd, host names are rejected; each member could resolve them differently. The text is
+                // etcd's, so it lacks the name of the flag, which `value_error` would add.
                 return Err(verification_error(
                     flag,
                     &format!("expected IP in URL for binding ({text})"),

@@ -27,12 +27,13 @@ pub(crate) fn page(program: &str, path: &[&'static Command]) -> String {
         let (line, why) = example.split_once(" # ").unwrap_or((example, ""));
         push(&mut page, format_args!("  {program} {line}\n      {why}\n"));
     }
+    // Several programs use this module. One without the command `options` lists its global flags on every page.
     if path[0].commands.iter().any(|command| command.name == "options") {
-        let command = format!("`{program} options`");
-        push(&mut page, format_args!("\n{command} lists the flags that all commands accept.\n"));
+        let options = format!("`{program} options`");
+        push(&mut page, format_args!("\n{options} lists the flags that all commands accept.\n"));
     } else if !path[0].flags.is_empty() {
         page.push_str("\nAll commands accept these flags:\n");
-        flags(&mut page, &path[0].flags.iter().collect::<Vec<_>>());
+        push_flags(&mut page, &path[0].flags.iter().collect::<Vec<_>>());
     }
     // The examples of `completion` contain the placeholder `PROGRAM`.
     page.replace("PROGRAM", program)
@@ -55,11 +56,12 @@ pub(crate) fn usage(program: &str, path: &[&'static Command]) -> String {
                 names.iter().filter_map(|name| command.commands.iter().find(|c| c.name == *name));
             list(&mut page, all.copied());
         }
-        let additional = subcommands(program, command).filter(|command| command.is_only_in_quorate);
-        if additional.clone().next().is_some() {
+        // Under the name of one of etcd's programs, `subcommands` omits Quorate's extensions, so this list is empty.
+        let extensions = subcommands(program, command).filter(|command| command.is_only_in_quorate);
+        if extensions.clone().next().is_some() {
             let etcd_program = program.replace("quorate", "etcd");
             push(&mut page, format_args!("\nCommands that {etcd_program} does not have:\n"));
-            list(&mut page, additional);
+            list(&mut page, extensions);
         }
         return page;
     }
@@ -72,7 +74,7 @@ pub(crate) fn usage(program: &str, path: &[&'static Command]) -> String {
     let command_flags: Vec<&Flag> = command_flags.collect();
     if !command_flags.is_empty() {
         page.push_str("\nFlags:\n");
-        flags(&mut page, &command_flags);
+        push_flags(&mut page, &command_flags);
     }
     page
 }
@@ -84,8 +86,8 @@ fn list(page: &mut String, commands: impl Iterator<Item = &'static Command>) {
 }
 
 /// Writes one line for each flag. The line includes the default, unless that is empty, 0 or false.
-fn flags(page: &mut String, flags: &[&Flag]) {
-    let named = |flag: &Flag| {
+fn push_flags(page: &mut String, flags: &[&Flag]) {
+    let left_column = |flag: &Flag| {
         let short = flag.short.map_or("    ".to_owned(), |letter| format!("-{letter}, "));
         let value = match flag.kind {
             Kind::Switch => "",
@@ -96,13 +98,13 @@ fn flags(page: &mut String, flags: &[&Flag]) {
         };
         format!("{short}--{}{value}", flag.name)
     };
-    let width = flags.iter().map(|flag| named(flag).len()).max().unwrap_or_default();
+    let width = flags.iter().map(|flag| left_column(flag).len()).max().unwrap_or_default();
     for flag in flags {
         let default = match flag.default {
             "" | "0" | "false" => String::new(),
             default => format!(" (default {default})"),
         };
-        push(page, format_args!("  {:<width$}  {}{default}\n", named(flag), flag.about));
+        push(page, format_args!("  {:<width$}  {}{default}\n", left_column(flag), flag.about));
     }
 }
 
@@ -111,7 +113,7 @@ pub(crate) fn options(root: &'static Command) -> String {
     let mut page = "All commands accept these flags:\n\n".to_owned();
     let mut sorted: Vec<&Flag> = root.flags.iter().collect();
     sorted.sort_by_key(|flag| flag.name);
-    flags(&mut page, &sorted);
+    push_flags(&mut page, &sorted);
     page.push_str(
         "\nAn environment variable can set each of these flags: ETCDCTL_WRITE_OUT=json means --write-out=json.\n",
     );
@@ -128,7 +130,7 @@ mod tests {
         let mut all = vec![vec![&ROOT]];
         let mut at = 0;
         while let Some(path) = all.get(at).cloned() {
-            let commands = path.last().expect("there is one").commands;
+            let commands = path.last().expect("a path is not empty").commands;
             all.extend(commands.iter().map(|command| [&path[..], &[command]].concat()));
             at += 1;
         }
@@ -139,15 +141,19 @@ mod tests {
     fn help_pages_list_all_flags_and_commands() {
         for path in all() {
             let page = page("quoratectl", &path);
-            let command = path.last().expect("there is one");
+            let command = path.last().expect("a path is not empty");
             for flag in command.flags.iter().filter(|_| path.len() > 1) {
                 assert!(page.contains(&format!("--{}", flag.name)), "{}\n{page}", flag.name);
             }
-            for below in command.commands {
-                assert!(page.contains(&format!("  {} ", below.name)), "{}\n{page}", below.name);
+            for subcommand in command.commands {
+                assert!(
+                    page.contains(&format!("  {} ", subcommand.name)),
+                    "{}\n{page}",
+                    subcommand.name
+                );
             }
             for example in command.examples {
-                assert!(example.contains(" # "), "say what it is good for: {example}");
+                assert!(example.contains(" # "), "the example has no explanation: {example}");
             }
             assert!(page.lines().all(|line| line.len() <= 120), "{page}");
         }

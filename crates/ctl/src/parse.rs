@@ -1,6 +1,7 @@
 //! Parses the words of a command line into a command, its flags and its arguments. `Program::run` in `lib.rs` calls
 //! [`parse`]. The rules are those of etcdctl: flags can be anywhere, an unambiguous prefix is enough to name a command,
-//! and error messages equal etcdctl's.
+//! and error messages equal etcdctl's. Quorate adds errors for typographic dashes and invalid UTF-8. Unless it runs
+//! under the name of one of etcd's programs, it also suggests flags, and rejects an unknown command of a group.
 //!
 //! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
 //! root to a subcommand, such as the root, `lease` and `grant`. A *switch* is a boolean flag.
@@ -34,11 +35,11 @@ pub(crate) const HELP: &str = "help";
 /// Parses a command line, without the program's name.
 pub(crate) fn parse(program: &str, root: &'static Command, words: &[Word]) -> Parsed {
     let (path, rest) = match find_command(program, root, words) {
-        Ok(found) => found,
+        Ok(path_and_rest) => path_and_rest,
         Err(text) => return Parsed::UnknownCommand(text),
     };
-    let found = match parse_arguments(path.clone(), &rest) {
-        Ok(Some(found)) => found,
+    let parsed = match parse_arguments(path.clone(), &rest) {
+        Ok(Some(parsed)) => parsed,
         Ok(None) => return Parsed::Help(path),
         Err(text) => {
             let unknown_flag =
@@ -51,16 +52,16 @@ pub(crate) fn parse(program: &str, root: &'static Command, words: &[Word]) -> Pa
     if !path.last().is_some_and(|command| command.is_runnable()) {
         // Compat: for an unknown command of a group, etcd's programs print the group's help page,
         // and succeed.
-        return match found.args.first() {
+        return match parsed.args.first() {
             Some(word) if !is_etcd_program(program) => {
                 Parsed::UnknownCommand(unknown_command(program, &path, word))
             }
             _ => Parsed::Help(path),
         };
     }
-    match found.check(program) {
+    match parsed.check(program) {
         Some(text) => Parsed::InvalidArguments(path, text),
-        None => Parsed::Run(found),
+        None => Parsed::Run(parsed),
     }
 }
 
@@ -92,7 +93,8 @@ pub(crate) fn find_command(
     }
 }
 
-/// Returns the position of the first word that is neither a flag nor the value of a flag.
+/// Returns the position of the first word that is neither a flag nor the value of a flag. Skips empty words and `-`,
+/// and stops at `--`.
 fn first_positional(path: &[&'static Command], words: &[Word]) -> Option<usize> {
     let mut at = 0;
     while let Some(word) = words.get(at) {
@@ -143,8 +145,9 @@ pub(crate) fn subcommands<'a>(
 /// Returns the subcommand with exactly this name, or else the only subcommand whose name starts with `name`.
 fn find_subcommand(program: &str, group: &Command, name: &str) -> Option<&'static Command> {
     let exact = subcommands(program, group).find(|command| command.name == name);
-    let mut begin = subcommands(program, group).filter(|command| command.name.starts_with(name));
-    let only = begin.next().filter(|_| begin.next().is_none());
+    let mut matches = subcommands(program, group).filter(|command| command.name.starts_with(name));
+    let (first, second) = (matches.next(), matches.next());
+    let only = first.filter(|_| second.is_none());
     exact.or(only)
 }
 
@@ -178,8 +181,9 @@ fn suggestions(program: &str, group: &Command, typed: &str) -> String {
 fn similar_flag(path: &[&'static Command], typed: &str) -> Option<&'static str> {
     let typed = typed.to_lowercase().replace('_', "-");
     let similar = accepted_flags(path).filter_map(|flag| {
-        let is_start = flag.name.starts_with(&typed);
-        let edits = if is_start { 1 } else { damerau_levenshtein(&typed, flag.name) };
+        // An abbreviation ranks like a name with one typo, however many letters are missing.
+        let is_prefix = flag.name.starts_with(&typed);
+        let edits = if is_prefix { 1 } else { damerau_levenshtein(&typed, flag.name) };
         // In a short name, two edits would lead to an unrelated word.
         (edits <= 2 && edits * 2 < flag.name.len()).then_some((edits, flag.name))
     });
@@ -191,7 +195,7 @@ pub(crate) fn parse_arguments(
     path: Vec<&'static Command>,
     words: &[Word],
 ) -> Result<Option<ParsedCommand>, String> {
-    let mut found = ParsedCommand {
+    let mut parsed = ParsedCommand {
         flags: Flags::new(accepted_flags(&path)),
         path,
         args: Vec::new(),
@@ -202,8 +206,8 @@ pub(crate) fn parse_arguments(
     while let Some(word) = words.next() {
         match &word[..] {
             b"--" => {
-                found.args_before_dash = Some(found.args.len());
-                found.args.extend(words.cloned());
+                parsed.args_before_dash = Some(parsed.args.len());
+                parsed.args.extend(words.cloned());
                 break;
             }
             [b'-', b'-', word @ ..] => {
@@ -220,19 +224,19 @@ pub(crate) fn parse_arguments(
                     wants_help |= parse_switch(HELP, None, value.as_deref().unwrap_or("true"))?;
                     continue;
                 }
-                let flag = accepted_flags(&found.path).find(|flag| flag.name == name);
+                let flag = accepted_flags(&parsed.path).find(|flag| flag.name == name);
                 let flag = flag.ok_or_else(|| format!("{UNKNOWN_FLAG}{name}"))?;
                 let missing = || format!("flag needs an argument: --{name}");
-                found.set_flag(flag, value, &mut words, missing)?;
+                parsed.set_flag(flag, value, &mut words, missing)?;
             }
             [b'-', letters @ ..] if !letters.is_empty() => {
                 let name = String::from_utf8_lossy(&letters[..1]).into_owned();
-                wants_help |= found.parse_short_flags(&utf8_value(&name, letters)?, &mut words)?;
+                wants_help |= parsed.parse_short_flags(&utf8_value(&name, letters)?, &mut words)?;
             }
-            _ => found.args.push(word.clone()),
+            _ => parsed.args.push(word.clone()),
         }
     }
-    Ok(if wants_help { None } else { Some(found) })
+    Ok(if wants_help { None } else { Some(parsed) })
 }
 
 /// Returns the value of a flag as text. Invalid UTF-8 is rejected, as replacement characters could make different
@@ -264,11 +268,12 @@ impl ParsedCommand {
     /// Returns warnings about arguments and flags that are accepted, but probably mistyped.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let synopsis = self.path.last().map_or("", |command| command.synopsis);
-        let kinds = synopsis.split(' ').map(|kind| kind.trim_matches(['<', '>', '[', ']']));
+        let placeholders = synopsis.split(' ').map(|word| word.trim_matches(['<', '>', '[', ']']));
         // Only arguments that name something, such as a key, are checked for unusual characters. Free text may contain
-        // any character. It starts at the first `value`, `proposal`, `command` or `--` in the synopsis.
-        let names = kinds.take_while(|kind| !["value", "proposal", "command", "--"].contains(kind));
-        let args = self.args.iter().take(names.count()).enumerate();
+        // any character. It starts at the first `value`, `proposal` (of `elect`), `command` or `--` in the synopsis.
+        let checked =
+            placeholders.take_while(|word| !["value", "proposal", "command", "--"].contains(word));
+        let args = self.args.iter().take(checked.count()).enumerate();
         let args = args.map(|(at, word)| (format!("argument {}", at + 1), &word[..]));
         let prefixes = self.flags.values().filter(|(name, _)| name.ends_with("prefix"));
         let prefixes = prefixes.filter_map(|(name, value)| match value {
@@ -280,21 +285,22 @@ impl ParsedCommand {
         args.chain(prefixes).filter_map(warning).collect()
     }
 
-    /// Checks the arguments and flags before the command runs. Returns the first error.
+    /// Checks the arguments and flags before the command runs. Returns the first error, or `None` if they are valid.
     fn check(&self, program: &str) -> Option<String> {
         let command = self.path.last()?;
         let takes_range = command.synopsis.contains("range_end");
-        let is_flag = |name: &str| {
+        // `name` is the text of an argument after its dashes.
+        let counts_as_flag = |name: &str| {
             // A word that starts with a typographic dash sorts after all ASCII keys. If it became `range_end`, the
-            // range would include all later ASCII keys. So a command that takes a range rejects every such word whose
-            // name starts with a letter, even if no flag has this name.
-            let is_word = name.starts_with(|first: char| first.is_ascii_alphabetic());
-            (takes_range && is_word) || has_flag(self.path[0], name)
+            // range would include all later ASCII keys. So a command with a range rejects every such word in which
+            // a letter follows the dashes, even if no flag has this name.
+            let starts_with_letter = name.starts_with(|first: char| first.is_ascii_alphabetic());
+            (takes_range && starts_with_letter) || has_flag(self.path[0], name)
         };
         for (at, word) in
             self.args[..self.args_before_dash.unwrap_or(self.args.len())].iter().enumerate()
         {
-            if let Some(flag) = mistyped_flag(word, is_flag) {
+            if let Some(flag) = mistyped_flag(word, counts_as_flag) {
                 return Some(mistyped_flag_error(&flag, &format!("argument {}", at + 1)));
             }
         }
@@ -329,19 +335,21 @@ impl ParsedCommand {
         while let Some(letter) = rest.chars().next() {
             // As in pflag, `-w=json`, `-wjson` and `-w json` are equal. A switch takes a value only after `=`: other
             // letters after a switch are further flags.
-            let (all, after) = (rest, &rest[letter.len_utf8()..]);
-            let quoted = || format!("{} in -{all}", go::quote_char(letter));
-            let value = after.strip_prefix('=').filter(|value| !value.is_empty());
+            let (remaining, after) = (rest, &rest[letter.len_utf8()..]);
+            let quoted = || format!("{} in -{remaining}", go::quote_char(letter));
+            let assigned = after.strip_prefix('=').filter(|value| !value.is_empty());
             if letter == 'h' {
-                wants_help |= parse_switch(HELP, Some('h'), value.unwrap_or("true"))?;
-                rest = if value.is_some() { "" } else { after };
+                wants_help |= parse_switch(HELP, Some('h'), assigned.unwrap_or("true"))?;
+                rest = if assigned.is_some() { "" } else { after };
                 continue;
             }
             let flag = short_flag(&self.path, letter);
             let flag = flag.ok_or_else(|| format!("unknown shorthand flag: {}", quoted()))?;
             let is_switch = flag.kind == Kind::Switch;
-            rest = if value.is_some() || !is_switch { "" } else { after };
-            let value = value.or(Some(after).filter(|value| !is_switch && !value.is_empty()));
+            rest = if assigned.is_some() || !is_switch { "" } else { after };
+            // The value is the text after `=`, or else the rest of the word, as in `-wjson`.
+            let attached = Some(after).filter(|text| !is_switch && !text.is_empty());
+            let value = assigned.or(attached);
             let missing = || format!("flag needs an argument: {}", quoted());
             self.set_flag(flag, value.map(str::to_owned), words, missing)?;
         }

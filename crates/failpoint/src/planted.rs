@@ -1,5 +1,5 @@
 //! The macro [`planted_bugs!`](crate::planted_bugs) for planted bugs: deliberate mistakes in the code. A test enables
-//! one at a time, to prove that the checks of the test detect it.
+//! one bug at a time, to prove that the test detects that bug.
 
 /// Declares the planted bugs of a crate, in its module `planted`. The code that contains a bug calls `planted::is` to
 /// find out whether the bug is enabled.
@@ -32,7 +32,7 @@
 #[macro_export]
 macro_rules! planted_bugs {
     (cfg($condition:meta), $visible:vis enum Bug { $($(#[$attribute:meta])* $bug:ident,)+ }) => {
-        /// A planted bug. The code that contains it checks `is`.
+        /// A planted bug. The function `is` returns whether a bug is enabled.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         $visible enum Bug {
             $($(#[$attribute])* $bug,)+

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks a mutex. A poisoned lock is ignored, because a panic cannot leave the protected data inconsistent.
+/// Locks a mutex. Ignores poisoning, so callers must ensure that a panic cannot leave the protected data inconsistent.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -23,7 +23,7 @@ impl PeerUrl {
         Ok(PeerUrl { address: Address::parse(url)? })
     }
 
-    /// Parses a URL for a member that supports neither TLS nor unix sockets.
+    /// Parses a URL for a program that uses this transport without TLS and unix sockets, such as `raftexample`.
     ///
     /// # Errors
     /// If the text is not of the form `http://host:port`.
@@ -89,8 +89,8 @@ impl UrlPicker {
         [from_current, before].concat()
     }
 
-    /// Switches to the next URL, if `failed` is still the current one. So no URL is skipped if several tasks report the
-    /// same failure.
+    /// Reports that a URL is unreachable. Switches to the next URL, if `failed` is still the current one. So no URL is
+    /// skipped if several tasks report the same failure.
     pub(crate) fn unreachable(&mut self, failed: &PeerUrl) {
         if self.urls.get(self.picked) == Some(failed) {
             self.picked = (self.picked + 1) % self.urls.len();
@@ -112,6 +112,7 @@ mod tests {
             "http://127.0.0.1:2380",
             "http://[::1]:1",
             "https://node-1.example:80",
+            // etcd's convention: the path of a socket can look like a host and a port.
             "unix://localhost:1",
         ] {
             assert_eq!(PeerUrl::parse(good).expect(good).to_string(), good);
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_url_is_replaced_once() {
+    fn repeated_reports_of_a_failed_url_advance_only_once() {
         let url = |port| PeerUrl::parse(&format!("http://h:{port}")).expect("a URL");
         let mut picker = UrlPicker::new(vec![url(1), url(2)]);
         picker.unreachable(&url(1));

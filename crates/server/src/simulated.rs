@@ -56,7 +56,7 @@ pub struct Disk {
     pub store: backend::Options,
 }
 
-/// A part of a member that runs separately.
+/// A unit of a member's work that the caller schedules. It is not the trait `Stage` of the module `stages`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// Raft and the messages to peers.
@@ -73,11 +73,11 @@ pub enum Stage {
     Watch,
     /// Lagging watchers: sends missed events to one of them.
     CatchUp,
-    /// A step of a snapshot of the log.
+    /// A step of a local snapshot, which allows the compaction of the log.
     Snapshot,
     /// The start of a leader's term: a new leader starts the timers of the leases.
     Term,
-    /// The files of the store; runs at intervals.
+    /// Writes the store's files and rewrites its segments; runs at intervals.
     Store,
     /// Expired leases; runs at intervals.
     Leases,
@@ -86,7 +86,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The stages that only run if they have work. The remaining stages run at intervals.
+    /// The event-driven stages, which run only if they have work. The remaining stages run at intervals.
     pub const WOKEN: [Stage; 9] = [
         Stage::Driver,
         Stage::Log,
@@ -100,14 +100,18 @@ impl Stage {
     ];
 }
 
-/// The effects of a step that a simulation can count.
+/// The effects of a step that a simulation can count. They omit log and apply work that the driver runs inline.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "named as what happened")]
 pub struct StepEffects {
+    /// Number of write requests that the log has processed.
     pub appends: usize,
+    /// Whether a local snapshot was completed.
     pub snapshot_made: bool,
+    /// Whether a snapshot from the leader was written to the log.
     pub snapshot_logged: bool,
+    /// Whether a snapshot from the leader has replaced the store.
     pub snapshot_installed: bool,
+    /// Whether the rewrite of a segment of the store was completed.
     pub rewrote_segment: bool,
     /// The lease id and the request id of each revocation that was proposed.
     pub revocations: Vec<(i64, u64)>,
@@ -115,7 +119,7 @@ pub struct StepEffects {
     pub checkpoints: usize,
 }
 
-/// The state of raft.
+/// The state of raft. `lead` is the leader's id, or 0 if there is none. `leads` is true if this member is the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named as in raft")]
 pub struct RaftState {
@@ -136,12 +140,12 @@ pub struct Member {
     pending_images: Vec<(Message, oneshot::Receiver<(Image, SnapshotState)>)>,
     /// Messages with a snapshot whose image is available, so that they can be sent.
     ready_images: Vec<(Message, Image)>,
-    /// Whether the driver must run even if its queues are empty: after the start, after a tick, and after a turn in
-    /// which the driver ran another stage directly.
+    /// Whether the driver must run even if its queues are empty: after the start, after a tick, and after a step in
+    /// which the driver did work of the log or apply stage inline, as it also does in a server.
     driver_must_run: bool,
     /// Whether a snapshot from the leader is in the log and not installed yet.
     installing: bool,
-    /// The leases in the last proposal of remaining times, and the receiver of its result.
+    /// The leases in the last proposal of checkpoints, and the receiver of its result.
     pending_checkpoints: Option<(Vec<i64>, oneshot::Receiver<RequestResult>)>,
     /// Index of the last entry that was applied before this start.
     start_index: u64,
@@ -153,7 +157,7 @@ impl std::fmt::Debug for Member {
     }
 }
 
-/// The step that a snapshot of the log waits for.
+/// The step that a local snapshot waits for.
 enum SnapshotProgress {
     /// No snapshot is in progress.
     Idle,
@@ -161,11 +165,11 @@ enum SnapshotProgress {
     Requested(oneshot::Receiver<SnapshotState>),
     /// Waits until the store is synced up to the index of the state.
     Syncing(SnapshotState),
-    /// The snapshot file is written. Waits until the log has recorded the snapshot.
+    /// The snapshot file is written. Waits until the log has recorded it and unlocked its segments up to `lock_to`.
     Recording(SavedSnapshot, oneshot::Receiver<()>),
 }
 
-/// The writing part of the store, which a received snapshot replaces.
+/// The stage that writes the store's files. It is closed and reopened when a received snapshot is installed.
 #[derive(Clone)]
 struct StoreCell(Arc<Mutex<Option<StoreStage>>>);
 
@@ -201,20 +205,20 @@ impl Member {
         let dirs = Self::dirs(&config, disk, &metrics);
         let joining = Self::joining(&config, &dirs, join_response)?;
         let booted = boot(&config, dirs, joining)?;
-        let now = millis.load(Ordering::Relaxed);
+        let start_millis = millis.load(Ordering::Relaxed);
         let mailbox = Mailbox::default();
         // All stages run on one thread, which cannot wait for space in a queue. So the queues get more capacity than a
-        // simulation can fill.
+        // simulation can fill. This requires debug assertions: without them, limits are constants.
         #[cfg(debug_assertions)]
         let _watch_inputs = crate::watches::inbox::WATCH_INPUTS_MAX.set(1 << 16);
-        // Unit tests set these limits themselves.
+        // Unit tests set the next two limits themselves.
         #[cfg(all(debug_assertions, not(test)))]
         let _queues = (
             crate::stages::channels::APPLY_REQUESTS_MAX.set(1 << 16),
             crate::stages::channels::STORE_REQUESTS_MAX.set(1 << 16),
         );
-        let parts = assemble(config, booted, metrics, (Clock::Simulated(millis), now), |_| mailbox);
-        Ok(Self::of(parts))
+        let clock = (Clock::Simulated(millis), start_millis);
+        Ok(Self::from_parts(assemble(config, booted, metrics, clock, |_shared| mailbox)))
     }
 
     fn dirs(config: &Config, disk: &Disk, metrics: &Arc<Metrics>) -> Dirs {
@@ -228,7 +232,7 @@ impl Member {
         }
     }
 
-    fn of(mut parts: Parts<Mailbox>) -> Self {
+    fn from_parts(mut parts: Parts<Mailbox>) -> Self {
         let store = StoreCell(Arc::new(Mutex::new(parts.store.take())));
         let mut apply = lock(&parts.stages.apply);
         apply.store = Box::new(store.clone());
@@ -261,7 +265,7 @@ impl Member {
         lock(&self.parts.stages.apply)
     }
 
-    /// Returns true if a stage has work.
+    /// Returns true if a stage has work. The `ports` and `receivers` are the ends of the channels between the stages.
     #[must_use]
     pub fn has_work(&self, stage: Stage) -> bool {
         let (ports, receivers) = (&self.parts.ports, &self.parts.receivers);
@@ -314,14 +318,14 @@ impl Member {
             }
             Stage::ApplyRequests => self.handle_apply_requests(),
             Stage::Compaction => {
-                while self.parts.receivers.apply_nudges.try_recv().is_ok() {}
+                while self.parts.receivers.apply_nudges.try_recv().is_ok() {} // They only wake a thread.
                 self.apply().continue_compaction()?;
             }
+            // The hub serves the watches. `take` processes its queue; `None` means that no input was dequeued before.
             Stage::Watch => {
                 self.parts.hub.take(None);
             }
-            // The hub is the stage that serves the watches. To catch up, it reads the latest view of the keys, which
-            // can include changes that are still in the hub's input queue.
+            // The hub reads the latest view of the keys, which can include changes that are still in its queue.
             Stage::CatchUp => {
                 self.parts.hub.catch_up();
             }
@@ -341,7 +345,7 @@ impl Member {
                 for id in tasks::due_leases(self.shared()) {
                     let request =
                         self.shared().submit_as_leader(tasks::revoke_request(id), Box::new(drop));
-                    effects.revocations.push((id, request));
+                    effects.revocations.push((id, request)); // The waiter `drop` ignores the result.
                 }
                 self.propose_checkpoints(&mut effects);
             }
@@ -401,7 +405,7 @@ impl Member {
         }
     }
 
-    /// Runs a step of a snapshot of the log. Returns true if the snapshot is complete.
+    /// Runs a step of a local snapshot. Returns true if the snapshot is complete.
     fn make_snapshot(&mut self) -> Result<bool, Fatal> {
         self.snapshot_progress =
             match std::mem::replace(&mut self.snapshot_progress, SnapshotProgress::Idle) {
@@ -464,8 +468,7 @@ impl Member {
         let _ = self.shared().inbox.try_send(input);
     }
 
-    /// Returns the messages to other members. Snapshots first need an image and are returned by
-    /// [`Member::take_images`].
+    /// Returns the messages to other members, except for snapshots: [`Member::take_images`] returns those later.
     pub fn take_messages(&mut self) -> Vec<Message> {
         let (snapshots, messages): (Vec<_>, Vec<_>) = self
             .parts
@@ -498,7 +501,7 @@ impl Member {
         self.shared().identify_now(credentials)
     }
 
-    /// Calls the waiter once this member's state includes all writes that were acknowledged before this call.
+    /// Starts a linearizable read: calls the waiter once this member has all writes acknowledged before this call.
     pub fn confirm(&self, waiter: Waiter) {
         self.shared().confirm(waiter);
     }
@@ -528,7 +531,7 @@ impl Member {
         self.shared().renew(id)
     }
 
-    /// Removes the checkpoint of a lease through the log, as its renewal requires.
+    /// Proposes a remaining time of 0, which removes a lease's checkpoint, so that no later leader undoes a renewal.
     pub fn remove_checkpoint(&self, id: i64, waiter: Waiter) {
         if planted::is(Bug::CheckpointRemovedLocally) {
             self.shared().expiry().checkpoint(id, 0, self.shared().now());
@@ -563,9 +566,9 @@ impl Member {
         self.shared().applied_index()
     }
 
-    /// Calls `look` with the state machine, between two batches.
-    pub fn with_machine<T>(&self, look: impl FnOnce(&StateMachine) -> T) -> T {
-        look(&self.apply().machine)
+    /// Calls `inspect` with the state machine, between two batches.
+    pub fn with_machine<T>(&self, inspect: impl FnOnce(&StateMachine) -> T) -> T {
+        inspect(&self.apply().machine)
     }
 
     /// Returns the index of the last entry that is durable in the log.

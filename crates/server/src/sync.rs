@@ -1,4 +1,4 @@
-//! The types with which threads pass work to each other. Unit tests replace them with those of the crate `schedules`
+//! Channels, locks, atomics and threads. Unit tests replace these types with those of the crate `schedules`
 //! (`tests/schedules` in the workspace), to run the same code with many interleavings of its threads.
 
 #[cfg(not(test))]

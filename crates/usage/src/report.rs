@@ -1,4 +1,7 @@
-//! Selects the clients, key prefixes or users with the highest load, for responses and metrics. Each has a row in a table.
+//! Selects the clients, key prefixes or users with the highest load, for responses and metrics.
+//!
+//! [`Usage`] has one table for each of these three groups. A row has the name of a client, prefix or user, and its
+//! counters (`Figures`).
 
 use crate::figures::{Figures, Ids};
 use crate::table::{Row, id};
@@ -7,9 +10,8 @@ use api::quoratepb::activity_request::Group;
 use api::quoratepb::{Activity, ActivityResponse};
 use std::collections::HashMap;
 
-/// Minimum number of recently written bytes with which [`Usage::most_written_prefixes`] returns a prefix that is not among
-/// the largest since the start. Without this minimum, the metrics would have a new time series for each prefix that is
-/// written once.
+/// Minimum growth, in written bytes, for which [`Usage::most_written_prefixes`] returns a prefix as fast-growing.
+/// Without this minimum, the metrics would have a new time series for each prefix that is written once.
 const GROWTH_BYTES_MIN: u64 = 1 << 20;
 
 /// A selected row.
@@ -70,13 +72,14 @@ impl Usage {
         self.clients.add_pending();
         let mut selection = Selection::new(limit);
         let mut add = |row: &Row| selection.add(row, only_recent, Figures::load);
-        // The maximum load that is missing in a row, because tables have a limited size.
+        // `visit` returns an error bound: the maximum load that a row can lack, because tables have a limited size.
         let missing_load = match group {
             Group::Client => self.clients.visit(add),
             Group::Prefix => tables.prefixes.visit(|_, row| add(row)),
             Group::User => tables.users.visit(|_, row| add(row)),
         };
         let (rows, total) = selection.finish();
+        // `majorities` returns the ids of the client, prefix and user that have most of a row's requests.
         let names = self.names(rows.iter().map(|row| row.figures.majorities()));
         let rows = rows.into_iter().map(|row| message(group, row, &names)).collect();
         let older = if only_recent { 0.0 } else { missing_load.older };
@@ -88,32 +91,35 @@ impl Usage {
         }
     }
 
-    /// Returns the prefixes with the most written bytes since the start of the member, and those with the most recently
-    /// written bytes: at most `limit` of each. The numbers are the written bytes since the start.
+    /// Returns the prefixes with the most written bytes since the start of the member, and those whose written bytes
+    /// grow fastest: at most `limit` of each. The numbers are the written bytes since the start.
     ///
-    /// Without the recently written prefixes, a new prefix would be missing until it has more written bytes than others
-    /// have collected in months.
+    /// Without the fast-growing prefixes, a new prefix would be missing until it has more written bytes than old
+    /// prefixes have collected in months.
+    ///
+    /// The growth is measured between calls of this function, independently of [`Usage::start_period`]. So each call
+    /// affects the result of the next one.
     #[must_use]
     pub fn most_written_prefixes(&self, limit: usize) -> Vec<(Box<[u8]>, u64)> {
         let tables = &self.clients.tables;
         self.clients.add_pending();
-        let (mut since_start, mut recently) = (Selection::new(limit), Selection::new(limit));
+        let (mut since_start, mut growing) = (Selection::new(limit), Selection::new(limit));
         tables.prefixes.visit(|_, row| {
             let written = row.recent.written_bytes() + row.older.written_bytes();
             let growth = written.saturating_sub(row.earlier_written_bytes);
-            // Only half of the growth counts as earlier in the next call. So the growth is an average over several calls,
-            // and one caller does not hide it from another one.
+            // The baseline advances by only half of the growth, so that one caller does not hide it from another
+            // caller. `growth` is thus a decaying sum: the bytes since the previous call, plus half of its `growth`.
             row.earlier_written_bytes += growth.div_ceil(2);
             since_start.add(row, false, |_| byte_weight(written));
             if growth >= GROWTH_BYTES_MIN {
-                recently.add(row, false, |_| byte_weight(growth));
+                growing.add(row, false, |_| byte_weight(growth));
             }
         });
         let (mut rows, _) = since_start.finish();
-        let (others, _) = recently.finish();
+        let (growing, _) = growing.finish();
         let is_new = |other: &Selected| rows.iter().all(|row| row.name != other.name);
-        let others: Vec<Selected> = others.into_iter().filter(is_new).collect();
-        rows.extend(others);
+        let growing: Vec<Selected> = growing.into_iter().filter(is_new).collect();
+        rows.extend(growing);
         let rows = rows.into_iter().map(|row| (row.name, row.figures.written_bytes()));
         rows.filter(|(_, bytes)| *bytes > 0).collect()
     }
@@ -155,8 +161,8 @@ struct Names {
 
 /// Sets the name for `id`, if `names` contains the id and has no name for it yet.
 fn set_name(names: &mut HashMap<u32, Vec<u8>>, id: u32, name: &[u8]) {
-    if let Some(empty) = names.get_mut(&id).filter(|name| name.is_empty()) {
-        empty.extend_from_slice(name);
+    if let Some(slot) = names.get_mut(&id).filter(|name| name.is_empty()) {
+        slot.extend_from_slice(name);
     }
 }
 
@@ -169,11 +175,11 @@ fn byte_weight(bytes: u64) -> f64 {
 /// Returns the message for a row.
 fn message(group: Group, row: Selected, names: &Names) -> Activity {
     let ids = row.figures.majorities();
-    let name = |names: &HashMap<u32, Vec<u8>>, id| names.get(&id).cloned().unwrap_or_default();
+    let look_up = |by_id: &HashMap<u32, Vec<u8>>, id| by_id.get(&id).cloned().unwrap_or_default();
     let (mut client, mut prefix, mut user) = (
-        name(&names.clients, ids.client),
-        name(&names.prefixes, ids.prefix),
-        name(&names.users, ids.user),
+        look_up(&names.clients, ids.client),
+        look_up(&names.prefixes, ids.prefix),
+        look_up(&names.users, ids.user),
     );
     let own = match group {
         Group::Client => &mut client,

@@ -14,11 +14,12 @@ use vfs::OsFs;
 pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     let path = path(&call.args[0]);
     check_exists(&path)?;
+    // The remedy tells the user how to replace the damaged files.
     let (mut damaged, advice) = (Vec::new(), remedy(&path));
     // Prints the result for one part, the database or the log. After damage, the check continues with the next part.
-    let mut report = |call: &mut Call, what: &str, found: Result<String, FileError>| {
-        let line = match found {
-            Ok(found) => format!("{what}: intact: {found}\n"),
+    let mut report = |call: &mut Call, what: &str, result: Result<String, FileError>| {
+        let line = match result {
+            Ok(summary) => format!("{what}: intact: {summary}\n"),
             Err(FileError::Damaged(exit)) => {
                 damaged.push(what.to_owned());
                 format!("{what}: damaged: {}\n    {advice}\n", exit.text)
@@ -30,11 +31,12 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     };
     // The consistent index of the database, if the database can be read.
     let mut index = None;
-    let status = Database::open_plain(call, &path).and_then(|mut database| {
+    // Unlike `open`, `open_plain` does not add the remedy to its errors; `report` prints it.
+    let read = Database::open_plain(call, &path).and_then(|mut database| {
         check_hash(&path)?;
         status::read(&mut database)
     });
-    let found = status.map(|status| {
+    let summary = read.map(|status| {
         index = Some(status.index);
         format!(
             "revision {}, {} keys, {}",
@@ -43,7 +45,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
             size(i64::try_from(status.bytes).unwrap_or(i64::MAX))
         )
     });
-    report(call, "database", found)?;
+    report(call, "database", summary)?;
     if path.is_dir() {
         let dir = path.join("member").join("wal");
         if dir.is_dir() {
@@ -66,6 +68,7 @@ fn check_hash(path: &Path) -> Result<(), FileError> {
     if !path.is_file() || !has_hash(path).map_err(|error| read_error(&error))? {
         return Ok(());
     }
+    // `hash_error` hashes the whole file, and describes a mismatch. The closure ignores the progress.
     let mismatch = hash_error(path, &mut |_| ()).map_err(|error| read_error(&error))?;
     mismatch.map_or(Ok(()), |text| Err(damage(&text)))
 }
@@ -79,15 +82,15 @@ fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
         wal::valid_snapshot_entries(&OsFs, dir).map_err(|error| log_read_error(&error))?;
     let index = index.unwrap_or(snapshots.last().map_or(0, Snapshot::index));
     let newest = snapshots.last().cloned().unwrap_or_default();
-    let received = dir.with_file_name("snap").join(format!("{:016x}.snap.db", newest.index()));
-    let start = if received.exists() {
-        // A leader has sent the database in the file `received`. The next start imports that file, and reads the log
-        // from the newest snapshot on.
+    let received_db = dir.with_file_name("snap").join(format!("{:016x}.snap.db", newest.index()));
+    let start = if received_db.exists() {
+        // A leader has sent the database of the newest snapshot. The next start imports that file, and reads the log
+        // from this snapshot on.
         newest
     } else {
         // The next start reads the log from the newest snapshot that is not ahead of the database.
-        let before = snapshots.into_iter().rfind(|snapshot| snapshot.index() <= index);
-        before.unwrap_or_default()
+        let at_or_before = snapshots.into_iter().rfind(|snapshot| snapshot.index() <= index);
+        at_or_before.unwrap_or_default()
     };
     let contents = wal::read_all(&OsFs, dir, &start).map_err(|error| match error {
         wal::Error::NoSegment { .. } | wal::Error::Superseded { .. } => log_damage(&format!(

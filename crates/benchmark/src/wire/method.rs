@@ -1,6 +1,7 @@
 //! The gRPC methods that the benchmark's workloads call.
 
-/// A method of the client API.
+/// A method of the client API. The discriminant only identifies the path for header compression, so the order of the
+/// variants does not matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Method {

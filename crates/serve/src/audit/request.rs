@@ -16,7 +16,7 @@ pub(super) enum Class {
     Read,
 }
 
-/// The request about which the rules decide.
+/// The properties of a request that the rules match. The subject is the request, not only its user.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Subject<'a> {
     /// The user; empty if there is none.
@@ -38,6 +38,7 @@ impl Subject<'_> {
 
 /// Returns true if a request was rejected because it is not authenticated, or its user lacks a permission.
 pub(super) fn is_denied(status: &Status) -> bool {
+    // As in etcd, `UserEmpty` (a request without credentials) has the code `InvalidArgument`.
     matches!(status.code, Code::PermissionDenied | Code::Unauthenticated)
         || status.message == Error::UserEmpty.text()
 }
@@ -61,8 +62,9 @@ pub(super) fn add_result(fields: &mut Fields<'_>, result: Result<i64, &Status>) 
 
 /// Returns true if a change can take effect although its client has received this error.
 pub(super) fn may_take_effect(status: &Status) -> bool {
-    // The messages of several timeouts start with the text of `Error::Timeout`. One of them, for a slow leadership
-    // transfer, is not a variant of `Error`, so the text is compared.
+    // A status identifies its error only by its message. The messages of several timeouts start with the text of
+    // `Error::Timeout`, including that of a slow leadership transfer, which is not a variant of `Error`.
+    // `DeadlineExceeded` is not listed: it means that there was no leader, so the request was never proposed.
     status.code == Code::Cancelled
         || status.message.starts_with(Error::Timeout.text())
         || [Error::LeaderChanged, Error::Stopped].iter().any(|error| status.message == error.text())
@@ -101,7 +103,8 @@ impl<'a> KeyRange<'a> {
         self.operation != READ
     }
 
-    /// Appends this range as a JSON object to the line's list of keys, which is open at the end of `out`.
+    /// Appends this range as a JSON object to the line's list of keys. `out` ends with that list, whose closing
+    /// bracket is not written yet.
     pub(super) fn push(&self, out: &mut Vec<u8>) {
         push_comma(out);
         out.extend_from_slice(b"{\"op\":\"");
@@ -126,7 +129,7 @@ mod tests {
 
     /// After a timeout or a stop, the proposal can still be committed, so the line must not report it as rejected.
     #[test]
-    fn a_change_without_a_result_can_take_effect() {
+    fn a_change_can_take_effect_after_a_timeout_or_a_stop() {
         let transfer = "etcdserver: request timed out, leader transfer took too long";
         for status in [
             Error::Timeout.into(),

@@ -22,9 +22,9 @@ enum Check {
     NonLearner,
 }
 
-/// The checks of `/livez`; `READY` has those of `/readyz`. Compat: clients cannot depend on the
-/// order, because etcd runs the checks in random order.
+/// The checks of `/livez`.
 const LIVE: &[Check] = &[Check::SerializableRead];
+/// The checks of `/readyz`. Compat: etcd runs them in random order, so any fixed order is compatible.
 const READY: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
@@ -55,8 +55,9 @@ impl Check {
     }
 }
 
-/// Returns `kind` as a static string for metrics, and its checks. `kind` is `livez` or `readyz`.
-fn checks(kind: &str) -> (&'static str, &'static [Check]) {
+/// Returns `kind` as a static string for metrics, and its checks. `kind` must be `livez` or `readyz`; any other value
+/// is treated as `readyz`.
+fn checks_of(kind: &str) -> (&'static str, &'static [Check]) {
     if kind == "livez" { ("livez", LIVE) } else { ("readyz", READY) }
 }
 
@@ -68,14 +69,15 @@ pub(super) async fn run_all(
     is_get: bool,
     query: &str,
 ) -> Response {
-    let (kind, checks) = checks(kind);
+    let (kind, checks) = checks_of(kind);
     if !is_get {
         return reject_method(&format!("/{kind}"));
     }
     let mut excluded = values(query, "exclude");
     excluded.retain(|name| !name.is_empty());
-    let (skipped, checks): (Vec<Check>, Vec<Check>) =
+    let (skipped, selected): (Vec<Check>, Vec<Check>) =
         checks.iter().partition(|check| excluded.iter().any(|name| name == check.name()));
+    // Only the names that match no check remain.
     excluded.retain(|name| !skipped.iter().any(|check| check.name() == name));
     if !excluded.is_empty() {
         let missing: Vec<String> = excluded.iter().map(|name| format!("{name:?}")).collect();
@@ -84,7 +86,7 @@ pub(super) async fn run_all(
             "some health checks cannot be excluded"
         );
     }
-    run(server, metrics, (kind, &format!("/{kind}")), &checks, query).await
+    run(server, metrics, (kind, &format!("/{kind}")), &selected, query).await
 }
 
 /// Responds to `/livez/NAME` and `/readyz/NAME`: runs one check. Returns `None` if `kind` has no
@@ -97,7 +99,7 @@ pub(super) async fn run_one(
     is_get: bool,
     query: &str,
 ) -> Option<Response> {
-    let (kind, checks) = checks(kind);
+    let (kind, checks) = checks_of(kind);
     let check = checks.iter().find(|check| check.name() == name)?;
     let path = format!("/{kind}/{name}");
     if !is_get {
@@ -203,17 +205,20 @@ async fn unhealthy_reason(
 async fn read(server: &Server, serializable: bool) -> Result<(), String> {
     let query = RangeQuery { limit: 1, keys_only: true, ..RangeQuery::default() };
     let mut timer = ReadTimer::start();
-    let read_index = if serializable { Ok(()) } else { server.linearizable().await };
-    let read = match read_index {
+    let up_to_date = if serializable { Ok(()) } else { server.linearizable().await };
+    let outcome = match up_to_date {
         Ok(()) => {
-            timer.read_index_reached(!serializable);
+            // A serializable read needs no read index, so it has not waited.
+            let has_waited = !serializable;
+            timer.read_index_reached(has_waited);
             let result = mvcc::Read::range(&server.view(), &query);
             result.map(drop).map_err(|error| error.to_string())
         }
         Err(error) => Err(error.to_string()),
     };
-    slow_requests::range(server, timer.elapsed(), read.is_ok());
-    read
+    // Records the duration in the metrics of ranges.
+    slow_requests::range(server, timer.elapsed(), outcome.is_ok());
+    outcome
 }
 
 #[cfg(test)]
@@ -232,6 +237,14 @@ mod tests {
     use tokio::time::{sleep, timeout};
     use tracing::Level;
 
+    /// The argument `is_get` of the handlers. The argument after it is the query string.
+    const GET: bool = true;
+
+    /// Returns metrics that do not measure the duration of every gRPC call.
+    fn basic_metrics() -> Metrics {
+        Metrics::new(false)
+    }
+
     async fn activate(member: &Member, alarm: i32) {
         let caller = Caller::default();
         let call = member.call(&caller, Method::Alarm).await;
@@ -241,35 +254,35 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_check_is_logged_with_its_reason() {
-        let (member, metrics) = (Member::start().await, Metrics::new(false));
+        let (member, metrics) = (Member::start().await, basic_metrics());
         activate(&member, AlarmType::Corrupt as i32).await;
         let logs = Logs::record("quorate_serve");
-        let response = run_all(&member.server, &metrics, "readyz", true, "").await;
+        let response = run_all(&member.server, &metrics, "readyz", GET, "").await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         let lines = logs.take(Level::ERROR);
         let reason = " reason=\"[-]data_corruption failed: alarm activated: CORRUPT\\n";
         assert!(lines.len() == 1 && lines[0].contains(reason), "{lines:?}");
         let query = "exclude=data_corruption";
-        let response = run_all(&member.server, &metrics, "readyz", true, query).await;
+        let response = run_all(&member.server, &metrics, "readyz", GET, query).await;
         assert_eq!(response.status(), StatusCode::OK);
         member.server.stop().await;
     }
 
     #[tokio::test]
     async fn a_member_with_an_unknown_alarm_is_not_healthy() {
-        let (member, metrics) = (Member::start().await, Metrics::new(false));
+        let (member, metrics) = (Member::start().await, basic_metrics());
         // 9 is not a defined alarm type.
         activate(&member, 9).await;
         let unhealthy = unhealthy_reason(&member.server, &[], false).await;
         assert_eq!(unhealthy.as_deref(), Some("ALARM UNKNOWN"));
-        let response = health(&member.server, &metrics, true, "exclude=UNKNOWN").await;
+        let response = health(&member.server, &metrics, GET, "exclude=UNKNOWN").await;
         assert_eq!(response.status(), StatusCode::OK);
         member.server.stop().await;
     }
 
     #[tokio::test]
     async fn a_member_is_healthy_only_if_all_its_alarms_are_excluded() {
-        let (member, metrics) = (Member::start().await, Metrics::new(false));
+        let (member, metrics) = (Member::start().await, basic_metrics());
         for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
             activate(&member, alarm as i32).await;
         }
@@ -281,7 +294,7 @@ mod tests {
             let unhealthy =
                 unhealthy_reason(&member.server, &values(query, "exclude"), false).await;
             assert_eq!(unhealthy.unwrap_or_default(), reason, "{query}");
-            let status = health(&member.server, &metrics, true, query).await.status();
+            let status = health(&member.server, &metrics, GET, query).await.status();
             assert_eq!(status == StatusCode::OK, reason.is_empty(), "{query}");
         }
         member.server.stop().await;
@@ -294,35 +307,38 @@ mod tests {
         let heartbeat_interval = Duration::from_millis(10);
         let config =
             Config { heartbeat_interval, strict_reconfig_check: false, ..Config::default() };
-        let (member, metrics) = (Member::start_with(config).await, Metrics::new(false));
+        let (member, metrics) = (Member::start_with(config).await, basic_metrics());
         let _port = member.add_silent_voter().await;
         let leader_lost = async {
             while member.server.status().lead != 0 {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(20), leader_lost).await.expect("there is no quorum");
+        timeout(Duration::from_secs(20), leader_lost)
+            .await
+            .expect("the leader must step down without a quorum");
         for (query, reason) in [("", Some("RAFT NO LEADER")), ("serializable=true", None)] {
-            let response = health(&member.server, &metrics, true, query).await;
+            let response = health(&member.server, &metrics, GET, query).await;
             assert_eq!(response.status() == StatusCode::OK, reason.is_none(), "{query}");
             let body = response.into_body().collect().await.expect("a whole body").to_bytes();
             let body = String::from_utf8_lossy(&body);
             assert!(body.contains(reason.unwrap_or(r#""reason":"""#)), "{query}: {body}");
         }
-        let response = run_all(&member.server, &metrics, "livez", true, "").await;
+        let response = run_all(&member.server, &metrics, "livez", GET, "").await;
         assert_eq!(response.status(), StatusCode::OK);
         member.server.stop().await;
     }
 
     #[tokio::test]
     async fn health_checks_are_counted_by_their_result() {
-        let (member, metrics) = (Member::start().await, Metrics::new(false));
-        health(&member.server, &metrics, true, "").await;
+        let (member, metrics) = (Member::start().await, basic_metrics());
+        health(&member.server, &metrics, GET, "").await;
         activate(&member, AlarmType::Corrupt as i32).await;
         for _ in 0..2 {
-            health(&member.server, &metrics, true, "").await;
+            health(&member.server, &metrics, GET, "").await;
         }
-        let page = metrics.page(&member.server, false).await.into_body().collect().await;
+        let gzip = false;
+        let page = metrics.page(&member.server, gzip).await.into_body().collect().await;
         let page = page.expect("a whole body").to_bytes();
         let page = String::from_utf8_lossy(&page);
         for line in ["etcd_server_health_success 1", "etcd_server_health_failures 2"] {

@@ -1,9 +1,9 @@
 //! Forwards requests of clients that only the leader can process: `LeaseKeepAlive`, `LeaseTimeToLive` and
 //! `MemberPromote`.
 //!
-//! If there is no leader, a request waits for one. Until the request times out, it is repeated if the leader does not
-//! reply, or if the reply is not usable. Each attempt goes to the current leader. The HTTP paths and status codes are
-//! etcd's, because the leader can run etcd or Quorate.
+//! If there is no leader, a request waits for one. If the leader does not reply, or if the reply is not usable, the
+//! request is retried until it times out. Each attempt goes to the current leader. The HTTP paths and status codes are
+//! etcd's, because the leader can run etcd or Quorate, and members that run etcd send the same requests to Quorate.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`, `waitLeader`),
 //! `cluster_util.go` (`promoteMemberHTTP`), `server/lease/leasehttp/http.go`.
@@ -19,12 +19,12 @@ use prost::Message as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Time before a request to the leader is repeated.
+/// Time before a request to the leader is retried.
 const PAUSE: Duration = Duration::from_millis(50);
 
 limits::limit! {
-    /// Time, in addition to an election timeout, after which a request is repeated because the leader does not reply.
-    /// Before the leader replies about an unknown lease, it can wait a second until its committed entries are applied.
+    /// Margin that is added to an election timeout; the sum is the timeout of one attempt. The margin exceeds a second,
+    /// because the leader can wait that long for committed entries to be applied before it reports an unknown lease.
     const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(2), least Duration::from_millis(200);
     /// Maximum size in bytes of the leader's reply to the renewal of a lease. The reply contains the id and the time to
     /// live, or an error text.
@@ -40,6 +40,7 @@ impl Server {
         id: i64,
         deadline: Instant,
     ) -> Result<Option<i64>, Error> {
+        // A leader that runs Quorate accepts batches. If the lease is not renewed in a batch, send etcd's request.
         if let Some(ttl) = self.renew_in_batch(id).await {
             return Ok(Some(ttl));
         }
@@ -89,7 +90,7 @@ impl Server {
         .await
     }
 
-    /// Lets the leader promote a learner. Returns all members, or `None` if this member is the leader.
+    /// Promotes a learner at the leader. Returns all members, or `None` if this member is the leader.
     pub(crate) async fn promote_at_leader(
         &self,
         id: u64,
@@ -125,21 +126,23 @@ impl Server {
         Instant::now() + self.shared.config.request_timeout()
     }
 
-    /// Sends a request to the leader, and repeats it until `read` returns a result for the reply. Returns `None` if
+    /// Sends a request to the leader, and retries it until it has a result or the deadline passes. Returns `None` if
     /// this member is the leader: the caller must then process the request itself.
+    ///
+    /// `parse` converts a reply to the result. Its `None` means that the reply is not usable, and causes a retry.
     async fn send_to_leader<T>(
         &self,
         request: &PeerRequest,
         deadline: Instant,
-        read: impl Fn(&PeerResponse) -> Option<Result<T, Error>>,
+        parse: impl Fn(&PeerResponse) -> Option<Result<T, Error>>,
     ) -> Result<Option<T>, Error> {
         let mut stopping = self.shared.stopping.subscribe();
-        let requests = async {
+        let attempts = async {
             loop {
                 let leader = self.wait_for_leader(deadline).await?;
                 if leader == self.shared.id {
-                    // The caller now retries the request locally. A new leader cannot process it until it has applied
-                    // all entries of earlier terms, so pause to avoid a busy loop.
+                    // This member is now the leader, so the caller retries the request locally. That fails until this
+                    // member has applied all entries of earlier terms, so pause to avoid a busy loop.
                     sleep(PAUSE).await;
                     return if Instant::now() < deadline { Ok(None) } else { Err(timed_out()) };
                 }
@@ -150,8 +153,9 @@ impl Server {
                 let leader_id = peer::identity::format_id(leader);
                 match timeout(reply_timeout, self.transport.request(leader, request)).await {
                     Ok(Ok(reply)) => {
+                        // `reply.quorate` is true if the leader runs Quorate, not etcd, and so accepts batches.
                         self.renewals.record_leader(leader, reply.quorate);
-                        if let Some(result) = read(&reply) {
+                        if let Some(result) = parse(&reply) {
                             return result.map(Some);
                         }
                         let (path, status) = (&request.path, reply.status);
@@ -174,7 +178,7 @@ impl Server {
             }
         };
         tokio::select! {
-            result = requests => result,
+            result = attempts => result,
             _ = stopping.wait_for(|stopping| *stopping) => Err(api::Error::Stopped.into()),
         }
     }
@@ -184,7 +188,7 @@ impl Server {
         let mut lead = self.shared.lead.subscribe();
         match timeout_at(deadline, lead.wait_for(|lead| *lead != 0)).await {
             Ok(Ok(lead)) => Ok(*lead),
-            // The sender lives as long as the member, so this is a timeout.
+            // The sender lives as long as the member, so the deadline has passed without a leader.
             _ => Err(api::Error::NoLeader.into()),
         }
     }
@@ -211,23 +215,24 @@ mod tests {
         move |path, _| {
             let count = counts.entry(path.to_owned()).or_insert(0);
             *count += 1;
-            let (id, ttl, more) = (7, *count, usize::from(*count == 1));
+            let (id, ttl, excess) = (7, *count, usize::from(*count == 1));
             let times = LeaseTimeToLiveResponse { id, ttl, ..LeaseTimeToLiveResponse::default() };
             let times = LeaseInternalResponse { lease_time_to_live_response: Some(times) };
             let renewed = LeaseKeepAliveResponse { header: None, id, ttl };
             let members = format!(r#"[{{"id":{count},"peerURLs":["http://h:1"]}}]"#);
+            // `message_of` and `json_of` pad a reply to the given number of bytes.
             match path {
                 _ if *count > 2 => (404, Vec::new()),
-                "/leases" => (200, message_of(40 + more, &renewed)),
-                "/leases/internal" => (200, message_of(80 + more, &times)),
-                "/members/promote/9" => (200, json_of(80 + more, &members)),
+                "/leases" => (200, message_of(40 + excess, &renewed)),
+                "/leases/internal" => (200, message_of(80 + excess, &times)),
+                "/members/promote/9" => (200, json_of(80 + excess, &members)),
                 _ => (404, Vec::new()),
             }
         }
     }
 
     #[tokio::test]
-    async fn a_member_that_becomes_the_leader_sends_no_more_requests_to_the_last_one() {
+    async fn forwarding_ends_when_this_member_becomes_the_leader() {
         let leader = MockMember::start(|_, _| (500, Vec::new()));
         let (_dir, server) = leader.start_follower().await;
         let deadline = Instant::now() + Duration::from_secs(20);
@@ -240,9 +245,9 @@ mod tests {
     #[tokio::test]
     async fn a_promotion_by_the_leader_has_the_same_errors_as_in_etcd() {
         let reply = Arc::new(Mutex::new((500, String::new())));
-        let present = Arc::clone(&reply);
+        let next_reply = Arc::clone(&reply);
         let leader = MockMember::start(move |path, _| {
-            let (status, text) = present.lock().expect("no test panics with it").clone();
+            let (status, text) = next_reply.lock().expect("the lock is not poisoned").clone();
             if path == "/members/promote/9" { (status, text.into()) } else { (404, Vec::new()) }
         });
         let (_dir, server) = leader.start_follower().await;
@@ -252,7 +257,7 @@ mod tests {
             (412, crate::NOT_A_LEARNER, api::Error::MemberNotLearner),
             (412, not_ready.text(), not_ready),
         ] {
-            *reply.lock().expect("no test panics with it") = (status, format!("{text}\n"));
+            *reply.lock().expect("the lock is not poisoned") = (status, format!("{text}\n"));
             assert_eq!(server.promote_member(9).await, Err(error.into()), "{text}");
         }
         server.stop().await;
@@ -310,19 +315,19 @@ mod tests {
 
     /// Starts a leader that does not respond to the promotion of the learner 9 until the returned sender is dropped.
     fn silent_leader() -> (MockMember, std::sync::mpsc::SyncSender<()>) {
-        let (silence, ended) = std::sync::mpsc::sync_channel(1);
+        let (release, released) = std::sync::mpsc::sync_channel(1);
         let leader = MockMember::start(move |path, _| {
             if path == "/members/promote/9" {
-                let _ = ended.recv();
+                let _ = released.recv();
             }
             (404, Vec::new())
         });
-        (leader, silence)
+        (leader, release)
     }
 
     #[tokio::test]
     async fn a_request_to_a_silent_leader_ends_at_its_deadline_or_when_the_member_stops() {
-        let (leader, _silence) = silent_leader();
+        let (leader, _release) = silent_leader();
         let (_dir, server) = leader.start_follower().await;
         let late = server.promote_at_leader(9, Instant::now() + PAUSE).await;
         assert_eq!(late, Err(api::Error::Timeout.into()));
@@ -346,9 +351,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_leader_has_the_time_of_an_election_and_of_a_reply() {
+    async fn an_attempt_times_out_after_the_election_timeout_plus_the_margin() {
         let _limit = LEADER_REPLY_TIMEOUT.set(Duration::from_millis(300));
-        let (leader, _silence) = silent_leader();
+        let (leader, _release) = silent_leader();
         let (_dir, server) = leader.start_follower().await;
         tokio::time::pause();
         let reply_timeout = server.shared.config.election_timeout() + Duration::from_millis(300);

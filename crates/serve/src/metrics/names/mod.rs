@@ -1,5 +1,8 @@
 //! Writes the metrics of a member, with etcd's names. This file has the metrics of the member's identity, of raft and
 //! of requests. The submodules have the other groups.
+//!
+//! Compat: the types, labels and help texts are also etcd's, even where they look like mistakes: for example the label
+//! `Reason`, gauges whose names end in `_total`, and "v2 apply".
 
 mod clients;
 mod constant;
@@ -36,7 +39,7 @@ fn features(config: &Config) -> [(&'static str, &'static str, bool); 11] {
 pub(super) fn render(page: &mut Page, server: &Server) {
     let metrics = server.metrics();
     identity(page, server);
-    members(page, server, metrics);
+    learners_auth_and_alarms(page, server, metrics);
     raft(page, server, metrics);
     requests(page, metrics);
     store::disk(page, metrics);
@@ -72,6 +75,7 @@ fn identity(page: &mut Page, server: &Server) {
         "Which version is running. 1 for 'server_version' label with current version.",
         |family| family.sample(&[("server_version", VERSION)], 1.0),
     );
+    // Compat: the metric exists as in etcd, but its label has a placeholder instead of a Go version.
     page.family(
         "etcd_server_go_version",
         "gauge",
@@ -96,8 +100,7 @@ fn identity(page: &mut Page, server: &Server) {
     );
 }
 
-/// Writes the metrics of learners, users and alarms.
-fn members(page: &mut Page, server: &Server, metrics: &Metrics) {
+fn learners_auth_and_alarms(page: &mut Page, server: &Server, metrics: &Metrics) {
     let status = server.status();
     page.gauge(
         "etcd_server_is_learner",
@@ -129,12 +132,12 @@ fn members(page: &mut Page, server: &Server, metrics: &Metrics) {
         "gauge",
         "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm",
         |family| {
-            let alarms = server.alarms();
+            let active = server.alarms();
             // `metrics.alarms()` has every alarm that was active at any time since the start. Compat: as in etcd, a
             // deactivated alarm remains on the page, with the value 0.
             for (member, kind) in metrics.alarms() {
                 let is_active =
-                    alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == (member, kind));
+                    active.iter().any(|alarm| (alarm.member_id, alarm.alarm) == (member, kind));
                 let name = AlarmType::try_from(kind).map(|kind| kind.as_str_name());
                 let (name, id) = (name.unwrap_or("UNKNOWN"), member::format_id(member));
                 family.sample(&[("alarm_type", name), ("server_id", &id)], bool_value(is_active));
@@ -225,7 +228,7 @@ fn requests(page: &mut Page, metrics: &Metrics) {
         "histogram",
         "The latency distributions of txn.Range",
         |family| {
-            write_outcomes(&metrics.ranges, |success, histogram| {
+            for_each_outcome(&metrics.ranges, |success, histogram| {
                 family.histogram(&[("success", success)], histogram);
             });
         },
@@ -236,7 +239,7 @@ fn requests(page: &mut Page, metrics: &Metrics) {
         "Response latency distribution in seconds for each type.",
         |family| {
             by_op(family, "type", &metrics.requests, None);
-            write_outcomes(&metrics.read_only_txns, |success, histogram| {
+            for_each_outcome(&metrics.read_only_txns, |success, histogram| {
                 family.histogram(&[("success", success), ("type", "ReadonlyTxn")], histogram);
             });
         },
@@ -247,7 +250,7 @@ fn requests(page: &mut Page, metrics: &Metrics) {
 /// the name of the label that contains the kind. `version` is the value of the label `version`; `None` omits it.
 fn by_op(family: &mut Family, label: &str, all: &OutcomesByRequest, version: Option<&str>) {
     for op in Op::ALL {
-        write_outcomes(all.of(*op), |success, histogram| {
+        for_each_outcome(all.of(*op), |success, histogram| {
             let mut labels = vec![(label, op.name()), ("success", success)];
             labels.extend(version.map(|version| ("version", version)));
             labels.sort_unstable();
@@ -256,11 +259,12 @@ fn by_op(family: &mut Family, label: &str, all: &OutcomesByRequest, version: Opt
     }
 }
 
-/// Calls `show` for each histogram that has observations, with the value of the label `success`.
-fn write_outcomes(outcomes: &OutcomeHistograms, mut show: impl FnMut(&str, &Histogram)) {
+/// Calls `write` for each histogram that has observations, with the value of the label `success`. `good` has
+/// the requests that succeeded, and `bad` those that failed.
+fn for_each_outcome(outcomes: &OutcomeHistograms, mut write: impl FnMut(&str, &Histogram)) {
     for (success, histogram) in [("true", &outcomes.good), ("false", &outcomes.bad)] {
         if histogram.read().count > 0 {
-            show(success, histogram);
+            write(success, histogram);
         }
     }
 }
@@ -274,6 +278,7 @@ fn float(number: u64) -> f64 {
     number as f64
 }
 
+/// Like [`float`], for a signed number.
 #[allow(clippy::cast_precision_loss, reason = "samples are floats")]
 fn signed(number: i64) -> f64 {
     number as f64

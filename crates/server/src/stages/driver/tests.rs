@@ -2,8 +2,10 @@
 //!
 //! A test takes the roles of the other members, the log and the apply stage. The driver requests writes to the log in
 //! `Outbox::appends`, and a write is complete only when the test returns it as `Input::Appended`. So a test simulates a
-//! stalled disk by not returning it. `Outbox::applies` and `Input::Applied` work in the same way. `[0; 0]` is an empty
-//! list.
+//! stalled disk by not returning it. `Outbox::applies` and `Input::Applied` work in the same way.
+//!
+//! "Append" has two meanings: in `Outbox::appends` and `Input::Appended`, it is a write to the local log. Between
+//! members, it is a `MsgApp`. `[0; 0]` is an empty list of integers; unlike `is_empty`, a comparison prints the values.
 
 mod changes;
 mod limits;
@@ -30,7 +32,7 @@ fn driver() -> Driver {
     Driver::new(1, raw, 0, &Config::default())
 }
 
-/// Returns a message from member 2 to member 1 in term 2.
+/// Returns a message from member 2 to member 1 in term 2. It is also the template for messages from non-leaders.
 fn from_leader(kind: MessageType) -> Message {
     let (from, to, term) = (Some(2), Some(1), Some(2));
     Message { r#type: Some(kind.into()), from, to, term, ..Message::default() }
@@ -44,6 +46,7 @@ fn snapshot() -> Message {
     Message { snapshot: Some(snapshot), ..from_leader(MessageType::MsgSnap) }
 }
 
+/// Passes one input to the driver. Unlike [`settle`], it completes none of the resulting writes and applies.
 fn step(driver: &mut Driver, input: Input) -> Outbox {
     let mut out = Outbox::default();
     driver.step(&mut vec![input], &mut out);
@@ -57,7 +60,7 @@ fn acknowledged(out: &Outbox) -> Vec<u64> {
 }
 
 #[test]
-fn entries_after_a_snapshot_are_acknowledged_after_it() {
+fn entries_after_a_snapshot_are_acknowledged_after_its_installation() {
     let mut driver = driver();
     let mut first = step(&mut driver, Input::Step(Box::new(snapshot()))).appends;
     let entry = Entry { index: Some(11), term: Some(2), ..Entry::default() };
@@ -167,8 +170,8 @@ fn a_leader_with_a_stalled_disk_commits() {
     assert_eq!(driver.applied, 999, "all but the last entry, which no follower has yet");
 }
 
-/// Returns the number of ticks until the leader transfers the leadership, and the new leader, or `None` if it does not
-/// do so in 99 ticks. Only the members in `responding` respond to heartbeats, so only they are eligible.
+/// Sends ticks until the leader transfers the leadership. Returns their number and the new leader, or `None` after 99
+/// ticks. Only the members in `responding` respond to heartbeats, so only they are eligible.
 fn leadership_transfer(driver: &mut Driver, responding: &[u64]) -> Option<(u32, u64)> {
     (1..100).find_map(|tick| {
         let out = step(driver, Input::Tick);
@@ -180,16 +183,14 @@ fn leadership_transfer(driver: &mut Driver, responding: &[u64]) -> Option<(u32, 
     })
 }
 
+/// The leader's write of entry 2 never completes. The leader transfers the leadership only once the followers have
+/// committed this entry without it, which requires both of them. Until then, their disks may be just as slow.
 #[test]
 fn a_leader_with_a_stalled_disk_transfers_the_leadership() {
     let (mut driver, _) = leader();
-    assert_eq!(leadership_transfer(&mut driver, &[2, 3]), None, "no follower has a longer log");
+    assert_eq!(leadership_transfer(&mut driver, &[2, 3]), None, "no follower has entry 2");
     step(&mut driver, response_from(3, MessageType::MsgAppResp, 2));
-    assert_eq!(
-        leadership_transfer(&mut driver, &[2, 3]),
-        None,
-        "only one follower has a longer log"
-    );
+    assert_eq!(leadership_transfer(&mut driver, &[2, 3]), None, "entry 2 is not committed");
     step(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
     let (ticks, to) = leadership_transfer(&mut driver, &[2, 3]).unwrap();
     assert!(ticks <= 10 && [2, 3].contains(&to), "{to} after {ticks} ticks");
@@ -214,7 +215,7 @@ fn the_responding_follower_with_the_longest_log_becomes_the_next_leader() {
 }
 
 #[test]
-fn a_completed_append_restarts_the_stall_timer() {
+fn a_completed_write_restarts_the_stall_timer() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
     let _limit = disk_stall::DISK_STALL_TICKS.set(4);
     let (mut driver, append) = leader();
@@ -235,7 +236,7 @@ fn a_completed_append_restarts_the_stall_timer() {
 }
 
 #[test]
-fn read_index_contexts_are_unique() {
+fn the_context_of_a_read_index_request_is_the_id_of_the_read() {
     let mut driver = driver();
     step(&mut driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat))));
     let read = 0x0001_2345_6789_ab01;
@@ -285,15 +286,15 @@ fn a_silent_follower_is_probed() {
     assert_eq!(
         entries(settle(&mut driver, put())),
         [(2, 1), (3, 2)],
-        "the previous append may be lost"
+        "member 3 also receives the unacknowledged entry again, because it may be lost"
     );
     assert_eq!(entries(settle(&mut driver, put())), [(2, 1)]);
     let rest = settle(&mut driver, response_from(3, MessageType::MsgAppResp, 4));
-    assert_eq!(entries(rest), [(3, 1)], "it lacks only the last entry");
+    assert_eq!(entries(rest), [(3, 1)], "member 3 lacks only the last entry");
     assert_eq!(entries(settle(&mut driver, put())), [(2, 1), (3, 1)]);
 }
 
-/// Returns the number of entries in each append to member 2.
+/// Returns the number of entries in each `MsgApp` to member 2.
 fn appended_entries(out: &Outbox) -> Vec<usize> {
     let appends = out.to_peers.iter().filter(|message| message.r#type() == MessageType::MsgApp);
     appends.filter(|message| message.to() == 2).map(|message| message.entries.len()).collect()
@@ -310,15 +311,16 @@ fn leader_without_outstanding_entries() -> Driver {
 }
 
 /// Proposals wait while earlier entries are not committed, and are then sent together, because a message costs the
-/// leader and the follower more than the entries in it.
+/// leader and the follower more than the entries in it. A forwarded proposal waits too, but is passed to raft
+/// separately from the local proposals, so it has its own message.
 #[test]
-fn proposals_that_arrive_during_a_commit_share_a_message() {
+fn local_and_forwarded_proposals_wait_for_the_commit_of_earlier_entries() {
     let mut driver = leader_without_outstanding_entries();
     let put = |id| Input::Propose { id, data: "put".into() };
     assert_eq!(appended_entries(&step(&mut driver, put(1))), [1]);
     assert_eq!(appended_entries(&step(&mut driver, put(2))), [0; 0]);
     let (kind, from) = (Some(MessageType::MsgProp.into()), Some(3));
-    let entries = vec![Entry { data: Some(limits::request("a")), ..Entry::default() }];
+    let entries = vec![Entry { data: Some(self::limits::request("a")), ..Entry::default() }];
     let forwarded = Message { r#type: kind, from, to: Some(1), entries, ..Message::default() };
     assert_eq!(appended_entries(&step(&mut driver, Input::Step(Box::new(forwarded)))), [0; 0]);
     step(&mut driver, response_from(3, MessageType::MsgAppResp, 3));
@@ -326,7 +328,7 @@ fn proposals_that_arrive_during_a_commit_share_a_message() {
     assert_eq!(
         appended_entries(&committed),
         [1, 1],
-        "without an empty append for the commit index"
+        "one append for each proposal, and no empty append for the commit index"
     );
     assert_eq!(driver.wake_at(), None);
 }
@@ -367,10 +369,15 @@ fn proposals_are_delayed_for_a_short_time() {
     assert_eq!(at(&mut driver, 12, &mut vec![put(3)]), [0; 0]);
     assert_eq!(at(&mut driver, 13, &mut vec![]), [2]);
     assert_eq!(at(&mut driver, 13, &mut vec![put(4), put(5)]), [0; 0]);
-    assert_eq!(at(&mut driver, 13, &mut vec![put(6)]), [3], "too many wait");
+    assert_eq!(
+        at(&mut driver, 13, &mut vec![put(6)]),
+        [3],
+        "three proposals exceed the limit of two"
+    );
 }
 
-/// A leader may skip the confirmation of a linearizable read only if it is the only member, without learners.
+/// A leader may skip the confirmation of a linearizable read only if it is the only member. A learner may have served
+/// entries that the leader has not applied yet. So despite its name, `is_single_voter_leader` is false with a learner.
 #[test]
 fn a_single_voter_with_learners_confirms_reads() {
     let skips_confirmation = |learners| {
@@ -384,7 +391,7 @@ fn a_single_voter_with_learners_confirms_reads() {
 }
 
 #[test]
-fn the_log_after_a_snapshot_is_retained_until_its_follower_has_it() {
+fn the_log_is_retained_for_the_recipient_of_a_snapshot_until_it_has_caught_up() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
     let log_start = log_start(10, vec![1, 2, 3], vec![]);
     let mut driver = member_from(log_start.clone());
@@ -395,8 +402,8 @@ fn the_log_after_a_snapshot_is_retained_until_its_follower_has_it() {
         let (r#type, from, index) = (Some(kind.into()), Some(from), Some(index));
         Message { r#type, from, to: Some(1), term, index, ..Message::default() }
     };
-    let step = |driver: &mut Driver, message| settle(driver, Input::Step(Box::new(message)));
-    step(&mut driver, response(3, MessageType::MsgVoteResp, 0));
+    let deliver = |driver: &mut Driver, message| settle(driver, Input::Step(Box::new(message)));
+    deliver(&mut driver, response(3, MessageType::MsgVoteResp, 0));
     // Writes 20 entries, which the `followers` acknowledge, and requests a compaction of the log that keeps 5 entries.
     // Returns the last and the first index of the log.
     let write_and_compact = |driver: &mut Driver, followers: &[u64]| {
@@ -405,7 +412,7 @@ fn the_log_after_a_snapshot_is_retained_until_its_follower_has_it() {
         }
         let last = driver.raft_state().last_index;
         for from in followers {
-            step(driver, response(*from, MessageType::MsgAppResp, last));
+            deliver(driver, response(*from, MessageType::MsgAppResp, last));
         }
         let mut snapshot = log_start.clone();
         snapshot.metadata.as_mut().unwrap().index = Some(last);
@@ -414,19 +421,20 @@ fn the_log_after_a_snapshot_is_retained_until_its_follower_has_it() {
     };
 
     // Member 2 has an empty log, so it rejects the first append, and the leader sends a snapshot.
-    let lacks = Message { reject: Some(true), ..response(2, MessageType::MsgAppResp, 10) };
-    let sent = step(&mut driver, lacks);
+    let rejection = Message { reject: Some(true), ..response(2, MessageType::MsgAppResp, 10) };
+    let sent = deliver(&mut driver, rejection);
     let mut snapshots = sent.iter().filter_map(|message| message.snapshot.as_ref());
     assert!(snapshots.any(|snapshot| snapshot.index() == 10));
     assert_eq!(write_and_compact(&mut driver, &[3]), (31, 11));
-    step(&mut driver, response(2, MessageType::MsgAppResp, 31));
+    // The retention ends for good at the first compaction that removes no entry that member 2 still needs.
+    deliver(&mut driver, response(2, MessageType::MsgAppResp, 31));
     assert_eq!(
         write_and_compact(&mut driver, &[3]),
         (51, 32),
-        "it lacks the entries after the snapshot"
+        "member 2 still needs the entries from 32 on"
     );
-    assert_eq!(write_and_compact(&mut driver, &[2, 3]), (71, 67), "it has caught up");
-    assert_eq!(write_and_compact(&mut driver, &[3]), (91, 87), "no entries are retained for it");
+    assert_eq!(write_and_compact(&mut driver, &[2, 3]), (71, 67), "member 2 has caught up");
+    assert_eq!(write_and_compact(&mut driver, &[3]), (91, 87), "the retention has ended");
 }
 
 #[test]
@@ -489,11 +497,11 @@ fn other_appends_are_acknowledged_at_once() {
     let (mut driver, append) = follower();
     let acks = |sent: Vec<Message>| acknowledged(&Outbox { to_peers: sent, ..Outbox::default() });
     assert_eq!(acks(settle(&mut driver, append(10, 1, 11))), [11]);
-    assert_eq!(acks(settle(&mut driver, append(11, 0, 11))), [11], "it repeats the commit index");
+    assert_eq!(acks(settle(&mut driver, append(11, 0, 11))), [11], "the commit index is not new");
     assert_eq!(
         acks(settle(&mut driver, append(10, 1, 11))),
         [11],
-        "it repeats an earlier acknowledgement"
+        "the leader has sent entry 11 again"
     );
 }
 
@@ -542,7 +550,10 @@ fn a_leader_that_exits_is_replaced_at_once() {
     for _ in 0..3 {
         assert!(!requests_pre_votes(&step(&mut driver, Input::Tick)));
     }
-    assert!(!requests_pre_votes(&step(&mut driver, Input::PeerExited(2))), "it does not lead");
+    assert!(
+        !requests_pre_votes(&step(&mut driver, Input::PeerExited(2))),
+        "member 2 does not lead"
+    );
     assert!(requests_pre_votes(&step(&mut driver, Input::PeerExited(3))));
     // The remaining voters campaign in turn, one tick apart: member 1 has just had its first turn, member 2 follows,
     // and then member 1 again. After two turns of each, the usual election timeout applies.
@@ -550,9 +561,10 @@ fn a_leader_that_exits_is_replaced_at_once() {
     assert_eq!(campaigns, [false, true, false, false, false, false]);
 }
 
-/// A heartbeat after the report shows that the leader is alive. Further reports about it are ignored in this term.
+/// The transport reports an exit if a peer's port refuses connections. The first report starts a pre-vote, but a
+/// heartbeat then shows that the leader is alive. Further reports about this leader are ignored in this term.
 #[test]
-fn a_false_exit_report_is_ignored() {
+fn after_a_false_exit_report_further_reports_are_ignored_in_that_term() {
     let mut driver = follower_of_third();
     step(&mut driver, Input::PeerExited(3));
     step(&mut driver, from_third());
@@ -565,11 +577,12 @@ fn a_false_exit_report_is_ignored() {
     step(&mut driver, Input::Step(Box::new(next_term)));
     assert!(
         requests_pre_votes(&step(&mut driver, Input::PeerExited(3))),
-        "the port may be closed in the next term"
+        "reports count again in the next term"
     );
 }
 
 /// Returns the append with which member 2, as the leader of term 3, sends and commits its first entry, at index 2.
+/// Only the submodule `changes` uses it.
 fn from_next_leader() -> Input {
     let entry = Entry { index: Some(2), term: Some(3), ..Entry::default() };
     let (term, index, log_term, commit) = (Some(3), Some(1), Some(1), Some(2));
