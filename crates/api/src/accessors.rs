@@ -12,8 +12,8 @@ use std::str::{self, Utf8Error};
 impl TxnResponse {
     /// Returns the response to the request at `index`, if that was a get.
     ///
-    /// Requests are counted from 0 in the list that was executed: the one for success if
-    /// [`succeeded`](TxnResponse::succeeded), otherwise the one for failure.
+    /// `index` starts at 0, and refers to the branch that was executed: the `success` list of the transaction if
+    /// [`succeeded`](TxnResponse::succeeded) is true, otherwise its `failure` list.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&RangeResponse> {
         match self.response(index)? {
@@ -73,7 +73,7 @@ impl KeyValue {
 }
 
 impl Event {
-    /// Returns true if the key was deleted, by a request or with its lease. `kv` then has no value.
+    /// Returns true if the key was deleted, by a request or because its lease ended. `kv` then has no value.
     #[must_use]
     pub fn is_delete(&self) -> bool {
         self.r#type() == EventType::Delete
@@ -99,7 +99,7 @@ mod tests {
     use crate::etcdserverpb::ResponseOp;
 
     #[test]
-    fn responses_of_a_transaction_by_position_and_kind() {
+    fn txn_accessors_return_a_response_only_if_position_and_kind_match() {
         let of = |response| ResponseOp { response: Some(response) };
         let inner = TxnResponse { succeeded: true, ..TxnResponse::default() };
         let deletion = DeleteRangeResponse { deleted: 3, ..DeleteRangeResponse::default() };
@@ -116,13 +116,13 @@ mod tests {
         assert!(txn.put(1).is_some());
         assert_eq!(txn.delete(2).map(|deletion| deletion.deleted), Some(3));
         assert_eq!(txn.txn(3).map(|inner| inner.succeeded), Some(true));
-        assert!(txn.get(1).is_none(), "it is a put");
+        assert!(txn.get(1).is_none(), "response 1 is a put, not a range");
         assert!(txn.put(0).is_none() && txn.delete(0).is_none() && txn.txn(0).is_none());
-        assert!(txn.get(4).is_none(), "there is no such request");
+        assert!(txn.get(4).is_none(), "the transaction has only four responses");
     }
 
     #[test]
-    fn kinds_of_events() {
+    fn an_event_is_exactly_one_of_create_modify_and_delete() {
         let event = |kind: EventType, create_revision, mod_revision| Event {
             r#type: kind.into(),
             kv: Some(KeyValue { create_revision, mod_revision, ..KeyValue::default() }),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_keys_and_values() {
+    fn key_str_and_value_str_require_valid_utf8() {
         let kv =
             KeyValue { key: "k\u{e4}se".into(), value: vec![0xff].into(), ..KeyValue::default() };
         assert_eq!(kv.key_str(), Ok("k\u{e4}se"));

@@ -35,9 +35,10 @@ macro_rules! errors {
     };
 }
 
-// Compat: for `TooManyRequests` and `MemberNotEnoughStarted`, etcd's server returns the form of the error that is meant
-// for clients. This form is not a gRPC status, so clients receive the code `Unknown`. `NoPasswordUser` is missing in
-// etcd's table, so its text is sent unchanged.
+// Compat: for `TooManyRequests` and `MemberNotEnoughStarted`, etcd's server returns the error's client-side Go value
+// instead of its gRPC status. gRPC sends any error that is not a status with the code `Unknown`, so this table does
+// too. `NoPasswordUser` is missing in etcd's table, so it also has the code `Unknown`, and keeps its internal text with
+// the prefix `auth:`.
 errors! {
     EmptyKey InvalidArgument "etcdserver: key is not provided",
     KeyNotFound InvalidArgument "etcdserver: key not found",
@@ -123,7 +124,7 @@ mod tests {
     use super::Error;
 
     #[test]
-    fn codes_and_texts() {
+    fn error_codes_and_messages_match_the_recorded_table() {
         let table: Vec<String> =
             Error::ALL.iter().map(|e| format!("{} {e:?}: {e}", i32::from(e.code()))).collect();
         expect_test::expect_file!["error_table.txt"].assert_eq(&(table.join("\n") + "\n"));
@@ -131,7 +132,7 @@ mod tests {
 
     #[cfg(feature = "tonic")]
     #[test]
-    fn clients_made_with_tonic_receive_the_same_codes_and_texts() {
+    fn conversion_to_a_tonic_status_keeps_the_code_and_message() {
         for error in Error::ALL {
             let status = tonic::Status::from(*error);
             assert_eq!((status.code(), status.message()), (error.code(), error.text()));

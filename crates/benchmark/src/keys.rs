@@ -20,7 +20,7 @@ impl Rng {
         word ^ (word >> 31)
     }
 
-    /// Returns a number below `bound`.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
@@ -37,7 +37,7 @@ impl Rng {
 }
 
 /// Returns the key for a number, as in etcd's benchmark: the prefix, the number as Go's signed varint, and zeros up to
-/// the size.
+/// `size` bytes after the prefix. The key is longer if the varint needs more than `size` bytes.
 ///
 /// Compat: etcd's benchmark writes all numbers to the same buffer. A short number does not overwrite all bytes of a
 /// longer one that was there before, so a number can have several keys. Here each number has exactly one key.
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_keys_are_encoded_as_gos_varints() {
+    fn key_numbers_are_encoded_as_go_varints() {
         assert_eq!(key("", 8, 0), vec![0; 8]);
         assert_eq!(key("", 4, 1), [2, 0, 0, 0][..]);
         assert_eq!(key("p", 4, 100), [b'p', 0xc8, 1, 0, 0][..]);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_seeds_give_equal_numbers() {
+    fn the_rng_is_deterministic_for_a_seed() {
         let mut rng = Rng::new(1);
         let mut equal = Rng::new(1);
         assert_eq!(rng.bytes(13), equal.bytes(13));

@@ -1,6 +1,6 @@
 //! A queue of commands for a background task that runs only while it has work.
 //!
-//! The length of the queue is limited by its callers: each watch or lease has a few commands at most.
+//! The queue has no size limit of its own. It stays short because each watch or lease has at most a few commands in it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -51,17 +51,18 @@ impl<C> CommandQueue<C> {
         std::mem::take(&mut self.state().commands)
     }
 
-    /// Waits until a command was added since the last call.
+    /// Waits until a command was added since the last call. An intermediate `drain` may already have removed it.
     pub(crate) async fn added(&self) {
         self.0.added.notified().await;
     }
 
-    /// Marks the queue as processed by a task. Returns true if there was none; the caller must then start it.
+    /// Records that a task processes the queue. Returns true if no task was running; the caller must then start one.
     pub(crate) fn try_start(&self) -> bool {
         !std::mem::replace(&mut self.state().has_task, true)
     }
 
-    /// Called when the task wants to stop. Returns false if there are new commands, so that it must continue.
+    /// Records that the task stops, and returns true, if the queue is empty. Otherwise, returns false, and the task
+    /// must continue. Both steps use one lock, so no command is left without a task.
     pub(crate) fn try_stop(&self) -> bool {
         let mut state = self.state();
         state.has_task = !state.commands.is_empty();
@@ -74,13 +75,13 @@ mod tests {
     use super::CommandQueue;
 
     #[test]
-    fn a_task_runs_while_there_are_commands() {
+    fn only_one_task_starts_and_it_stops_only_if_the_queue_is_empty() {
         let commands = CommandQueue::default();
         commands.push(1);
         assert!(commands.try_start());
         commands.push(2);
         assert!(!commands.try_start(), "a task runs already");
-        assert!(!commands.try_stop(), "there are commands");
+        assert!(!commands.try_stop(), "the queue is not empty");
         assert_eq!(commands.drain(), [1, 2]);
         assert!(commands.try_stop());
         assert!(commands.try_start(), "the task has stopped");

@@ -26,6 +26,7 @@ use tokio::io::DuplexStream;
 pub struct Config {
     pub(crate) endpoints: Vec<String>,
     pub(crate) tls: Option<Tls>,
+    /// The user name and the password.
     pub(crate) user: Option<(String, String)>,
     pub(crate) token: Option<String>,
     pub(crate) timeout: Option<Duration>,
@@ -34,6 +35,7 @@ pub struct Config {
     pub(crate) requires_leader: bool,
     pub(crate) request_max: usize,
     pub(crate) response_max: usize,
+    /// The interval at which the endpoints are updated from the member list. `None` means never.
     pub(crate) sync_interval: Option<Duration>,
     /// Replaces the dialer that is otherwise created from the other settings.
     pub(crate) dialer: Option<Dialer>,
@@ -98,8 +100,8 @@ impl Config {
         self
     }
 
-    /// Sets the time limit of a call including all its repetitions. The default is 15 seconds; `None` means no limit.
-    /// It does not apply to streams, such as watches.
+    /// Sets the time limit of a call, including all its retries. The default is 15 seconds; `None` means no limit. It
+    /// does not apply to streams, such as watches.
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Config {
         self.timeout = timeout.into();
         self
@@ -111,16 +113,16 @@ impl Config {
         self
     }
 
-    /// Sets when the client detects an unresponsive member: while calls are active, it sends a ping every `interval`,
+    /// Sets how the client detects an unresponsive member: while calls are active, it sends a ping every `interval`,
     /// and closes the connection if neither a reply nor other data arrives within `timeout`. The defaults are 10 and 5
-    /// seconds. Servers close a connection with more than one ping every 5 seconds.
+    /// seconds. By default, a server closes the connection if pings repeatedly arrive less than 5 seconds apart.
     pub fn keep_alive(mut self, interval: Duration, timeout: Duration) -> Config {
         self.pings = PingSettings { interval, timeout };
         self
     }
 
-    /// Sets whether watches and lease renewals move to another member if theirs has no leader, for example because it
-    /// is separated from the majority. The default is true.
+    /// Sets whether watches and lease renewals move to another member if their current member has no leader, for
+    /// example because it is separated from the majority. The default is true.
     pub fn requires_leader(mut self, requires: bool) -> Config {
         self.requires_leader = requires;
         self
@@ -145,8 +147,9 @@ impl Config {
     }
 }
 
-/// Parses a list of endpoints. An item can contain several endpoints with commas between them, as in the variables and
-/// flags of etcd's clients. Empty ones are skipped, because scripts that join names with commas can produce them.
+/// Parses a list of endpoints. An item can contain several endpoints with commas between them, as in the environment
+/// variables and flags of etcd's clients. Empty endpoints are skipped, because scripts that join names with commas can
+/// produce them. `secure` is true if endpoints without a scheme use TLS.
 pub(crate) fn parse_all<E: AsRef<str>>(
     endpoints: impl IntoIterator<Item = E>,
     secure: bool,
@@ -211,7 +214,7 @@ mod tests {
 
     #[test]
     #[expect(deprecated, reason = "released programs use this name")]
-    fn the_old_name_of_a_setting_has_the_same_effect() {
+    fn the_deprecated_trust_anybody_sets_insecure_skip_verify() {
         assert!(Tls::default().trust_anybody().0.insecure_skip_verify);
     }
 
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints() {
+    fn endpoints_are_normalized_and_invalid_ones_are_rejected() {
         let check = |endpoint, secure, url| {
             assert_eq!(parse(endpoint, secure).expect(endpoint).to_string(), url);
         };
@@ -238,11 +241,14 @@ mod tests {
         check("HTTP://etcd-1:2379", true, "http://etcd-1:2379");
         check("https://etcd-1:2379/v3?a=b", false, "https://etcd-1:2379");
         check("etcd-1:2379/v3", false, "http://etcd-1:2379");
-        let error = parse("etcd-1", false).expect_err("no port").to_string();
+        let error = parse("etcd-1", false).expect_err("the endpoint has no port").to_string();
         assert_eq!(error, "endpoint \"http://etcd-1\": must contain a host and a port");
-        let all = parse_all(["", "a:1", " ", "b:2"], false).expect("two endpoints");
+        let all = parse_all(["", "a:1", " ", "b:2"], false).expect("blank endpoints are skipped");
         assert_eq!(all.len(), 2);
-        assert_eq!(parse_all(["a:1,b:2,"], false).expect("two in one text").len(), 2);
-        parse_all(["", ""], false).expect_err("no endpoint");
+        assert_eq!(
+            parse_all(["a:1,b:2,"], false).expect("a comma-separated list is valid").len(),
+            2
+        );
+        parse_all(["", ""], false).expect_err("all endpoints are blank");
     }
 }

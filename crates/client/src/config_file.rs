@@ -1,6 +1,7 @@
-//! Reads the settings of a client from a file with the keys of etcd's clients.
+//! Reads the settings of a client from a YAML file with the same keys as for etcd's Go client.
 //!
-//! Keys are case-insensitive. Settings that have no effect in this client are accepted, with a line in the log.
+//! Keys are case-insensitive. Settings that have no effect in this client are accepted, with a line in the log. Unknown
+//! keys are ignored with a warning.
 //!
 //! Source: etcd `client/v3/yaml/config.go`, `client/v3/config.go`.
 
@@ -32,7 +33,8 @@ impl Config {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Invalid`], with the file and the wrong key.
+    /// [`Error::Invalid`], if the file cannot be read or is invalid. The text contains the path, and the key of an
+    /// invalid value.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Config> {
         let path = path.as_ref();
         let invalid = |reason: String| Error::Invalid(format!("{}: {reason}", path.display()));
@@ -105,11 +107,13 @@ fn read(text: &str) -> std::result::Result<Config, String> {
     if !user.is_empty() {
         config = config.user(user, password);
     }
+    // `ca-file` is the older name of `trusted-ca-file`, which takes precedence.
     tls = with_files(tls, ca_file.or(old_ca_file), cert_file, key_file)?;
     Ok(if is_secure { config.tls(tls) } else { config })
 }
 
-/// Sets the files that the configuration names.
+/// Adds the given files to `tls`. Returns an error if there is a certificate without a key, or a key without a
+/// certificate.
 fn with_files(
     mut tls: Tls,
     ca_file: Option<String>,
@@ -127,7 +131,7 @@ fn with_files(
     }
 }
 
-/// Returns the limit in bytes; 0 means no limit.
+/// Converts a size limit in bytes from the file, where 0 means no limit.
 fn limit(bytes: usize) -> usize {
     if bytes == 0 { usize::MAX } else { bytes }
 }
@@ -141,8 +145,8 @@ fn as_boolean(value: &Yaml<'_>) -> Option<bool> {
     })
 }
 
-/// Parses a number of nanoseconds, as in etcd's clients, or a duration in Go's format, such as `1m30s`. The inner `None`
-/// means 0, which selects the default.
+/// Parses a number of nanoseconds, as in etcd's clients, or a duration in Go's format, such as `1m30s`. Returns `None`
+/// if the value is invalid or negative, and `Some(None)` for 0, which selects the default.
 fn parse_duration(value: &Yaml<'_>) -> Option<Option<Duration>> {
     let nanos = match value.as_integer() {
         Some(nanos) => nanos,
@@ -167,29 +171,32 @@ mod tests {
              dial-keep-alive-time: 1.5m\nmax-unary-retries: 3\nMaxCallSendMsgSize: 7\n\
              ca-file: old.pem\ncert-file: c.pem\nkey-file: k.pem\nauto-sync-interval: 0\n",
         );
-        let config = config.expect("it is valid");
+        let config = config.expect("the configuration is valid");
         assert_eq!(config.endpoints, ["a:1", "https://b:2"]);
         assert_eq!(config.connect_timeout, Duration::from_secs(2));
         assert_eq!(config.pings.interval, Duration::from_secs(90));
         assert_eq!(config.user, Some(("ann".to_owned(), "x".to_owned())));
         assert_eq!((config.request_max, config.sync_interval), (7, None));
-        let tls = config.tls.expect("it is secure if nothing is said").0;
+        let tls = config.tls.expect("TLS is enabled by default").0;
         assert_eq!(tls.trusted_ca_file.as_deref(), Some("old.pem".as_ref()));
         assert_eq!(tls.key_file.as_deref(), Some("k.pem".as_ref()));
         let config = read("{\"endpoints\": [\"a:1\"], \"insecure-transport\": true}");
         assert!(config.expect("JSON is YAML").tls.is_none());
-        assert!(read("").expect("an empty file is valid").connect().is_err(), "no endpoint");
+        assert!(
+            read("").expect("an empty file is valid").connect().is_err(),
+            "an empty file has no endpoint"
+        );
     }
 
     #[test]
-    fn newer_keys_precede_older_ones_and_empty_values_select_the_defaults() {
+    fn newer_keys_override_older_ones_and_empty_values_select_the_defaults() {
         let config = read(
             "ca-file: old.pem\ntrusted-ca-file: new.pem\ncert-file: ''\nkey-file: ''\nusername: ''\n\
              password: x\ntoken: ''\nMaxCallSendMsgSize: 0\nMaxCallRecvMsgSize: 9\n\
              dial-keep-alive-time: 0\ndial-keep-alive-timeout: 3s\nendpoints:\n\
              insecure-skip-tls-verify: yes\ninsecure-transport: off\n",
         );
-        let config = config.expect("it is valid");
+        let config = config.expect("the configuration is valid");
         assert_eq!((config.user, config.token), (None, None));
         assert_eq!((config.request_max, config.response_max), (usize::MAX, 9));
         let pings = (config.pings.interval, config.pings.timeout);
@@ -206,7 +213,7 @@ mod tests {
             assert!(config.endpoints.is_empty() && config.user.is_none(), "{text}");
             assert!(!config.tls.expect("the transport is secure").0.insecure_skip_verify);
         }
-        read("endpoints: [").expect_err("the list has no end");
+        read("endpoints: [").expect_err("the YAML list is not closed");
     }
 
     #[test]
@@ -232,11 +239,15 @@ mod tests {
             assert!(error.contains(&format!("client.yaml: {expected}")), "{error}");
         }
         std::fs::write(&path, "endpoints: [a:1]").expect("the directory is writable");
-        assert_eq!(Config::from_file(&path).expect("it is valid").endpoints, ["a:1"]);
+        assert_eq!(
+            Config::from_file(&path).expect("the configuration is valid").endpoints,
+            ["a:1"]
+        );
     }
 
     #[test]
-    fn durations() {
+    fn durations_are_parsed_as_nanoseconds_or_with_units() {
+        // `want` is the interval in seconds, or `None` if the text must be rejected.
         let check = |text: &str, want: Option<u64>| {
             let config = read(&format!("auto-sync-interval: {text}")).ok();
             let interval = config.map(|config| config.sync_interval);
@@ -251,7 +262,7 @@ mod tests {
         check("-5s", None);
         check("-5", None);
         check("5 minutes", None);
-        let zero = read("auto-sync-interval: 0s").expect("Go accepts it");
+        let zero = read("auto-sync-interval: 0s").expect("0s is valid, as in Go");
         assert_eq!(zero.sync_interval, None);
     }
 

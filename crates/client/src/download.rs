@@ -12,9 +12,10 @@ pub(crate) struct Download {
     caller: Caller,
     path: &'static str,
     request: Bytes,
-    /// The call, or `None` while the request is sent again.
+    /// The open call, or `None` after an authentication error, until the request has been sent again.
     call: Option<Call>,
-    /// Whether the request can be sent again with a new token. This is possible once, before the first message.
+    /// Whether the request may be sent again after an authentication error, such as an expired token. This is allowed
+    /// only once, and only before the first message of the response.
     can_repeat: bool,
 }
 
@@ -64,18 +65,21 @@ mod tests {
     use http::{HeaderMap, HeaderValue};
     use tokio::time::timeout;
 
-    /// Otherwise, the caller would receive the first messages twice.
+    /// Before the first message, `AuthOldRevision` makes the download send its request again. After it, the error must
+    /// be returned, because the caller would otherwise receive the first messages twice.
     #[tokio::test(start_paused = true)]
     async fn a_download_does_not_start_again_after_its_first_message() {
         let (mut snapshot, mut stream, _connection) = download().await;
         let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
-        stream.send_data(encode(&part).expect("it is short"), false).expect("the client reads");
+        stream
+            .send_data(encode(&part).expect("the message is small enough to encode"), false)
+            .expect("the client reads");
         let mut trailers = HeaderMap::new();
         let error = EtcdError::AuthOldRevision;
         trailers.insert("grpc-status", HeaderValue::from(i32::from(error.code())));
         trailers.insert("grpc-message", HeaderValue::from_static(error.text()));
         stream.send_trailers(trailers).expect("the client reads");
-        assert_eq!(snapshot.next().await.expect("the first part"), Some(part));
+        assert_eq!(snapshot.next().await.expect("the first part arrives"), Some(part));
         let next =
             timeout(millis(10_000), snapshot.next()).await.expect("the server has responded");
         let error = next.expect_err("the permissions have changed");

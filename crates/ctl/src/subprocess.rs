@@ -13,14 +13,17 @@ use std::process::{Command, ExitStatus, Stdio};
 /// The failure of a program.
 #[derive(Debug)]
 pub(crate) struct SubprocessError {
+    /// The program's exit code; 255 if a signal killed it, and 1 if it could not be started.
     pub(crate) code: u8,
+    /// The error message, as Go's `os/exec` words it.
     pub(crate) text: String,
 }
 
-/// Runs a program with additional environment variables, and waits until it exits.
+/// Runs a program with additional environment variables, and waits until it exits. `words` are the program and its
+/// arguments.
 ///
-/// `watch` and `lock` pass an empty standard input. If a shell script runs them in a loop such as `while read`, the
-/// program would otherwise consume the input of the loop.
+/// `input` is the program's standard input. `watch` and `lock` pass an empty one: if a shell script runs these commands
+/// in a loop such as `while read`, the program would otherwise consume the input of the loop.
 pub(crate) async fn run(
     words: &[Word],
     env: Vec<(&'static str, OsString)>,
@@ -91,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_have_the_names_of_go() {
+    fn signals_are_named_as_in_go() {
         // In a wait status, 128 is the flag for a core dump.
         for (signal, name) in [
             (1, "hangup"),

@@ -23,8 +23,8 @@ use std::time::{Duration, SystemTime};
 /// Whether this program contains failpoints.
 pub const ENABLED: bool = cfg!(feature = "on");
 
-/// Returns the system time. If the failpoint `wallClock` returns a number, it is added as an offset in milliseconds, to
-/// simulate a wrong clock.
+/// Returns the system time. To simulate a wrong clock, a test can let the failpoint `wallClock` return a number, which
+/// is added to the time as milliseconds.
 #[must_use]
 pub fn now() -> SystemTime {
     add_offset(SystemTime::now(), error("wallClock").as_deref())
@@ -55,10 +55,11 @@ pub fn start() {
     }
 }
 
-/// Returns true while a thread sleeps at one of raft's failpoints.
+/// Returns true while a thread sleeps at a failpoint whose name starts with `raft`.
 ///
 /// Compat: etcd writes the log, sends messages and confirms reads in one loop. etcd's tests delay this loop at a
-/// failpoint, and expect that no read is served during the delay.
+/// failpoint, and expect that no read is served during the delay. Quorate has no such single loop, so it confirms no
+/// linearizable reads while this function returns true.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 #[must_use]
@@ -80,7 +81,8 @@ pub fn hit(name: &'static str) {
     let _ = error(name);
 }
 
-/// Same as [`hit`], and returns the text of an injected error, if any.
+/// Runs the action of a failpoint like [`hit`]. If the action is `return(text)`, returns the text of this injected
+/// error.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 #[must_use]
@@ -101,16 +103,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_can_be_wrong_in_both_directions() {
+    fn clock_offsets_can_be_positive_or_negative_and_invalid_ones_are_ignored() {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(100);
         let milliseconds = [None, Some("250"), Some("-1500"), Some("soon")].map(|offset| {
             let changed = add_offset(time, offset);
-            changed.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_millis()
+            changed
+                .duration_since(SystemTime::UNIX_EPOCH)
+                .expect("the time is after 1970")
+                .as_millis()
         });
         assert_eq!(milliseconds, [100_000, 100_250, 98_500, 100_000]);
     }
 
-    /// Each process reads the variable once, so the test starts itself again with it.
+    /// `start` reads `GOFAIL_FAILPOINTS` from the environment of the process. So the test runs itself in a child
+    /// process that has this variable. An invalid value must make the child fail.
     #[cfg(feature = "on")]
     #[test]
     fn a_variable_enables_failpoints() {
@@ -120,14 +126,14 @@ mod tests {
             assert_eq!(error("defragOpenFileError").as_deref(), Some("no"));
             return;
         }
-        let program = std::env::current_exe().expect("it has a path");
+        let program = std::env::current_exe().expect("the test binary has a path");
         for (points, is_valid) in [
             ("beforeCommit=off;defragOpenFileError=return(\"no\")", true),
             ("defragOpenFileError", false),
         ] {
             let mut command = std::process::Command::new(&program);
             command.args(["--exact", "tests::a_variable_enables_failpoints"]);
-            let output = command.env(VARIABLE, points).output().expect("it starts");
+            let output = command.env(VARIABLE, points).output().expect("the child process starts");
             assert_eq!(output.status.success(), is_valid, "{points}: {output:?}");
         }
     }

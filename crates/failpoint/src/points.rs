@@ -1,4 +1,6 @@
 //! The list of all failpoints, and the actions of those that tests have enabled.
+//!
+//! A test describes the actions with terms in gofail's syntax, such as `1*return("no")` (see `terms.rs`).
 
 use crate::terms::{Action, Terms};
 use std::collections::BTreeMap;
@@ -79,13 +81,14 @@ fn find(name: &str) -> Result<&'static str, String> {
     found.copied().ok_or_else(|| format!("failpoint: {name} does not exist"))
 }
 
-/// Enables a failpoint.
+/// Enables a failpoint with the terms in `text`. Replaces its previous terms, and resets its count.
 pub(crate) fn enable(name: &str, text: &str) -> Result<(), String> {
     enable_and(name, text, || ())
 }
 
-/// Enables a failpoint, then calls `respond`, which sends the response to the client. Other threads run no failpoint
-/// before `respond` returns. Otherwise, a panic could stop the process before the client has the response.
+/// Enables a failpoint, then calls `respond`, which sends the response to the client. The lock is held until `respond`
+/// returns, so no other thread can start an action before that. Otherwise, the action `panic` could stop the process
+/// before the client has the response.
 pub(crate) fn enable_and<T>(
     name: &str,
     text: &str,
@@ -118,7 +121,7 @@ pub(crate) fn disable(name: &str) -> Result<(), String> {
 pub(crate) fn status(name: &str) -> Result<(String, u64), String> {
     let name = find(name)?;
     let enabled = enabled();
-    let found = enabled.get(name).map(|its| (its.text.clone(), its.count));
+    let found = enabled.get(name).map(|point| (point.text.clone(), point.count));
     found.ok_or_else(|| "failpoint: failpoint is disabled".to_owned())
 }
 
@@ -161,15 +164,15 @@ pub(crate) fn eval(name: &str) -> Option<String> {
 /// Number of threads that sleep at failpoints of raft, whose names start with `raft`.
 static RAFT_SLEEPERS: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts a sleeping thread in [`RAFT_SLEEPERS`] until it is dropped. The field is 0 if the failpoint is not one of
-/// raft's.
+/// Counts a sleeping thread in [`RAFT_SLEEPERS`] until the guard is dropped. The field is the amount that was added: 1
+/// for a failpoint of raft, and 0 for any other.
 struct SleepGuard(usize);
 
 impl SleepGuard {
     fn new(name: &str) -> Self {
-        let its = Self(name.starts_with("raft").into());
-        RAFT_SLEEPERS.fetch_add(its.0, Ordering::AcqRel);
-        its
+        let guard = Self(name.starts_with("raft").into());
+        RAFT_SLEEPERS.fetch_add(guard.0, Ordering::AcqRel);
+        guard
     }
 }
 
@@ -179,6 +182,7 @@ impl Drop for SleepGuard {
     }
 }
 
+/// Returns true while a thread sleeps at a failpoint of raft.
 pub(crate) fn is_raft_delayed() -> bool {
     RAFT_SLEEPERS.load(Ordering::Acquire) > 0
 }
@@ -196,36 +200,37 @@ mod tests {
     #[test]
     fn enabled_actions_are_run() {
         assert_eq!(eval("defragdbFail"), None);
-        enable_all(r#"defragdbFail=1*return("no");beforeCommit=print"#).expect("two points");
+        enable_all(r#"defragdbFail=1*return("no");beforeCommit=print"#)
+            .expect("both failpoints exist and have valid terms");
         assert_eq!(eval("defragdbFail").as_deref(), Some("no"));
         assert_eq!(eval("defragdbFail"), None);
         assert_eq!(status("defragdbFail"), Ok((r#"1*return("no")"#.to_owned(), 1)));
-        disable("defragdbFail").expect("it was asked for something");
-        disable("defragdbFail").expect_err("and is no more");
-        enable("nowhere", "panic").expect_err("there is no such point");
-        enable("beforeCommit", "soon").expect_err("these are no terms");
+        disable("defragdbFail").expect("the failpoint is enabled");
+        disable("defragdbFail").expect_err("the failpoint is already disabled");
+        enable("nowhere", "panic").expect_err("the failpoint does not exist");
+        enable("beforeCommit", "soon").expect_err("the terms are invalid");
         assert_eq!(enable_all("beforeCommit"), Err("bad failpoint \"beforeCommit\"".to_owned()));
         assert_eq!(eval("beforeCommit"), None);
         assert_eq!(status("beforeCommit"), Ok(("print".to_owned(), 1)));
-        enable("beforeCommit", "panic").expect("there is such a point");
-        std::panic::catch_unwind(|| eval("beforeCommit")).expect_err("it panics");
+        enable("beforeCommit", "panic").expect("the failpoint exists");
+        std::panic::catch_unwind(|| eval("beforeCommit")).expect_err("the failpoint panics");
         // The panic does not affect other failpoints.
-        disable("beforeCommit").expect("it was enabled");
+        disable("beforeCommit").expect("the failpoint is enabled");
         assert!(NAMES.is_sorted());
     }
 
     #[test]
-    fn raft_is_delayed_during_a_sleep() {
-        enable("raftAfterSave", r#"sleep("300ms")"#).expect("there is such a point");
-        // On a busy machine, this thread may not run during the sleep of the other one.
+    fn raft_is_reported_as_delayed_while_a_raft_failpoint_sleeps() {
+        enable("raftAfterSave", r#"sleep("300ms")"#).expect("the failpoint exists");
+        // On a busy machine, this thread may not run during the sleep of the other thread, so try up to 100 times.
         let is_counted = (0..100).any(|_| {
             let sleeper = std::thread::spawn(|| eval("raftAfterSave"));
             while !sleeper.is_finished() && !is_raft_delayed() {}
             let is_counted = is_raft_delayed();
-            sleeper.join().expect("it only sleeps");
+            sleeper.join().expect("the sleeping thread does not panic");
             is_counted
         });
         assert!(is_counted && !is_raft_delayed());
-        disable("raftAfterSave").expect("it was asked for something");
+        disable("raftAfterSave").expect("the failpoint is enabled");
     }
 }

@@ -1,4 +1,4 @@
-//! The error responses of Go's web server.
+//! The error responses of Go's web server, which etcd uses. Names in parentheses are the Go originals.
 //!
 //! Source: Go's `net/http/server.go`, `golang.org/x/net/http/httpguts`.
 
@@ -34,7 +34,8 @@ pub fn http_method_not_allowed(allowed: &'static str) -> Response<Bytes> {
 }
 
 /// Returns the response to an HTTP/1 request whose `Host` header is missing, repeated or malformed, and `None` if the
-/// request is valid. The server closes the connection after this response.
+/// request is valid. Requests before HTTP/1.1 and CONNECT requests may omit the header. The server closes the
+/// connection after this response.
 #[must_use]
 pub fn http_invalid_host<B>(request: &Request<B>) -> Option<Response<Bytes>> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn http1_requests_have_one_valid_host() {
+    fn missing_malformed_or_repeated_host_headers_are_rejected() {
         let (http1_0, http1_1) = (Version::HTTP_10, Version::HTTP_11);
         let error = |method: &str, version, hosts: &[&str]| {
             let mut request = Request::builder().method(method).version(version);
@@ -88,7 +89,10 @@ mod tests {
             let response = http_invalid_host(&request.body(()).expect("the request is valid"))?;
             assert_eq!(response.status(), 400);
             assert_eq!(response.headers()["connection"], "close");
-            let reason = response.extensions().get::<ReasonPhrase>().expect("there is a reason");
+            let reason = response
+                .extensions()
+                .get::<ReasonPhrase>()
+                .expect("the response has a reason phrase");
             let body = response.body();
             assert_eq!([b"400 ", reason.as_bytes()].concat(), body[..]);
             Some(String::from_utf8_lossy(body).into_owned())

@@ -1,4 +1,4 @@
-//! Parses integers and booleans.
+//! Parses integers and booleans with the same rules and error texts as Go.
 //!
 //! Source: Go's `strconv/atoi.go` and `strconv/atob.go`.
 
@@ -35,8 +35,8 @@ pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     }
 }
 
-/// Parses an unsigned integer (`strconv.ParseUint`). With base 0, a prefix such as `0x` selects the base, and digits can
-/// be separated by `_`.
+/// Parses an unsigned integer (`strconv.ParseUint`). With base 0, a prefix such as `0x` selects the base, and digits
+/// can be separated by `_`.
 ///
 /// # Errors
 /// [`ParseError`].
@@ -46,7 +46,7 @@ pub fn parse_uint<T: TryFrom<u64>>(text: impl AsRef<[u8]>, base: u32) -> Result<
     number.map_err(|reason| error("ParseUint", text, reason))
 }
 
-/// Parses a signed integer (`strconv.ParseInt`). `base` is that of [`parse_uint`].
+/// Parses a signed integer (`strconv.ParseInt`). `base` has the same meaning as in [`parse_uint`].
 ///
 /// # Errors
 /// [`ParseError`].
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_numbers() {
+    fn malformed_numbers_are_syntax_errors() {
         for text in [
             "", "-1", "+1", "1e3", "1__0", "1_", "_1", "0x", "0x_", "0x__1", "0_", "09", "0b2", "x",
         ] {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_do_not_fit() {
+    fn overflowing_numbers_are_range_errors() {
         let check = |error: ParseError, function: &str, text: &str| {
             let message = format!("strconv.{function}: parsing \"{text}\": value out of range");
             assert_eq!((error.to_string(), error.is_out_of_range), (message, true));
@@ -145,13 +145,17 @@ mod tests {
         for text in ["9223372036854775808", "-9223372036854775809"] {
             check(parse_int::<i64>(text, 10).expect_err(text), "ParseInt", text);
         }
-        check(parse_uint::<u32>("4294967296", 0).expect_err("33 bits"), "ParseUint", "4294967296");
+        check(
+            parse_uint::<u32>("4294967296", 0).expect_err("the number needs 33 bits"),
+            "ParseUint",
+            "4294967296",
+        );
     }
 
     #[test]
-    fn booleans() {
+    fn booleans_are_parsed_as_in_go() {
         assert_eq!((parse_bool("T"), parse_bool("0")), (Ok(true), Ok(false)));
-        let error = parse_bool("yes").expect_err("no boolean of Go");
+        let error = parse_bool("yes").expect_err("Go does not accept `yes` as a boolean");
         assert_eq!(error.to_string(), "strconv.ParseBool: parsing \"yes\": invalid syntax");
     }
 }

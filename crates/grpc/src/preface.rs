@@ -9,8 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Reads until the received bytes are the whole preface, or differ from it. Returns these bytes;
-/// all later ones stay in `stream`. The result is empty if the client closes the connection without
-/// sending anything.
+/// all later ones stay in `stream`. If the client closes the connection before that, returns the
+/// bytes so far, which can be none.
 ///
 /// # Errors
 /// The connection has failed.
@@ -30,7 +30,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_rest_of_the_connection_remains_unread() {
+    async fn reading_the_preface_loses_no_bytes_of_the_connection() {
+        // `expected` is `None` for HTTP/1, where the number of returned bytes depends on `cut`, the position at which
+        // the data is split into two reads.
         for (sent, expected) in [
             (&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0"[..], Some(&PREFACE[..])),
             (b"PRI * HTTP/2.0\r\n\r\nSM", Some(b"PRI * HTTP/2.0\r\n\r\nSM")),
@@ -39,10 +41,10 @@ mod tests {
         ] {
             for cut in 0..=sent.len() {
                 let mut stream = sent[..cut].chain(&sent[cut..]);
-                let first_bytes = read_preface(&mut stream).await.expect("memory does not fail");
+                let first_bytes = read_preface(&mut stream).await.expect("the stream is in memory");
                 assert!(expected.is_none_or(|expected| first_bytes == expected), "cut at {cut}");
                 let mut rest = Vec::new();
-                stream.read_to_end(&mut rest).await.expect("memory does not fail");
+                stream.read_to_end(&mut rest).await.expect("the stream is in memory");
                 assert_eq!([&first_bytes[..], &rest].concat(), sent);
             }
         }

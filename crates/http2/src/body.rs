@@ -1,5 +1,6 @@
-//! The body of a request for the service: the driver adds received data to a [`BodyQueue`], and the
-//! service reads it from a [`Body`].
+//! The body of a request that is passed to the service, the function that the caller of `serve` provides for ordinary
+//! HTTP requests. The connection's task adds received data to a [`BodyQueue`], and the service reads it from a
+//! [`Body`].
 //!
 //! - The stream's receive window is reopened when the service reads data, not when the data
 //!   arrives. So a slow service limits the client.
@@ -19,7 +20,7 @@ use std::task::{Context, Poll, Waker};
 pub struct Body {
     /// None if the request has no body, or after its end was read.
     queue: Option<Arc<BodyQueue>>,
-    /// Unread bytes, according to `content-length`.
+    /// Unread bytes, according to `content-length`; `None` if the request has no such header.
     remaining: Option<u64>,
 }
 
@@ -121,6 +122,7 @@ pub(crate) struct BodyQueue {
 #[derive(Default)]
 struct Inner {
     chunks: VecDeque<Bytes>,
+    /// `None` until the body has ended, and again after the service has read the end.
     end: Option<BodyEnd>,
     /// The service has dropped the [`Body`].
     is_dropped: bool,
@@ -190,14 +192,14 @@ mod tests {
         }
     }
 
-    /// Returns a body of `len` bytes, its queue, and the window.
+    /// Returns a body whose `content-length` is `len`, its queue, and the window.
     fn body(len: Option<u64>) -> (Body, Arc<BodyQueue>, Arc<ReopenedBytes>) {
         let window = Arc::<ReopenedBytes>::default();
         let queue = Arc::new(BodyQueue::new(Arc::clone(&window) as Arc<dyn Window>));
         (Body::new(Arc::clone(&queue), len), queue, window)
     }
 
-    /// Reads the next frame. Pending frames are `None`.
+    /// Polls for the next frame. Returns `None` if it is pending, and `Some(None)` at the end of the body.
     fn read(body: &mut Body) -> Option<Option<Result<Frame<Bytes>, BodyError>>> {
         match Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(frame) => Some(frame),
@@ -211,7 +213,8 @@ mod tests {
         let reopened = || window.0.load(Ordering::Relaxed);
         assert!(["one", "three", "seven"].map(|text| queue.push(text.into())).iter().all(|ok| *ok));
         assert_eq!(reopened(), 0);
-        let first = read(&mut body).flatten().expect("data").expect("no error");
+        let first =
+            read(&mut body).flatten().expect("a frame is queued").expect("the body is not aborted");
         assert_eq!(first.into_data().ok(), Some("one".into()));
         assert_eq!(reopened(), 3);
         drop(body);
@@ -221,14 +224,17 @@ mod tests {
     }
 
     #[test]
-    fn the_remaining_length_decreases() {
+    fn the_size_hint_decreases_as_data_is_read() {
         let (mut body, queue, _) = body(Some(8));
         for (text, remaining) in [("three", 3), ("one", 0)] {
             queue.push(text.into());
-            read(&mut body).flatten().expect("data").expect("no error");
+            read(&mut body).flatten().expect("a frame is queued").expect("the body is not aborted");
             assert_eq!(body.size_hint().exact(), Some(remaining));
         }
-        assert!(!body.is_end_stream() && read(&mut body).is_none(), "END_STREAM is missing");
+        assert!(
+            !body.is_end_stream() && read(&mut body).is_none(),
+            "the body stays open until END_STREAM"
+        );
         queue.end(BodyEnd::NoTrailers);
         assert!(body.is_end_stream());
         assert!(matches!(read(&mut body), Some(None)));
@@ -245,8 +251,8 @@ mod tests {
             // The stream is closed before the service has read the data.
             queue.end(BodyEnd::Aborted(Reason::CANCEL));
             assert!(matches!(read(&mut body), Some(Some(Ok(_)))), "received data can be read");
-            let end = read(&mut body).expect("the end");
-            assert_eq!(end.map(|end| end.expect_err("no data").reason), expected);
+            let end = read(&mut body).expect("the body has ended");
+            assert_eq!(end.map(|end| end.expect_err("all data was already read").reason), expected);
             assert!(matches!(read(&mut body), Some(None)), "an error is reported once");
         }
     }

@@ -13,7 +13,7 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     heap: BinaryHeap<Reverse<(Instant, Key)>>,
-    /// Deadlines in the heap that belong to open calls.
+    /// Number of open calls that have a deadline.
     live: usize,
 }
 
@@ -24,8 +24,9 @@ impl Deadlines {
     }
 
     /// Records that the call of a deadline has ended. Must be called once for each deadline. The
-    /// deadline stays in the heap until there are too many of ended calls. `is_open` returns true for
-    /// open calls, whose deadlines are always kept.
+    /// deadlines of ended calls are removed together, when their number exceeds the limit that
+    /// [`STALE_DEADLINES_MAX`] describes. `is_open` returns true for open calls, whose deadlines are
+    /// always kept.
     pub(crate) fn call_ended(&mut self, is_open: impl Fn(Key) -> bool) {
         self.live -= 1;
         if self.heap.len() > 2 * self.live + STALE_DEADLINES_MAX.get() {
@@ -49,8 +50,8 @@ impl Deadlines {
 }
 
 limits::limit! {
-    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of its open calls. With
-    /// fewer, the end of each call would search all deadlines.
+    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of its open calls with
+    /// a deadline. A lower limit would make a connection with few open calls search the whole heap more often.
     pub(crate) const STALE_DEADLINES_MAX: usize = 64, least 1;
 }
 
@@ -60,7 +61,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn few_deadlines_of_ended_calls_are_kept() {
+    fn stale_deadlines_are_removed_when_they_exceed_the_limit() {
         let _limit = STALE_DEADLINES_MAX.set(2);
         let start = Instant::now();
         for (calls, kept) in [(2, Some(start)), (3, None)] {
@@ -92,14 +93,20 @@ mod tests {
                 }
                 while let Some(expired) = deadlines.pop_expired(now) {
                     if let Some(index) = open.iter().position(|call| call.1 == expired) {
-                        assert!(open.swap_remove(index).0 <= now, "too early");
+                        assert!(
+                            open.swap_remove(index).0 <= now,
+                            "a call expired before its deadline"
+                        );
                         deadlines.call_ended(|key| open.iter().any(|call| call.1 == key));
                     }
                 }
                 let next = open.iter().map(|call| call.0).min();
                 assert!(next.is_none_or(|next| next > now), "a call is open after its deadline");
                 assert!(next.is_none_or(|next| deadlines.next().is_some_and(|at| at <= next)));
-                assert!(deadlines.heap.len() <= 2 * open.len() + 2, "few old deadlines are kept");
+                assert!(
+                    deadlines.heap.len() <= 2 * open.len() + 2,
+                    "the heap has too many stale deadlines"
+                );
             }
         }
     }

@@ -1,9 +1,11 @@
 //! Builds and verifies the chain from a certificate to a trusted one.
 //!
-//! `webpki` builds and verifies most chains. This file implements the differences of Go's `crypto/x509` (decision
-//! 0008). `webpki` trusts every certificate in the list of roots, while Go trusts only CA certificates. Go also accepts
-//! certificates that `webpki` rejects, such as those from `openssl x509 -req` without extensions or from etcd's
-//! `--auto-tls`. Here, a root must have signed them directly, while Go also accepts them below an intermediate CA.
+//! `webpki` builds and verifies most chains. This file adds the rules in which Go's `crypto/x509`, which etcd uses,
+//! differs from `webpki` (`docs/decisions`, number 0008):
+//! - `webpki` accepts every certificate in the list of roots as an issuer, while Go accepts only CA certificates.
+//! - Go accepts leaves that `webpki` rejects, such as those from `openssl x509 -req` without extensions or from etcd's
+//!   `--auto-tls`. This file accepts such a leaf only if it is a root itself, or a root has signed it directly. Go also
+//!   accepts it below an intermediate CA.
 
 use crate::Error;
 use crate::certificate::{Certificate, Purpose, read_certificates};
@@ -62,7 +64,7 @@ impl Roots {
 /// The search for a chain from a presented certificate to a root. `verify.rs` creates one for each handshake.
 pub(crate) struct ChainBuilder<'c> {
     roots: &'c [Certificate],
-    /// The other certificates that were presented, if they can be intermediate CAs.
+    /// The certificates that were presented with the leaf, and that may sign certificates and permit `purpose`.
     intermediates: Vec<Certificate>,
     algorithms: WebPkiSupportedAlgorithms,
     purpose: Purpose,
@@ -136,7 +138,7 @@ impl<'c> ChainBuilder<'c> {
         let anchors = [anchor_from_trusted_cert(&root.der).map_err(from_webpki)?];
         let intermediates: Vec<_> =
             self.intermediates.iter().map(|certificate| certificate.der.clone()).collect();
-        // `webpki` checks this limit only for intermediate CAs.
+        // `webpki` checks the path length constraints of intermediate CAs, but not that of the root.
         let path_length_max = root.basic_constraints.and_then(|(_, max)| max);
         let is_short_enough = |path: &VerifiedPath<'_>| {
             let path_length = path.intermediate_certificates().count();
@@ -184,7 +186,7 @@ impl<'c> ChainBuilder<'c> {
 }
 
 /// Accepts any extended key usage. [`Certificate::permits`] checks the usage instead, because `webpki` does not support
-/// the value that permits all usages.
+/// `anyExtendedKeyUsage`, the value that permits all usages.
 struct AnyPurpose;
 
 impl ExtendedKeyUsageValidator for AnyPurpose {
@@ -193,8 +195,8 @@ impl ExtendedKeyUsageValidator for AnyPurpose {
     }
 }
 
-/// Converts an error of `webpki`. Compat: as in Go, a wrong signature means that the issuer is unknown. Other errors
-/// in the chain, such as too many intermediate CAs, have the same result.
+/// Converts an error of `webpki`. Compat: as in Go, a wrong signature means that the issuer is unknown. All other
+/// errors except those about the validity period, such as too many intermediate CAs, also become `UnknownIssuer`.
 fn from_webpki(error: webpki::Error) -> CertificateError {
     match error {
         webpki::Error::CertExpired { time, not_after } => {
@@ -252,7 +254,9 @@ mod tests {
     use tracing::Level;
 
     fn der(pem: &str) -> Vec<u8> {
-        CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate").to_vec()
+        CertificateDer::from_pem_slice(pem.as_bytes())
+            .expect("the certificate is well-formed")
+            .to_vec()
     }
 
     fn verify(
@@ -268,9 +272,10 @@ mod tests {
         builder.run(&Certificate::parse(leaf)?)
     }
 
-    /// Returns a DER element.
+    /// Returns a DER element. The tag 0x30 is a sequence, and 0x03 is a bit string.
     fn element(tag: u8, content: &[u8]) -> Vec<u8> {
-        let [high, low] = u16::try_from(content.len()).expect("a short one").to_be_bytes();
+        let [high, low] =
+            u16::try_from(content.len()).expect("the length fits into two bytes").to_be_bytes();
         // DER requires the shortest encoding of the length.
         let head: &[u8] = match content.len() {
             0..0x80 => &[tag, low],
@@ -282,27 +287,29 @@ mod tests {
 
     /// Converts a certificate to version 1, which has no extensions, and signs it again.
     fn as_version_1(der: &[u8], key: &impl SigningKey) -> Vec<u8> {
-        let parsed = Certificate::parse(der).expect("a certificate");
+        let parsed = Certificate::parse(der).expect("the certificate is well-formed");
         let algorithm = element(0x30, &parsed.signature_algorithm);
-        // The header of the element, and then the version, which always has five bytes.
+        // Skip the tag and length of the signed part (3 or 4 bytes), and the version, which always has five bytes. Keep
+        // the fields up to the public key, which the extensions follow.
         let head = if parsed.signed[1] == 0x82 { 4 } else { 3 };
         let fields = &parsed.signed[head + 5..];
         let mut windows = fields.windows(parsed.public_key_info.len());
         let key_at = windows.position(|window| window == parsed.public_key_info);
-        let end = key_at.expect("it has a key") + parsed.public_key_info.len();
+        let end =
+            key_at.expect("the certificate contains its public key") + parsed.public_key_info.len();
         let signed = element(0x30, &fields[..end]);
-        let signature = [&[0], &*key.sign(&signed).expect("it signs")].concat();
+        let signature = [&[0], &*key.sign(&signed).expect("the key can sign")].concat();
         let content = [signed, algorithm, element(0x03, &signature)].concat();
         element(0x30, &content)
     }
 
     #[test]
-    fn certificates_that_only_go_accepts() {
+    fn version_1_and_ca_leaf_certificates_are_accepted_as_in_go() {
         let root = Authority::new("root");
         let leaf = der(&root.sign("leaf", &[]).cert);
         assert_eq!(verify(&leaf, &[], root.der(), Purpose::Client), Ok(()));
         let old = as_version_1(&leaf, root.issuer().key());
-        assert!(!Certificate::parse(&old).expect("a certificate").is_v3);
+        assert!(!Certificate::parse(&old).expect("the certificate is well-formed").is_v3);
         assert_eq!(verify(&old, &[], root.der(), Purpose::Client), Ok(()));
         let old_root = as_version_1(root.der(), root.issuer().key());
         assert_eq!(verify(&leaf, &[], &old_root, Purpose::Client), Ok(()));
@@ -312,7 +319,7 @@ mod tests {
         assert_eq!(verify(authority.der(), &[], root.der(), Purpose::Server), Ok(()));
         assert_eq!(verify(&leaf, &[], &leaf, Purpose::Server), Ok(()));
 
-        // An intermediate certificate must be a CA certificate.
+        // An intermediate certificate must be marked as a CA certificate, which is impossible in version 1.
         let below = der(&authority.sign("below", &[]).cert);
         let presented = [authority.der().to_vec()];
         assert_eq!(verify(&below, &presented, root.der(), Purpose::Client), Ok(()));
@@ -322,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_signatures_and_many_candidates_are_rejected() {
+    fn wrong_signatures_and_too_many_candidate_issuers_are_rejected() {
         let root = Authority::new("root");
         let unknown = Err(CertificateError::UnknownIssuer);
         let mut leaf = der(&root.sign("leaf", &[]).cert);
@@ -330,7 +337,8 @@ mod tests {
         leaf[end] ^= 1;
         assert_eq!(verify(&leaf, &[], root.der(), Purpose::Client), unknown);
 
-        // All authorities have the same name, so each could have signed the next one and the leaf.
+        // All authorities have the same name, so each is a candidate for the issuer of the leaf and of every other
+        // authority. The search must give up instead of trying all these chains.
         let root = Authority::new("one");
         let many: Vec<_> = (0..150).map(|_| Authority::new("one")).collect();
         let presented: Vec<_> = many.iter().map(|one| one.der().to_vec()).collect();
@@ -341,13 +349,16 @@ mod tests {
     #[test]
     fn roots_with_the_same_name_are_tried_one_after_the_other() {
         let (other, signer) = (Authority::new("root"), Authority::new("root"));
-        let leaf = Certificate::parse(&der(&signer.sign("leaf", &[]).cert)).expect("a certificate");
-        let parse = |root: &Authority| Certificate::parse(root.der()).expect("a certificate");
+        let leaf = Certificate::parse(&der(&signer.sign("leaf", &[]).cert))
+            .expect("the certificate is well-formed");
+        let parse = |root: &Authority| {
+            Certificate::parse(root.der()).expect("the certificate is well-formed")
+        };
         let algorithms = default_provider().signature_verification_algorithms;
         let roots = [parse(&other), parse(&signer), parse(&other)];
         let roots = Roots::Listed(roots.into());
         let builder = ChainBuilder::new(&roots, &[], algorithms, Purpose::Client, UnixTime::now());
-        assert_eq!(builder.expect("no certificates to parse").run(&leaf), Ok(()));
+        assert_eq!(builder.expect("the presented chain is empty").run(&leaf), Ok(()));
     }
 
     #[test]
@@ -399,13 +410,13 @@ mod tests {
         let (mut expired, mut early) = (authority_params("middle"), authority_params("middle"));
         expired.not_after = date_time_ymd(2021, 1, 1);
         early.not_before = date_time_ymd(2089, 1, 1);
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("ca.crt");
         let logs = Logs::record("quorate_net");
         let errors = [authority_params("middle"), expired, early].map(|params| {
             let middle = root.intermediate(params);
             std::fs::write(&path, middle.pem()).expect("the folder is writable");
-            Roots::read(&path).expect("it is a certificate");
+            Roots::read(&path).expect("the file contains a certificate");
             let logged = logs.take(Level::WARN).concat();
             let leaf = der(&middle.sign("leaf", &[]).cert);
             let result = verify(&leaf, &[middle.der().to_vec()], root.der(), Purpose::Server);
@@ -429,7 +440,10 @@ mod tests {
         with_critical.custom_extensions = vec![extension];
         let of = |params| {
             let der = der(&root.sign_with(params, &PKCS_ECDSA_P256_SHA256).cert);
-            valid(&Certificate::parse(&der).expect("a certificate"), UnixTime::now())
+            valid(
+                &Certificate::parse(&der).expect("the certificate is well-formed"),
+                UnixTime::now(),
+            )
         };
         assert_eq!(of(with_critical), Err(CertificateError::UnhandledCriticalExtension));
         let mut with_other = params("harmless", &[]);
@@ -438,7 +452,8 @@ mod tests {
         let mut twice = params("ambiguous", &[]);
         twice.custom_extensions = vec![plain; 2];
         let twice = der(&root.sign_with(twice, &PKCS_ECDSA_P256_SHA256).cert);
-        let error = Certificate::parse(&twice).expect_err("two extensions of one type");
+        let error =
+            Certificate::parse(&twice).expect_err("the certificate has a duplicate extension");
         assert_eq!(error, CertificateError::BadEncoding);
     }
 }

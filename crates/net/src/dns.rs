@@ -20,9 +20,9 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Time for a reply from a name server during a TLS handshake, when the client's address is compared with the names
-    /// in its certificate. With three servers and two attempts, the total is less than the handshake timeout, so that a
-    /// rejected client can receive the reason.
+    /// Timeout of one query during a TLS handshake, which looks up the names of the client's address to compare them
+    /// with the names in the client's certificate. Two attempts at each of three name servers take less than the
+    /// handshake timeout, so that a rejected client can receive the reason.
     const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), least Duration::from_millis(1);
 }
 
@@ -57,8 +57,8 @@ pub struct Service {
 
 impl Service {
     /// Returns the client endpoints of the members from the SRV records of `domain`, each with its URL
-    /// scheme. `suffix` is appended to the service name to select one of several clusters. Endpoints
-    /// without TLS are omitted unless `allow_insecure` is set.
+    /// scheme. Unless `suffix` is empty, it is appended to the service name to select one of several clusters, as in
+    /// `etcd-client-ssl-<suffix>`. Endpoints without TLS are omitted unless `allow_insecure` is set.
     ///
     /// # Errors
     /// If no endpoint is found.
@@ -142,8 +142,8 @@ fn no_such_host() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "no such host")
 }
 
-/// Returns the records of a fully qualified name, within the time limit for a handshake. `random` provides the ids of
-/// the queries.
+/// Returns the records of a fully qualified name, or an empty list if the name does not exist. The caller is in a TLS
+/// handshake, so the timeout and the attempts of `conf` are limited. `random` provides the ids of the queries.
 pub(crate) async fn records(
     conf: ResolvConf,
     query: Query<'_>,
@@ -162,7 +162,8 @@ fn for_handshake(mut conf: ResolvConf) -> ResolvConf {
     conf
 }
 
-/// Queries the name servers in order, until one replies.
+/// Queries the name servers in order, in up to `conf.attempts` rounds, until one replies without an error. A reply that
+/// the name does not exist is not an error, and results in an empty list.
 async fn query_servers(
     conf: &ResolvConf,
     query: Query<'_>,
@@ -205,7 +206,7 @@ pub(crate) async fn query_server(
         match parse_reply(&datagram[..length], query, id)? {
             Some(Reply::Records(records)) => return Ok(records),
             Some(Reply::Truncated) => break,
-            // The reply belongs to another query.
+            // The datagram is malformed, or belongs to another query.
             None => {}
         }
     }
@@ -234,7 +235,7 @@ enum Reply {
     Truncated,
 }
 
-/// Parses a reply. Returns `None` if it belongs to another query.
+/// Parses a reply. Returns `None` if the bytes are malformed, or are not a reply to this query.
 fn parse_reply(bytes: &[u8], query: Query<'_>, id: u16) -> io::Result<Option<Reply>> {
     let Ok(packet) = Packet::parse(bytes) else { return Ok(None) };
     let is_question =
@@ -297,8 +298,8 @@ mod tests {
         packet.build_bytes_vec_compressed().unwrap()
     }
 
-    /// Starts a name server with two names and a service. `is_truncated` selects the replies over UDP and over TCP that
-    /// omit them.
+    /// Starts a name server for one query, which responds with [`reply`]. If `is_truncated[0]` is set, the reply over
+    /// UDP has the truncation flag and no records. `is_truncated[1]` does the same for the reply over TCP.
     async fn serve(is_truncated: [bool; 2]) -> SocketAddr {
         let tcp = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = tcp.local_addr().unwrap();
@@ -307,7 +308,7 @@ mod tests {
             let mut question = [0; 512];
             let (length, from) = udp.recv_from(&mut question).await.unwrap();
             let question = &question[..length];
-            // The first two datagrams are no reply, and the reply to another query.
+            // The client must ignore the first two datagrams: a malformed one, and a reply to another query.
             udp.send_to(b"x", from).await.unwrap();
             udp.send_to(&Packet::new_reply(1).build_bytes_vec().unwrap(), from).await.unwrap();
             udp.send_to(&reply(question, is_truncated[0]), from).await.unwrap();
@@ -348,7 +349,9 @@ mod tests {
             failing.send_to(&packet.build_bytes_vec().unwrap(), from).await.unwrap();
         });
         let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-        let names = query_servers(&conf, query, &default_provider()).await.expect("a reply");
+        let names = query_servers(&conf, query, &default_provider())
+            .await
+            .expect("the second name server replies");
         assert_eq!(names.len(), 2);
     }
 
@@ -373,16 +376,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_records_are_returned() {
+    async fn all_records_are_returned_over_udp_or_after_a_fallback_to_tcp() {
+        // If `long` is set, the reply over UDP is truncated, and the records arrive over TCP. The query id 4711 is
+        // arbitrary.
         for long in [false, true] {
             let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-            let names =
-                query_server(serve([long, false]).await, query, 4711).await.expect("an answer");
+            let names = query_server(serve([long, false]).await, query, 4711)
+                .await
+                .expect("the name server replies");
             let want = ["one.test", "two.test"].map(|name| Record::Name(name.to_owned()));
             assert_eq!(names, want, "long: {long}");
             let query = Query { name: "_etcd-server._tcp.test", kind: TYPE::SRV };
-            let services =
-                query_server(serve([long, false]).await, query, 4711).await.expect("an answer");
+            let services = query_server(serve([long, false]).await, query, 4711)
+                .await
+                .expect("the name server replies");
             let host = "a.test".to_owned();
             let want = Service { host, port: 2380, priority: 1, weight: 2 };
             assert_eq!(services, [Record::Service(want)], "long: {long}");
@@ -390,9 +397,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_over_tcp_must_be_complete() {
+    async fn a_truncated_reply_over_tcp_is_rejected() {
         let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-        let error = query_server(serve([true; 2]).await, query, 4711).await.expect_err("no names");
+        let error = query_server(serve([true; 2]).await, query, 4711)
+            .await
+            .expect_err("the reply over TCP is truncated");
         assert_eq!(error.to_string(), "the name server responded to another query");
     }
 
@@ -437,7 +446,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_servers_of_a_service_are_sorted_by_priority_and_weight() {
-        // The first name fails, and the second has no records.
+        // The lookup tries `_etcd._tcp.a`, for which the server fails, and then appends each search domain. The name in
+        // `ns.test` has no records. The reply for `svc.test` also has records of other types, which must be ignored.
         let conf = serve_records(|name| match name {
             "_etcd._tcp.a.ns.test" => Some(Vec::new()),
             "_etcd._tcp.a.svc.test" => Some(vec![
@@ -450,7 +460,7 @@ mod tests {
             _ => None,
         });
         let conf = conf.await;
-        let found = services_from(&conf, "etcd", "a").await.expect("three servers");
+        let found = services_from(&conf, "etcd", "a").await.expect("the service has SRV records");
         let hosts: Vec<String> = found.iter().map(Service::authority).collect();
         assert_eq!(hosts, ["first.test:1", "second.test:1", "third.test:1"]);
         let error = services_from(&conf, "etcd", "b").await.expect_err("the server fails");
@@ -461,7 +471,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endpoints_without_tls_must_be_permitted() {
+    async fn endpoints_without_tls_are_returned_only_with_allow_insecure() {
         let conf = serve_records(|name| match name {
             "_etcd-client-ssl-one._tcp.test" => Some(vec![srv("a.test", 0, 0)]),
             "_etcd-client-one._tcp.test" => Some(vec![srv("b.test", 0, 0)]),
@@ -472,12 +482,13 @@ mod tests {
             [(true, &["https a.test:1", "http b.test:1"][..]), (false, &["https a.test:1"])]
         {
             let found = Service::of_clients_from(&conf, "test", "one", allow_insecure).await;
-            let found = found.expect("there are records");
+            let found = found.expect("the service has SRV records");
             let urls = found.iter().map(|(scheme, at)| format!("{scheme} {}", at.authority()));
             assert_eq!(urls.collect::<Vec<_>>(), expected);
         }
-        let error =
-            Service::of_clients_from(&conf, "test", "", true).await.expect_err("no records");
+        let error = Service::of_clients_from(&conf, "test", "", true)
+            .await
+            .expect_err("the service has no SRV records");
         let expected = "dns lookup errors: lookup _etcd-client-ssl._tcp.test: no such host and \
                         lookup _etcd-client._tcp.test: no such host";
         assert_eq!(error.to_string(), expected);

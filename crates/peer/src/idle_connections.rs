@@ -5,7 +5,7 @@
 
 use crate::lock::lock;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
@@ -15,19 +15,21 @@ pub(crate) struct IdleConnections(Mutex<IdleOrder>);
 
 #[derive(Debug, Default)]
 struct IdleOrder {
-    /// Number of times that any connection has become idle.
+    /// Number of times that any connection has become idle. It is the next key of `idle`.
     count: u64,
-    /// The signal that closes each idle connection, in the order in which they became idle.
+    /// The signal that closes each idle connection. The lowest key belongs to the connection that became idle first.
     idle: BTreeMap<u64, Arc<Notify>>,
 }
 
-/// A connection, idle or not.
+/// The state of one connection, idle or busy. Dropping it removes the connection from [`IdleConnections`].
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
     all: Arc<IdleConnections>,
     close: Arc<Notify>,
-    /// The connection's last key in [`IdleOrder::idle`], which contains the key while the connection is idle.
+    /// The key that the connection received when it last became idle. [`IdleOrder::idle`] no longer contains this key
+    /// once the connection is busy or was selected for closing.
     key: AtomicU64,
+    is_busy: AtomicBool,
 }
 
 /// Marks a connection as busy, until the response is sent and this value is dropped.
@@ -35,7 +37,7 @@ pub(crate) struct ConnectionState {
 pub(crate) struct BusyGuard(Arc<ConnectionState>);
 
 impl IdleConnections {
-    /// Closes the connection that has been idle for the longest time. Returns false if none is idle.
+    /// Signals the connection that has been idle for the longest time to close. Returns false if none is idle.
     pub(crate) fn close_oldest(&self) -> bool {
         let oldest = lock(&self.0).idle.pop_first();
         oldest.is_some_and(|(_, close)| {
@@ -48,8 +50,12 @@ impl IdleConnections {
 impl ConnectionState {
     /// Adds a new connection, which is idle.
     pub(crate) fn new(all: &Arc<IdleConnections>) -> Arc<ConnectionState> {
-        let state =
-            ConnectionState { all: Arc::clone(all), close: Arc::default(), key: AtomicU64::new(0) };
+        let state = ConnectionState {
+            all: Arc::clone(all),
+            close: Arc::default(),
+            key: AtomicU64::new(0),
+            is_busy: AtomicBool::new(false),
+        };
         state.set_idle();
         Arc::new(state)
     }
@@ -65,7 +71,13 @@ impl ConnectionState {
         self.close.notified().await;
     }
 
+    /// Returns true while a request is received or processed.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
+    }
+
     fn set_idle(&self) {
+        self.is_busy.store(false, Ordering::Relaxed);
         let mut ordered = lock(&self.all.0);
         let key = ordered.count;
         ordered.count += 1;
@@ -74,6 +86,7 @@ impl ConnectionState {
     }
 
     fn set_busy(&self) {
+        self.is_busy.store(true, Ordering::Relaxed);
         lock(&self.all.0).idle.remove(&self.key.load(Ordering::Relaxed));
     }
 }
@@ -102,7 +115,7 @@ mod tests {
         let closed = || -> Vec<bool> {
             connections.iter().map(|its| its.wait_for_close().now_or_never().is_some()).collect()
         };
-        // The first connection was idle, then busy, and is idle again after the others.
+        // The first connection is the oldest, but is skipped while it is busy. Afterwards, it counts as the newest.
         let busy = connections[0].start_request();
         assert!(all.close_oldest());
         assert_eq!(closed(), [false, true, false]);
@@ -111,6 +124,7 @@ mod tests {
         assert_eq!(closed(), [false, false, true]);
         let _busy = connections[0].start_request();
         assert!(!all.close_oldest());
+        // A connection that has ended is no longer a candidate.
         drop(ConnectionState::new(&all));
         assert!(!all.close_oldest());
     }

@@ -17,25 +17,29 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
-/// Maximum number of connections to the peer port. A member of etcd opens a connection for each lease renewal that it
-/// forwards, so there can be one connection for each simultaneous renewal.
+/// The value of `PEER_CONNECTIONS_MAX` in release builds, for other programs. [`connections_max`] returns the limit
+/// that applies to a process, which is lower if the process can open only few files.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 limits::limit! {
-    /// Maximum number of connections to the peer port. With more, idle ones are closed. A member of etcd opens a
-    /// connection for each lease renewal that it forwards.
+    /// Maximum number of connections to the peer port. At the limit, idle ones are closed. A member of etcd opens a
+    /// connection for each lease renewal that it forwards, so there can be one for each simultaneous renewal.
     const PEER_CONNECTIONS_MAX: usize = CONNECTIONS_MAX, least 64;
     /// Time after which a connection to the peer port is closed if it is idle, or if the header of a request is
-    /// incomplete. Members reuse connections every few seconds. With etcd's five minutes, slow senders could occupy
-    /// connections for that time.
+    /// incomplete. It is well above the few seconds after which members reuse a connection. etcd waits five
+    /// minutes, which lets slow senders occupy connections for that long.
     const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), least Duration::from_millis(100);
 }
+
+/// Time that an idle connection has to send the rest of its last response, after it was selected for closing.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the number of files that this process can open.
 #[must_use]
@@ -44,8 +48,9 @@ pub fn open_files_max() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(current, _)| current)
 }
 
-/// Returns the maximum number of connections to the peer port for a limit of open files: a quarter of it. At the
-/// maximum, idle connections are closed in favour of new ones; if none is idle, new ones are rejected.
+/// Returns the maximum number of connections to the peer port: a quarter of `open_files`, and at most
+/// [`CONNECTIONS_MAX`]. At the maximum, idle connections are closed in favour of new ones; if none is idle, new ones
+/// are rejected. A new connection does not wait until the idle one is closed, so the maximum can be exceeded.
 #[must_use]
 pub fn connections_max(open_files: u64) -> usize {
     usize::try_from(open_files / 4).unwrap_or(usize::MAX).min(PEER_CONNECTIONS_MAX.get())
@@ -53,13 +58,14 @@ pub fn connections_max(open_files: u64) -> usize {
 
 /// A listener for connections from peers.
 pub trait Accept {
-    /// Returns the next connection, or `None` if the listener is closed.
+    /// Returns the next connection, or `None` if the listener is closed. An error ends [`Transport::serve`] with all
+    /// its connections, so an implementation should retry after temporary errors.
     fn accept(&mut self) -> impl Future<Output = io::Result<Option<net::Incoming>>> + Send;
 }
 
 /// A handler for requests whose paths are not part of the peer protocol.
 pub trait FallbackHandler: Clone + Send + Sync + 'static {
-    /// Responds to a request. Returns `None` if the path does not exist.
+    /// Handles a request, and returns the response. Returns `None` if the path does not exist, which results in a 404.
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>>;
 }
 
@@ -152,17 +158,19 @@ impl Body for BusyBody {
         self.body.is_end_stream()
     }
 
-    /// Without a size hint, the response has no `Content-Length` header.
+    /// Forwards the size of the body. With the default method, hyper would omit the `Content-Length` header.
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
 }
 
-/// [`FallbackHandler`] without the type parameter.
+/// A type-erased [`FallbackHandler`], so that `serve_connection` need not be generic.
 type HandlerFn = Arc<
     dyn Fn(Request<Incoming>) -> BoxFuture<'static, Option<Response<ResponseBody>>> + Send + Sync,
 >;
 
+/// Boxes the future of `serve_connection`, so that it is compiled once in this crate, and not again in each crate that
+/// calls the generic [`Transport::serve`].
 fn connection(
     transport: Transport,
     handler: HandlerFn,
@@ -183,7 +191,9 @@ async fn serve_connection(
         () = state.wait_for_close() => return,
     };
     let Ok(stream) = opened else { return };
+    let has_request = AtomicBool::new(false);
     let service = service_fn(|request| {
+        has_request.store(true, Ordering::Relaxed);
         let (transport, handler) = (transport.clone(), handler.clone());
         let busy = state.start_request();
         async move {
@@ -192,6 +202,7 @@ async fn serve_connection(
             }
             let response = match transport.handle(request).await {
                 Ok(response) => response,
+                // This is no failure: `handle` returns the request if its path is not part of the peer protocol.
                 Err(request) => match handler(*request).await {
                     Some(mut response) => {
                         transport.shared.local.response_headers(response.headers_mut());
@@ -215,8 +226,20 @@ async fn serve_connection(
         biased;
         ended = &mut serving => ended,
         () = state.wait_for_close() => {
+            // After `graceful_shutdown`, hyper would still wait for the rest of an incomplete first header.
+            if !has_request.load(Ordering::Relaxed) {
+                return;
+            }
             serving.as_mut().graceful_shutdown();
-            serving.await
+            loop {
+                let was_busy = state.is_busy();
+                match tokio::time::timeout(CLOSE_TIMEOUT, &mut serving).await {
+                    Ok(ended) => break ended,
+                    Err(_) if was_busy || state.is_busy() => {}
+                    // The peer does not read the last response.
+                    Err(_) => return,
+                }
+            }
         }
     };
     if let Err(error) = ended {
@@ -259,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_connections_are_closed_for_new_ones() {
+    async fn the_oldest_idle_connection_is_closed_at_the_connection_limit() {
         let _limit = PEER_CONNECTIONS_MAX.set(2);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -281,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn closed_connections_do_not_count() {
+    async fn closed_connections_do_not_count_toward_the_limit() {
         let _limit = PEER_CONNECTIONS_MAX.set(3);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -294,14 +317,14 @@ mod tests {
             let mut stream = TcpStream::connect(address).await.unwrap();
             assert!(is_served(&mut stream).await);
             stream.shutdown().await.unwrap();
-            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the server closes it too");
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the server closes its side too");
         }
-        assert!(is_served(&mut idle).await, "there was no reason to close it");
+        assert!(is_served(&mut idle).await, "the idle connection stays open below the limit");
         serving.abort();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connections_without_a_request_are_closed() {
+    async fn connections_without_a_complete_request_are_closed_after_the_idle_timeout() {
         let limit = Duration::from_millis(4300);
         let _limit = PEER_IDLE_TIMEOUT.set(limit);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -433,8 +456,9 @@ mod tests {
             let state = ConnectionState::new(&idle);
             let serving = tokio::spawn(connection(transport(), handler, incoming, state));
             assert!(is_served(&mut stream).await);
-            // The system reports both events at once, in this order. So this task closes the connection before the
-            // other task runs and reads the request.
+            // The request must arrive before `close_oldest`, but the task `serving` must not have read it yet. So this
+            // task waits for a byte on a Unix socket, which it sends just before the request. The system reports both
+            // sockets as readable at once, in this order, so this task runs first.
             let (mut sender, mut receiver) = UnixStream::pair().unwrap();
             sender.write_all(b"1").await.unwrap();
             stream.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
@@ -448,8 +472,43 @@ mod tests {
         }
     }
 
+    /// Sends `text` on a new connection, and never reads. Selects the connection for closing, and returns the time until
+    /// it is closed. The response to a request is larger than the buffers of the sockets. Needs a paused clock.
+    async fn time_to_close(text: &str) -> Duration {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap().0;
+        stream.write_all(text.as_bytes()).await.unwrap();
+        accepted.readable().await.unwrap();
+        let handler: HandlerFn = Arc::new(|_| {
+            Box::pin(async { Some(Response::new(body(Bytes::from(vec![0_u8; 64 << 20])))) })
+        });
+        let idle = Arc::<IdleConnections>::default();
+        let state = ConnectionState::new(&idle);
+        let serving = tokio::spawn(connection(transport(), handler, accepted.into(), state));
+        // The paused clock advances only after the task `serving` has processed the text.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert!(idle.close_oldest());
+        let start = tokio::time::Instant::now();
+        tokio::time::timeout(Duration::from_secs(60), serving).await.unwrap().unwrap();
+        start.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_an_incomplete_header_is_closed_at_once() {
+        let _limit = PEER_IDLE_TIMEOUT.set(Duration::from_secs(43));
+        assert_eq!(time_to_close("GET /version HTTP/1.1\r\n").await, Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_an_unread_response_is_closed() {
+        let _limit = PEER_IDLE_TIMEOUT.set(Duration::from_secs(43));
+        let time = time_to_close("GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await;
+        assert!(time <= 2 * CLOSE_TIMEOUT, "{time:?}");
+    }
+
     #[test]
-    fn connections_take_a_quarter_of_the_open_files() {
+    fn the_connection_limit_is_at_most_a_quarter_of_the_open_file_limit() {
         let _limit = PEER_CONNECTIONS_MAX.set(100);
         let files = [0, 3, 4, 399, 400, 404, u64::MAX];
         assert_eq!(files.map(connections_max), [0, 0, 1, 99, 100, 100, 100]);

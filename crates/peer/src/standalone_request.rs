@@ -1,5 +1,5 @@
 //! Requests to a member's peer port without a [`Transport`](crate::Transport). A starting member uses them before it
-//! has one, to request the members of the cluster, their versions and hashes of their data.
+//! has a transport, to request the members of the cluster, their versions and hashes of their data.
 
 use crate::connection::dial;
 use crate::local::CLUSTER_ID;
@@ -24,13 +24,13 @@ pub struct MemberResponse {
     pub body: Bytes,
 }
 
-/// The reason why there is no response.
+/// The reason why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GetError {
     /// The request timed out.
     #[error("no answer in {0:?}")]
     Timeout(Duration),
-    /// The connection could not be established, or failed.
+    /// The connection could not be established or has failed, the request is invalid, or the response body is too long.
     #[error("{0}")]
     Failed(String),
     /// The status is not 200.
@@ -97,6 +97,7 @@ async fn exchange(
     headers.insert(header::HOST, url.host_header());
     let bytes_max = request.answer_bytes_max;
     let request = request.to_http(headers).map_err(GetError::Failed)?;
+    // The argument of `plain` only determines `dial_timeout`, which is replaced here.
     let settings = Settings {
         dial_timeout: timeout,
         dialer: dialer.clone(),
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn responses_contain_the_headers_that_describe_the_member() {
+    async fn responses_report_the_cluster_id_and_whether_the_member_is_quorate() {
         let response = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: 1f\r\nContent-Length: 2\r\n\r\nok";
         let (member, url) = member_with_response(&Arc::default(), response);
         let response = get(&member.settings.dialer, &url, "/members", TIMEOUT, 10).await;
@@ -159,7 +160,7 @@ mod tests {
         let (member, url) = unresponsive_member();
         let request = PeerRequest::get("/version", 10);
         let response = request_once(&member.settings.dialer, &url, 1, &request, TIMEOUT).await;
-        assert_eq!(response.expect_err("no response").to_string(), "no answer in 20s");
+        assert_eq!(response.expect_err("the peer never responds").to_string(), "no answer in 20s");
     }
 
     #[tokio::test]
@@ -169,7 +170,8 @@ mod tests {
         let dialer = Dialer::new(&net::TlsOptions::default()).unwrap();
         let response = tokio::spawn(async move { get(&dialer, &url, "/", TIMEOUT, 10).await });
         let (mut stream, _) = listener.accept().await.unwrap();
-        assert_eq!(stream.read_u8().await.unwrap(), 22, "a handshake begins");
+        // 22 is the content type of a TLS handshake record.
+        assert_eq!(stream.read_u8().await.unwrap(), 22, "the client starts a TLS handshake");
         drop(stream);
         assert!(matches!(response.await.unwrap(), Err(GetError::Failed(_))));
     }

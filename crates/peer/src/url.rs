@@ -18,15 +18,15 @@ impl PeerUrl {
     /// Parses a URL.
     ///
     /// # Errors
-    /// Contains the reason.
+    /// If the text has none of the forms that [`PeerUrl`] lists.
     pub fn parse(url: &str) -> Result<PeerUrl, UrlError> {
         Ok(PeerUrl { address: Address::parse(url)? })
     }
 
-    /// Parses a URL for a member that supports neither TLS nor unix sockets.
+    /// Parses a URL for a program that uses this transport without TLS and unix sockets, such as `raftexample`.
     ///
     /// # Errors
-    /// Contains the reason.
+    /// If the text is not of the form `http://host:port`.
     pub fn parse_plain(url: &str) -> Result<PeerUrl, UrlError> {
         let parsed = PeerUrl::parse(url)?;
         match parsed.address {
@@ -65,10 +65,11 @@ impl std::fmt::Display for PeerUrl {
     }
 }
 
-/// A member's URLs. One of them is used until it fails.
+/// The URLs of a peer. All requests use the current URL until it fails, and then the next one.
 #[derive(Debug)]
 pub(crate) struct UrlPicker {
     urls: Vec<PeerUrl>,
+    /// The position of the current URL in `urls`.
     picked: usize,
 }
 
@@ -88,7 +89,8 @@ impl UrlPicker {
         [from_current, before].concat()
     }
 
-    /// Switches to the next URL, if `failed` is still the current one.
+    /// Reports that a URL is unreachable. Switches to the next URL, if `failed` is still the current one. So no URL is
+    /// skipped if several tasks report the same failure.
     pub(crate) fn unreachable(&mut self, failed: &PeerUrl) {
         if self.urls.get(self.picked) == Some(failed) {
             self.picked = (self.picked + 1) % self.urls.len();
@@ -110,6 +112,7 @@ mod tests {
             "http://127.0.0.1:2380",
             "http://[::1]:1",
             "https://node-1.example:80",
+            // etcd's convention: the path of a socket can look like a host and a port.
             "unix://localhost:1",
         ] {
             assert_eq!(PeerUrl::parse(good).expect(good).to_string(), good);
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_url_is_replaced_once() {
+    fn repeated_reports_of_a_failed_url_advance_only_once() {
         let url = |port| PeerUrl::parse(&format!("http://h:{port}")).expect("a URL");
         let mut picker = UrlPicker::new(vec![url(1), url(2)]);
         picker.unreachable(&url(1));

@@ -19,11 +19,13 @@ pub(crate) struct ReadOnly {
     /// Requests in order of arrival, each with the commit index at its arrival. The first one has the number
     /// `confirmed + 1`.
     waiting: VecDeque<(Message, u64)>,
+    /// The number of the latest confirmed read; 0 if there is none.
     confirmed: u64,
 }
 
 impl ReadOnly {
-    /// Adds a read. The confirmation of the leader itself counts immediately.
+    /// Adds a read that arrived at the commit index `commit`. `leader` is the id of this node, which acknowledges the
+    /// read immediately.
     pub(crate) fn add_request(&mut self, leader: u64, request: Message, commit: u64) {
         self.waiting.push_back((request, commit));
         self.acks.insert(leader, self.newest());
@@ -48,9 +50,10 @@ impl ReadOnly {
         }
     }
 
-    /// Removes and returns the reads that a quorum has confirmed, in order.
+    /// Removes and returns the reads that a quorum has confirmed, in order, each with the commit index at its arrival.
     pub(crate) fn take_confirmed(&mut self, voters: &JointConfig) -> Vec<(Message, u64)> {
-        // Without voters, `committed_index` returns the maximum.
+        // `committed_index` returns the highest number that a quorum has reached. Without voters, that is `u64::MAX`,
+        // so the result is limited to the newest read.
         let confirmed = voters.committed_index(|id| self.acks.get(&id).copied()).min(self.newest());
         let count = confirmed.saturating_sub(self.confirmed);
         self.confirmed += count;
@@ -58,6 +61,7 @@ impl ReadOnly {
         self.waiting.drain(..count).collect()
     }
 
+    /// Returns the number of the latest read, whether it is waiting or confirmed.
     fn newest(&self) -> u64 {
         self.confirmed + self.waiting.len() as u64
     }
@@ -74,17 +78,18 @@ mod tests {
         JointConfig { incoming: (1..=3).collect(), ..JointConfig::default() }
     }
 
+    /// Removes the confirmed reads, and returns their commit indexes, by which the tests identify them.
     fn confirmed(reads: &mut ReadOnly) -> Vec<u64> {
         reads.take_confirmed(&voters()).into_iter().map(|(_, commit)| commit).collect()
     }
 
     #[test]
-    fn one_of_two_followers_confirms_each_read() {
+    fn an_acknowledgement_from_one_of_two_followers_confirms_a_read() {
         let mut reads = ReadOnly::default();
         for commit in 10..15 {
             reads.add_request(LEADER, Message::default(), commit);
             assert_eq!(confirmed(&mut reads), []);
-            let context = reads.heartbeat_context().expect("a read waits");
+            let context = reads.heartbeat_context().expect("a read is pending");
             reads.receive_ack(2, &context);
             assert_eq!(confirmed(&mut reads), [commit]);
             assert_eq!(reads.heartbeat_context(), None);
@@ -92,12 +97,12 @@ mod tests {
     }
 
     #[test]
-    fn late_and_unknown_responses_confirm_nothing_else() {
+    fn stale_and_unknown_contexts_confirm_no_later_read() {
         let mut reads = ReadOnly::default();
         reads.add_request(LEADER, Message::default(), 10);
-        let first = reads.heartbeat_context().expect("a read waits");
+        let first = reads.heartbeat_context().expect("a read is pending");
         reads.add_request(LEADER, Message::default(), 11);
-        let second = reads.heartbeat_context().expect("a read waits");
+        let second = reads.heartbeat_context().expect("a read is pending");
         reads.receive_ack(2, &first);
         // No heartbeat has contained this number yet.
         reads.receive_ack(3, &3_u64.to_le_bytes());

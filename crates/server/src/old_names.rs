@@ -39,7 +39,7 @@ impl Server {
     /// See [`Server::check_auth_unchanged`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as [`Server::check_auth_unchanged`].
     #[deprecated(note = "use `check_auth_unchanged`")]
     pub fn check_unchanged(&self, who: &Identity) -> Result<(), api::Error> {
         self.check_auth_unchanged(who)
@@ -79,7 +79,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn old_names_have_the_same_results() {
+    async fn deprecated_aliases_still_work() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");

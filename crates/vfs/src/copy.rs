@@ -5,7 +5,7 @@ use crate::{File, Fs, OpenMode, Result, UNSYNCED_COPY_BYTES};
 use std::path::{Path, PathBuf};
 
 limits::limit! {
-    /// Bytes of an unreadable file that are copied at once. A part that contains only zeros takes no space.
+    /// Size in bytes of the parts in which `copy_remains` copies a file. A part with only zeros is not written.
     const ASIDE_COPY_BYTES: usize = 1 << 20, least 1;
 }
 
@@ -30,7 +30,7 @@ pub struct PeriodicSync {
 }
 
 impl PeriodicSync {
-    /// Counts `bytes` that were written to `file`, and syncs the file after `UNSYNCED_COPY_BYTES`.
+    /// Counts `bytes` that were written to `file`, and syncs the file once `UNSYNCED_COPY_BYTES` are unsynced.
     ///
     /// # Errors
     /// Returns the error of the sync.
@@ -86,7 +86,7 @@ mod tests {
     use crate::{MemFs, Operation};
 
     #[test]
-    fn a_copy_of_zeros_is_removed() {
+    fn a_copy_is_removed_if_it_has_only_zeros_or_is_incomplete() {
         let (fs, to) = (MemFs::new(), Path::new("/f.broken"));
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_at(b"abc", 0).unwrap();
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_made_in_parts_without_zeros() {
+    fn a_copy_skips_parts_that_contain_only_zeros() {
         let _limit = ASIDE_COPY_BYTES.set(4);
         let (fs, to) = (MemFs::new(), Path::new("/f.broken"));
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();

@@ -1,4 +1,5 @@
-//! The estimated size of a response, and operations that are not executed.
+//! Tests of transactions: compares, nested transactions, operations that are not executed, and the estimated size of
+//! the response.
 
 use super::*;
 use crate::testing::{SETTINGS, machine, open};
@@ -15,11 +16,13 @@ fn read_key(key: &'static str) -> RequestOp {
     RequestOp { request: Some(Request::RequestRange(request)) }
 }
 
+/// The estimate of a response's size needs a lookup for each key. To save these, it ignores reads of single keys if no
+/// branch has more than `UNCOUNTED_READS_MAX` operations.
 #[test]
-fn a_few_reads_of_single_keys_are_not_counted() {
+fn the_response_size_estimate_ignores_a_few_single_key_reads() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     let put =
         PutRequest { key: "a".into(), value: vec![b'v'; 500].into(), ..PutRequest::default() };
     let request = InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() };
@@ -36,7 +39,7 @@ fn a_few_reads_of_single_keys_are_not_counted() {
 #[test]
 fn operations_without_a_request_have_an_empty_response() {
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     let empty = RequestOp { request: None };
     let txn = TxnRequest { success: vec![empty.clone(), read_key("a")], ..TxnRequest::default() };
     let request = InternalRaftRequest { txn: Some(txn.clone()), ..InternalRaftRequest::default() };
@@ -44,12 +47,12 @@ fn operations_without_a_request_have_an_empty_response() {
     assert_eq!(applied.responses[0], ResponseOp { response: None });
     assert!(applied.responses[1].response.is_some());
     let read_view = |txn| read(&views.latest(), txn, &mut Operations::default());
-    assert_eq!(read_view(&txn).expect("it only reads"), applied);
+    assert_eq!(read_view(&txn).expect("the read from the view succeeds"), applied);
     // A view cannot be changed, so operations that write are not executed.
     let put = PutRequest { key: "a".into(), lease: 9, ..PutRequest::default() };
     let put = RequestOp { request: Some(Request::RequestPut(put)) };
     let txn = TxnRequest { success: vec![put, read_key("a")], ..TxnRequest::default() };
-    assert_eq!(read_view(&txn).expect("it only reads"), applied);
+    assert_eq!(read_view(&txn).expect("the read from the view succeeds"), applied);
 }
 
 fn put_key(key: &'static str, value: &'static str) -> RequestOp {
@@ -57,10 +60,11 @@ fn put_key(key: &'static str, value: &'static str) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(request)) }
 }
 
+/// Applies and commits a transaction. `has_waiting_client` is true on the member that must respond to the client.
 fn apply_txn(machine: &mut StateMachine, txn: TxnRequest, has_waiting_client: bool) -> TxnResponse {
     let request = InternalRaftRequest { txn: Some(txn), ..InternalRaftRequest::default() };
     let entry = machine.next_entry(prost::Message::encode_to_vec(&request));
-    let applied = machine.apply(&entry, |_| has_waiting_client).expect("it is valid");
+    let applied = machine.apply(&entry, |_| has_waiting_client).expect("the entry is valid");
     machine.commit(entry.index(), entry.term());
     let Some(Ok(Reply::Txn(response))) = applied.map(|applied| applied.reply) else { panic!() };
     response
@@ -86,7 +90,8 @@ fn compare(key: &'static str, range_end: &'static str, target: TargetUnion) -> C
 #[test]
 fn a_compare_of_a_range_must_hold_for_each_key() {
     let mut machine = machine();
-    // Revision 2 has all keys, and revision 3 changes the last one.
+    // Revision 2 creates `a`, `b` and `c`, and revision 3 changes `c`. Each compare starts at `a`. The end "c" excludes
+    // the changed key, and the ends "d" and "\0" include it.
     let first = vec![put_key("a", "1"), put_key("b", "1"), put_key("c", "1")];
     for success in [first, vec![put_key("c", "2")]] {
         apply_txn(&mut machine, TxnRequest { success, ..TxnRequest::default() }, true);
@@ -110,7 +115,7 @@ fn a_compare_of_a_range_must_hold_for_each_key() {
 }
 
 #[test]
-fn a_compare_can_select_keys_by_their_lease() {
+fn a_lease_compare_holds_only_for_the_lease_of_the_key() {
     let mut machine = machine();
     let lease_grant = Some(LeaseGrantRequest { id: 5, ttl: 60 });
     machine.apply_request(&InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() });
@@ -123,12 +128,12 @@ fn a_compare_can_select_keys_by_their_lease() {
     }
 }
 
-/// A request of some kilobytes can return the previous values of thousands of keys.
+/// A request of a few kilobytes can return the previous values of thousands of keys, so the estimate must include them.
 #[test]
 fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     let put = |key: &'static str, prev_kv| {
         let value = vec![b'v'; 500].into();
         let put = PutRequest { key: key.into(), value, prev_kv, ..PutRequest::default() };
@@ -136,18 +141,24 @@ fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
     };
     let txn = |success| TxnRequest { success, ..TxnRequest::default() };
     apply_txn(&mut machine, txn(vec![put("a", false), put("b", false)]), true);
-    let kilobytes = |ops| response_bytes(&views.latest(), &txn(ops)) / 500;
+    // Returns how many values of 500 bytes the estimate includes.
+    let values = |ops| response_bytes(&views.latest(), &txn(ops)) / 500;
     let nested = |ops| RequestOp { request: Some(Request::RequestTxn(txn(ops))) };
-    assert_eq!(kilobytes(vec![put("a", true), put("b", true)]), 0, "it has few operations");
-    assert_eq!(kilobytes(vec![put("a", true), put("b", true), put("c", true)]), 2);
-    assert_eq!(kilobytes(vec![put("a", false), put("b", true), put("c", true)]), 1);
+    assert_eq!(
+        values(vec![put("a", true), put("b", true)]),
+        0,
+        "two operations are too few to be counted"
+    );
+    assert_eq!(values(vec![put("a", true), put("b", true), put("c", true)]), 2);
+    assert_eq!(values(vec![put("a", false), put("b", true), put("c", true)]), 1);
     let pair = || nested(vec![put("a", true), read_key("b")]);
-    assert_eq!(kilobytes(vec![pair(), nested(vec![pair()])]), 4);
+    assert_eq!(values(vec![pair(), nested(vec![pair()])]), 4);
 }
 
 /// Each nested transaction selects its own branch, on the state before the whole transaction.
 #[test]
 fn nested_transactions_execute_their_own_branches() {
+    // No key exists before the transaction. So a compare with version 0 holds, and one with version 1 does not.
     let txn = |key, holds: bool, success, failure| {
         let compare = vec![compare(key, "", TargetUnion::Version(i64::from(!holds)))];
         TxnRequest { compare, success, failure }
@@ -163,7 +174,7 @@ fn nested_transactions_execute_their_own_branches() {
     );
     let last = txn("right 2", true, vec![put_key("right 4", "")], vec![]);
     let selected = vec![nested(first), nested(second), nested(last)];
-    // No branch of a transaction in the other branch is selected.
+    // This transaction is in the outer branch that is not selected, so neither of its own branches may run.
     let other = txn("x", true, vec![put_key("wrong 4", "")], vec![put_key("wrong 5", "")]);
     let other = vec![nested(other)];
     for holds in [true, false] {
@@ -200,7 +211,7 @@ fn members_without_a_waiting_client_make_the_same_changes() {
     let Some(Response::ResponseRange(range)) = &response.responses[1].response else { panic!() };
     assert_eq!(range.kvs[0].value, "1");
     assert_eq!(apply_txn(&mut other, first, false).responses[1].response, None);
-    // The previous values may not fit into memory, so only the member that needs them reads them.
+    // The previous values can need much memory, so only the member with the waiting client reads them.
     for (machine, has_client) in [(&mut proposer, true), (&mut other, false)] {
         let response = apply_txn(machine, second.clone(), has_client);
         let [put, deletion] = &response.responses[..] else { panic!("{response:?}") };
@@ -209,14 +220,15 @@ fn members_without_a_waiting_client_make_the_same_changes() {
         let Some(Response::ResponseDeleteRange(deletion)) = &deletion.response else { panic!() };
         assert_eq!((deletion.deleted, deletion.prev_kvs.len()), (1, usize::from(has_client)));
     }
-    let hashes = [&proposer, &other].map(|machine| machine.image().hash().expect("it is readable"));
+    let hashes =
+        [&proposer, &other].map(|machine| machine.image().hash().expect("the store is readable"));
     assert_eq!(hashes[0], hashes[1]);
 }
 
 #[test]
-fn a_transaction_that_only_reads_is_rejected_for_the_same_revisions_as_a_range() {
+fn a_read_only_transaction_fails_at_compacted_and_future_revisions() {
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
-    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store");
+    let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
     for value in ["1", "2", "3"] {
         let success = vec![put_key("a", value)];
         apply_txn(&mut machine, TxnRequest { success, ..TxnRequest::default() }, true);
@@ -237,7 +249,10 @@ fn a_transaction_that_only_reads_is_rejected_for_the_same_revisions_as_a_range()
         })
     };
     assert!(matches!(read_at(2), Err(mvcc::Error::Compacted)));
-    assert_eq!([3, 4, 0].map(|revision| read_at(revision).expect("it exists")), ["2", "3", "3"]);
+    assert_eq!(
+        [3, 4, 0].map(|revision| read_at(revision).expect("the revision is readable")),
+        ["2", "3", "3"]
+    );
     assert!(matches!(read_at(5), Err(mvcc::Error::FutureRev)));
     let write_in_failure = TxnRequest { failure: vec![put_key("a", "")], ..TxnRequest::default() };
     assert!(!is_read_only(&write_in_failure));

@@ -1,4 +1,4 @@
-//! Tests of the permission checks, and of the tests themselves with missing checks.
+//! Tests of the permission checks. The last test verifies that these tests notice each planted bug (`planted.rs`).
 
 use super::{AuthInfo, AuthStore, ROOT};
 use crate::planted::{Bug, plant};
@@ -16,9 +16,10 @@ use vfs::MemFs;
 
 fn store() -> Store {
     let opened = backend::open(Arc::new(MemFs::new()), Path::new("/store"), Options::default());
-    opened.expect("an empty disk").store
+    opened.expect("a store opens on an empty disk").store
 }
 
+/// Adds a user without a password, and grants `role` to the user.
 fn add(auth: &mut AuthStore, store: &mut Store, name: &str, role: &str) {
     let options = Some(UserAddOptions { no_password: true });
     let add = AuthUserAddRequest { name: name.to_owned(), options, ..Default::default() };
@@ -27,6 +28,7 @@ fn add(auth: &mut AuthStore, store: &mut Store, name: &str, role: &str) {
     auth.user_grant_role(store, &AuthUserGrantRoleRequest { user, role }).unwrap();
 }
 
+/// Grants a permission to the role `guests`.
 fn permit(
     auth: &mut AuthStore,
     store: &mut Store,
@@ -40,8 +42,9 @@ fn permit(
     auth.role_grant_permission(store, &AuthRoleGrantPermissionRequest { name, perm }).unwrap();
 }
 
-/// Returns all wrong results. The guest may read `[b, f)`, in two permissions, the key `h`, and all keys from `s` on,
-/// and may write `w`. A permission to read `0` was revoked.
+/// Runs permission checks, and returns a description of each wrong result. The user `guest` may read `[b, f)`, through
+/// two adjacent permissions, the key `h`, and all keys from `s` on, and may write `w`. A permission to read the key `0`
+/// was granted and then revoked.
 fn unexpected_results() -> Vec<String> {
     let (mut auth, mut store) = (AuthStore::default(), store());
     auth.role_add(&mut store, &AuthRoleAddRequest { name: "guests".to_owned() }).unwrap();
@@ -97,14 +100,22 @@ fn unexpected_results() -> Vec<String> {
     expect("root".into(), auth.check_admin(root).and(auth.check_write(root, &b, &none)), Ok(()));
 
     let no_user = AuthInfo::default();
-    expect("stranger".into(), auth.check_read(no_user, &b, &none), Err(Error::UserEmpty));
-    expect("stranger".into(), auth.check_admin(no_user), Err(Error::UserEmpty));
+    expect("no user".into(), auth.check_read(no_user, &b, &none), Err(Error::UserEmpty));
+    expect("no user".into(), auth.check_admin(no_user), Err(Error::UserEmpty));
     let outdated = AuthInfo { username: "guest", revision: revision - 1 };
-    expect("late".into(), auth.check_read(outdated, &b, &none), Err(Error::AuthOldRevision));
+    expect(
+        "old auth revision".into(),
+        auth.check_read(outdated, &b, &none),
+        Err(Error::AuthOldRevision),
+    );
     auth.user_delete(&mut store, &AuthUserDeleteRequest { name: "guest".to_owned() }).unwrap();
     let deleted = AuthInfo { username: "guest", revision: auth.revision() };
-    expect("gone".into(), auth.check_read(deleted, &b, &none), Err(Error::PermissionDenied));
-    expect("gone".into(), auth.check_admin(deleted), Err(Error::UserNotFound));
+    expect(
+        "deleted user".into(),
+        auth.check_read(deleted, &b, &none),
+        Err(Error::PermissionDenied),
+    );
+    expect("deleted user".into(), auth.check_admin(deleted), Err(Error::UserNotFound));
     unexpected_results
 }
 
@@ -119,7 +130,7 @@ fn the_readable_ranges_are_those_of_the_permissions() {
     auth.role_add(&mut store, &AuthRoleAddRequest { name: "guests".to_owned() }).unwrap();
     add(&mut auth, &mut store, ROOT, ROOT);
     add(&mut auth, &mut store, "guest", "guests");
-    assert_eq!(auth.readable_ranges(AuthInfo::default()), Ok(None), "there is no authentication");
+    assert_eq!(auth.readable_ranges(AuthInfo::default()), Ok(None), "authentication is disabled");
     let granted = [(Type::Read, "b", "d"), (Type::Readwrite, "h", ""), (Type::Read, "s", "\0")];
     for (kind, key, end) in granted {
         permit(&mut auth, &mut store, kind, key, end);

@@ -9,7 +9,8 @@ use fake_server::{FakeServer, Outcome};
 use testkit::Rng;
 use tokio::time::{Instant, timeout};
 
-/// Waits until a cache has all changes up to a revision, and repeats this while its updates are interrupted.
+/// Waits until a cache has all changes up to a revision. `Cache::wait_for` fails while the cache's updates are
+/// interrupted, so the call is retried.
 async fn wait_for(cache: &Cache, revision: i64) {
     let reached = async {
         while cache.wait_for(revision).await.is_err() {
@@ -84,30 +85,34 @@ async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
     }
 }
 
-/// Each connection leads to the next member. The last one lags behind.
+/// After its first member has stopped, the cache connects to a member that lags behind. The lower revision in the
+/// progress responses of that member must not replace the revision of the cache.
 #[tokio::test(start_paused = true)]
 async fn the_revision_of_a_cache_does_not_decrease() {
     let (server, lagging) = (FakeServer::default(), FakeServer::default());
     let revision = server.put("k/a", "1");
+    // The first connection goes to `server`, and all later ones to `lagging`.
     let members = std::sync::Mutex::new(vec![lagging, server.clone()]);
     let client = Config::in_process(move || {
-        let mut members = members.lock().expect("no panic");
+        let mut members = members.lock().expect("the mutex is not poisoned");
         if members.len() > 1 { members.pop() } else { members.last().cloned() }
             .expect("there is always a member")
             .open()
     });
     let cache = Cache::new(client.connect().expect("valid settings"), "k/").await;
     let cache = cache.expect("the server responds");
-    assert_eq!(cache.revision().expect("it is up to date"), revision);
+    assert_eq!(cache.revision().expect("the cache is up to date"), revision);
     server.stop();
     // The member that lags behind responds to the progress requests of this call.
-    timeout(millis(5000), cache.wait_for(revision + 1)).await.expect_err("there is no change");
-    assert_eq!(cache.revision().expect("it is up to date"), revision);
+    timeout(millis(5000), cache.wait_for(revision + 1))
+        .await
+        .expect_err("the store never reaches the revision");
+    assert_eq!(cache.revision().expect("the cache is up to date"), revision);
     assert_eq!(cache.list("").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_follows_the_keys_until_its_last_clone_is_dropped() {
+async fn a_cache_cancels_its_watch_when_its_last_clone_is_dropped() {
     let server = FakeServer::default();
     let client = connect(&server);
     // This watch keeps the stream open.
@@ -145,19 +150,22 @@ async fn a_failed_copy_is_repeated_after_a_pause() {
     }
     wait_for(&cache, revision).await;
     let first = server.times("Range")[before];
+    // The times in milliseconds of the three failed attempts and of the successful one.
     assert_eq!(times(&server, "Range", first)[before..][..4], [0, 70, 140, 210]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_waits_requests_the_progress_after_each_interval() {
+async fn wait_for_sends_a_progress_request_after_each_interval() {
     let _limit = CACHE_PROGRESS_INTERVAL.set(millis(70));
     let server = FakeServer::default();
     let cache = Cache::new(connect(&server), "k/").await.expect("the server responds");
     // The watch starts.
     sleep(millis(10)).await;
     let (before, start) = (server.times("Watch").len(), Instant::now());
-    let revision = cache.revision().expect("it is up to date") + 1;
-    timeout(millis(230), cache.wait_for(revision)).await.expect_err("there is no change");
+    let revision = cache.revision().expect("the cache is up to date") + 1;
+    timeout(millis(230), cache.wait_for(revision))
+        .await
+        .expect_err("the store never reaches the revision");
     assert_eq!(times(&server, "Watch", start)[before..], [70, 140, 210]);
 }
 
@@ -182,9 +190,11 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_starts_again_if_its_revision_is_compacted_and_ends_after_other_errors() {
+async fn the_initial_copy_restarts_after_a_compaction_and_fails_on_other_errors() {
     let server = FakeServer::default();
     server.put("k/a", "1");
+    // A copy first sends a range request for the current revision. `read` lets that request succeed, so that the error
+    // affects the request for the first page.
     let read = || Outcome::Delay(Duration::ZERO);
     for outcome in [read(), Outcome::Fail(EtcdError::Compacted)] {
         server.set_next_outcome("Range", outcome);
@@ -194,7 +204,8 @@ async fn a_copy_starts_again_if_its_revision_is_compacted_and_ends_after_other_e
     for outcome in [read(), Outcome::Fail(EtcdError::PermissionDenied)] {
         server.set_next_outcome("Range", outcome);
     }
-    let error = Cache::new(connect(&server), "k/").await.expect_err("the user may not read it");
+    let error =
+        Cache::new(connect(&server), "k/").await.expect_err("the user may not read the prefix");
     assert!(matches!(error, Error::Refused(EtcdError::PermissionDenied)), "{error}");
 }
 
@@ -205,6 +216,7 @@ async fn keys_that_are_deleted_during_an_interrupted_copy_are_not_in_the_cache()
     // The first page has a key that does not exist any more when the copy starts again.
     let kvs = vec![KeyValue { key: "k/a".into(), ..KeyValue::default() }];
     let page = RangeResponse { kvs, more: true, ..RangeResponse::default() };
+    // The outcomes of the request for the current revision, of the first page, and of the second page.
     let read = Outcome::Delay(Duration::ZERO);
     for outcome in [read, Outcome::message(&page), Outcome::Fail(EtcdError::Compacted)] {
         server.set_next_outcome("Range", outcome);

@@ -1,4 +1,4 @@
-//! Calls whose requests or responses are lost, and those that servers reject.
+//! Tests of retries and logins: what the client does if a request or response is lost, or a server rejects a call.
 
 use super::{CALL_ATTEMPTS_MAX, CALL_RETRY_DELAY, RETRY_JITTER_PERCENT, jittered};
 use crate::pb::{
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn reads_are_repeated_up_to_the_limit_of_attempts() {
+async fn reads_are_retried_up_to_the_attempt_limit() {
     let _limit = CALL_ATTEMPTS_MAX.set(3);
     let server = FakeServer::default();
     server.put("a", "1");
@@ -26,15 +26,16 @@ async fn reads_are_repeated_up_to_the_limit_of_attempts() {
         let found = client.get("a").await;
         assert_eq!(found.is_ok(), failures < 3, "{failures} failures: {found:?}");
     }
-    // The last read has consumed three of the four failures.
+    // Each read makes at most three attempts. So the last read has consumed only three of its four failures.
     assert_eq!(server.requests::<RangeRequest>("Range").len(), 1 + 2 + 3 + 3 + 3);
     client.get("a").await.expect("the second attempt succeeds");
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_calls_pause_once_half_of_the_endpoints_have_failed() {
+async fn retries_back_off_once_more_than_half_of_the_endpoints_have_failed() {
     let _delay = CALL_RETRY_DELAY.set(millis(7));
     let _jitter = RETRY_JITTER_PERCENT.set(0);
+    // `expected` has the time of each of the four attempts, in milliseconds.
     for (endpoints, expected) in [(1, [0, 7, 14, 21]), (2, [0, 0, 7, 14]), (4, [0, 0, 0, 7])] {
         let server = FakeServer::default();
         let endpoints = (0..endpoints).map(|nth| format!("http://member-{nth}:1")).collect();
@@ -50,15 +51,17 @@ async fn repeated_calls_pause_once_half_of_the_endpoints_have_failed() {
 }
 
 #[test]
-fn pauses_differ_by_a_tenth() {
+fn jitter_varies_the_retry_delay_by_up_to_ten_percent() {
     let _jitter = RETRY_JITTER_PERCENT.set(10);
     let pauses: Vec<u128> = (0..10_000).map(|_| jittered(millis(1000)).as_millis()).collect();
     assert_eq!((pauses.iter().min(), pauses.iter().max()), (Some(&900), Some(&1100)));
 }
 
-/// An error is better than a change that is applied twice.
+/// A put that the server may have processed fails with an uncertain result instead of being repeated, because an error
+/// is better than a change that is applied twice.
 #[tokio::test(start_paused = true)]
-async fn puts_are_repeated_only_if_the_server_has_not_processed_them() {
+async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
+    // `puts` is the number of times that the server applies the put.
     for (outcome, puts, result) in [
         (Outcome::RejectStream, 1, "done"),
         (Outcome::LoseRequest, 0, "uncertain"),
@@ -83,7 +86,7 @@ async fn puts_are_repeated_only_if_the_server_has_not_processed_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_passes_reads_to_the_next_endpoint() {
+async fn a_read_that_a_learner_rejects_is_retried_at_the_next_endpoint() {
     let server = FakeServer::default();
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
     let alone = connect(&server).get("a").await;
@@ -106,44 +109,48 @@ async fn a_call_that_times_out_reports_the_last_error() {
     assert_eq!(error.to_string(), "no answer within 200ms: etcdserver: no leader");
     assert_eq!(start.elapsed(), millis(200));
     let client = config(&server).timeout(Duration::ZERO).connect().expect("valid settings");
-    let error = client.put("a", "1").await.expect_err("there is no time");
+    let error = client.put("a", "1").await.expect_err("the timeout is zero");
     assert_eq!(error.to_string(), "no answer within 0ns");
     assert!(server.requests::<PutRequest>("Put").is_empty());
 }
 
 #[tokio::test]
-async fn messages_have_the_length_that_the_settings_permit() {
+async fn requests_and_responses_above_the_size_limits_are_rejected() {
     let server = FakeServer::default();
     server.put("a", "12345");
     let limited = |request, response| {
         config(&server).limits(request, response).connect().expect("valid settings")
     };
-    // A put of one key byte has four bytes more than its value.
-    limited(10, 0).put("a", "123456").await.expect_err("it has 11 bytes");
+    // With a key of one byte, an encoded put is five bytes longer than its value.
+    limited(10, 0).put("a", "123456").await.expect_err("the request has 11 bytes");
     assert!(server.requests::<PutRequest>("Put").is_empty());
-    limited(10, 100).put("a", "12345").await.expect("it has 10 bytes");
-    let error = limited(10, 100).put("a", "123456").await.expect_err("it has 11 bytes");
+    limited(10, 100).put("a", "12345").await.expect("the request has 10 bytes");
+    let error = limited(10, 100).put("a", "123456").await.expect_err("the request has 11 bytes");
     assert_eq!(error.to_string(), "trying to send message larger than max (11 vs. 10)");
     assert_eq!(error.code(), Code::ResourceExhausted);
-    let length =
-        prost::Message::encoded_len(&limited(10, 100).get("a").await.expect("it is short"));
-    limited(10, length).get("a").await.expect("it has the greatest length");
-    let error = limited(10, length - 1).get("a").await.expect_err("it is one byte too long");
+    let length = prost::Message::encoded_len(
+        &limited(10, 100).get("a").await.expect("the response is below the limit"),
+    );
+    limited(10, length).get("a").await.expect("the response is exactly at the limit");
+    let error =
+        limited(10, length - 1).get("a").await.expect_err("the response is one byte too long");
     let expected = format!("grpc: received message larger than max ({length} vs. {})", length - 1);
     assert_eq!(error.to_string(), expected);
-    let error = limited(10, 5).delete("a").prev_kv().await.expect_err("the response is longer");
+    let error =
+        limited(10, 5).delete("a").prev_kv().await.expect_err("the response exceeds the limit");
     assert!(error.is_uncertain(), "the key was deleted");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_with_an_id_is_not_repeated() {
+async fn a_lease_grant_with_an_id_is_not_retried_after_a_lost_response() {
     let server = FakeServer::default();
     server.set_next_outcome("LeaseGrant", Outcome::LoseResponse);
     let grant = connect(&server).grant_request(LeaseGrantRequest { ttl: 10, id: 7 }).await;
     assert!(grant.as_ref().is_err_and(Error::is_uncertain), "the lease exists: {grant:?}");
 }
 
-/// The server rejects the TLS handshake, but the client must attempt it.
+/// A client that was created with only `http` endpoints must still be able to use TLS. The fake server has no TLS, so
+/// the test only checks that the connection does not fail for lack of a TLS configuration in the client.
 #[tokio::test]
 async fn endpoints_without_tls_can_be_replaced_by_endpoints_with_tls() {
     let address = FakeServer::default().listen().await;
@@ -169,6 +176,7 @@ fn logins(server: &FakeServer) -> usize {
     server.requests::<AuthenticateRequest>("Authenticate").len()
 }
 
+/// Returns a client that logs in as the user `ann`.
 fn ann(server: &FakeServer) -> Client {
     config(server).user("ann", "secret").connect().expect("valid settings")
 }
@@ -186,6 +194,7 @@ async fn calls_that_fail_with_an_expired_token_share_one_login() {
         assert_eq!(logins(&server), expired);
         server.expire_tokens();
     }
+    // In the second and third round, each of the four puts is sent twice: with the expired token, and with the new one.
     assert_eq!(server.requests::<PutRequest>("Put").len(), 4 + 8 + 8);
 }
 
@@ -194,7 +203,7 @@ async fn logins_survive_lost_connections_and_fail_with_a_wrong_password() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     server.set_next_outcome("Authenticate", Outcome::LoseResponse);
-    ann(&server).put("a", "1").await.expect("it is not sent before the login succeeds");
+    ann(&server).put("a", "1").await.expect("the put is sent after the login succeeds");
     server.set_next_outcome("Authenticate", Outcome::LoseRequest);
     ann(&server).log_in().await.expect("the second attempt succeeds");
     assert_eq!(logins(&server), 3);
@@ -213,7 +222,7 @@ async fn a_client_with_a_user_works_before_and_after_logins_are_required() {
     for _ in 0..2 {
         client.put("a", "1").await.expect("no login is required");
     }
-    assert_eq!(logins(&server), 1, "the client remembers that");
+    assert_eq!(logins(&server), 1, "the client remembers that authentication is disabled");
     server.require_login("ann", "secret");
     client.put("a", "2").await.expect("the client logs in");
     // A client with a token from its settings cannot get another one.
@@ -252,7 +261,7 @@ async fn a_member_without_a_leader_can_be_backed_up() {
     server.set_next_outcome("Snapshot", Outcome::message(&part));
     let mut snapshot = connect(&server).snapshot().await.expect("the server responds");
     assert_eq!(snapshot.next().await.expect("no leader is required"), Some(part));
-    // A watch would miss the events of the other members.
+    // Unlike a snapshot, a watch requires a leader: a member without one misses the changes that the others commit.
     let client = config(&server).timeout(millis(100)).connect().expect("valid settings");
     client.watch("a").await.expect_err("a watch requires a leader");
 }
@@ -280,7 +289,7 @@ async fn a_download_renews_an_expired_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_grant_is_repeated_unless_the_caller_has_chosen_the_id() {
+async fn a_lease_grant_without_an_id_is_retried_after_a_lost_response() {
     let server = FakeServer::default();
     let client = connect(&server);
     server.set_next_outcome("LeaseGrant", Outcome::LoseResponse);
@@ -288,9 +297,10 @@ async fn a_lost_grant_is_repeated_unless_the_caller_has_chosen_the_id() {
     client.put("a", "1").lease(lease).await.expect("the lease exists");
 }
 
-/// The server could not compare the permissions of such a call, because another user was changed at the same time.
+/// `AuthOldRevision` means that users or roles changed while the server processed the call. A client without a token,
+/// such as one with a client certificate, repeats the call. A client with a fixed token cannot renew it, and fails.
 #[tokio::test(start_paused = true)]
-async fn only_clients_without_a_token_repeat_a_call_with_old_permissions() {
+async fn an_old_auth_revision_is_retried_without_a_token_but_not_with_a_fixed_one() {
     let server = FakeServer::default();
     for (token, is_repeated) in [(None, true), (Some("0"), false)] {
         server.set_next_outcome("Put", Outcome::Fail(EtcdError::AuthOldRevision));
@@ -334,7 +344,8 @@ async fn a_watch_can_use_a_member_without_a_leader_if_the_settings_permit_it() {
     assert_eq!(watcher.next().await.expect("the watch continues").events.len(), 1);
 }
 
-/// A member checks the token of a watch when it creates it, and not when the stream is opened.
+/// A member checks the token when it creates a watch, not when the stream is opened. So it reports an invalid token as
+/// the reason of a canceled watch, and the client must recognize this text and log in again.
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_one() {
     let server = FakeServer::default();
@@ -355,7 +366,7 @@ async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn streams_report_a_failed_login_unless_another_member_can_accept_it() {
+async fn streams_retry_a_login_without_a_leader_and_report_a_wrong_password() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     server.set_next_outcome("Authenticate", Outcome::Fail(EtcdError::NoLeader));
@@ -378,7 +389,8 @@ async fn streams_report_a_failed_login_unless_another_member_can_accept_it() {
     }
 }
 
-/// Only an invalid token ends the stream that all watches share.
+/// All watches of a client share one stream. The client replaces the stream if a watch is canceled for an invalid
+/// token. A watch that is canceled for a compaction must not affect the stream.
 #[tokio::test(start_paused = true)]
 async fn a_compacted_watch_of_a_user_does_not_end_the_others() {
     let server = FakeServer::default();
@@ -386,17 +398,17 @@ async fn a_compacted_watch_of_a_user_does_not_end_the_others() {
     let first = server.put("a", "1");
     server.compact(server.put("a", "2"));
     let client = ann(&server);
-    let mut other = client.watch("b").await.expect("it starts");
-    let mut compacted = client.watch("a").revision(first).await.expect("it starts");
+    let mut other = client.watch("b").await.expect("the watch starts");
+    let mut compacted = client.watch("a").revision(first).await.expect("the watch starts");
     let ended = timeout(millis(10_000), compacted.next()).await.expect("the watch ends");
     assert!(matches!(ended, Err(Error::Compacted(_))), "{ended:?}");
     server.put("b", "1");
-    let response = timeout(millis(10_000), other.next()).await.expect("there is an event");
+    let response = timeout(millis(10_000), other.next()).await.expect("an event arrives in time");
     assert_eq!(response.expect("the watch continues").events.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_download_with_old_permissions_starts_again() {
+async fn a_download_is_retried_after_an_old_auth_revision() {
     let server = FakeServer::default();
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
     server.set_next_outcome("Snapshot", Outcome::Fail(EtcdError::AuthOldRevision));
@@ -406,7 +418,7 @@ async fn a_download_with_old_permissions_starts_again() {
 }
 
 #[tokio::test]
-async fn a_login_that_is_not_required_is_not_repeated_by_concurrent_calls() {
+async fn concurrent_calls_attempt_one_login_if_authentication_is_disabled() {
     let server = FakeServer::default();
     let client = ann(&server);
     let puts = ["a", "b", "c", "d"].map(|key| client.put(key, "1").into_future());
@@ -417,7 +429,7 @@ async fn a_login_that_is_not_required_is_not_repeated_by_concurrent_calls() {
 }
 
 #[tokio::test]
-async fn credentials_that_no_request_can_contain_are_errors() {
+async fn conflicting_credentials_and_malformed_tokens_are_rejected() {
     let error = |config: Config| config.connect().expect_err("invalid settings").to_string();
     let config = || Config::new(["http://a.test:1"]);
     assert!(error(config().token("a").user("ann", "secret")).contains("a token and a user"));
@@ -431,9 +443,9 @@ async fn credentials_that_no_request_can_contain_are_errors() {
 }
 
 #[tokio::test]
-async fn a_response_without_a_message_has_no_result() {
+async fn a_response_without_a_message_is_an_uncertain_internal_error() {
     let server = FakeServer::default();
     server.set_next_outcome("Put", Outcome::Respond(Vec::new()));
-    let error = connect(&server).put("a", "1").await.expect_err("there is no result");
+    let error = connect(&server).put("a", "1").await.expect_err("the response has no message");
     assert!(error.is_uncertain() && error.code() == Code::Internal, "{error}");
 }

@@ -14,7 +14,7 @@ pub(crate) fn encode(message: &impl Message) -> Result<Bytes, Error> {
     Ok(frame.freeze())
 }
 
-/// Returns a buffer for a message of this length, with its prefix.
+/// Returns a buffer that contains the prefix for a message of `length` bytes, and has capacity for that message.
 fn with_prefix(length: usize) -> Result<BytesMut, Error> {
     let prefix = grpc::prefix(length)
         .ok_or_else(|| Error::Invalid(format!("a request of {length} bytes is too long")))?;
@@ -41,7 +41,8 @@ mod tests {
     fn a_request_that_is_too_long_for_its_prefix_is_an_error() {
         let short = with_prefix(7).expect("the length fits");
         assert_eq!((&short[..], short.capacity()), (&[0, 0, 0, 0, 7][..], PREFIX_LEN + 7));
-        let error = with_prefix(1 << 32).expect_err("the length has four bytes").to_string();
+        let error =
+            with_prefix(1 << 32).expect_err("the length does not fit into four bytes").to_string();
         assert!(error.contains("4294967296 bytes"), "{error}");
     }
 }

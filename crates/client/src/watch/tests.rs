@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const KEYS: [&str; 3] = ["k/a", "k/b", "k/c"];
 
-/// The number of changes before the last ones. The first of them has the revision 2.
+/// The number of random changes before each key is set to `LAST`. The first change has the revision 2.
 const CHANGES: i64 = 50;
 
 /// The value of the last change of each key.
@@ -27,9 +27,13 @@ type Change = (i64, String, Option<String>);
 
 fn change_of(event: &Event) -> Change {
     let kv: &KeyValue = event.kv.as_ref().expect("an event has a key");
-    let value = kv.value_str().expect("it is a text").to_owned();
+    let value = kv.value_str().expect("keys and values are UTF-8").to_owned();
     let is_put = event.r#type() == EventType::Put;
-    (kv.mod_revision, kv.key_str().expect("it is a text").to_owned(), is_put.then_some(value))
+    (
+        kv.mod_revision,
+        kv.key_str().expect("keys and values are UTF-8").to_owned(),
+        is_put.then_some(value),
+    )
 }
 
 /// The keys and the first revision that a watcher requests.
@@ -46,7 +50,7 @@ impl Range {
     }
 }
 
-/// Reads the events of a watcher up to the last one, and compares them with the history.
+/// Starts a watcher, reads its events until all its keys have the value `LAST`, and compares them with the history.
 async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, mut random: Rng) {
     let watch = match range.key {
         Some(key) => client.watch(key),
@@ -65,8 +69,9 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
             next.expect("there are further events").expect("the watch continues");
         received.extend(events.iter().map(change_of));
         if events.is_empty() {
-            // This response confirms that the watcher has received all events up to its revision.
-            let revision = header.expect("it has a revision").revision;
+            // A response without events is a progress notification. It promises that the watcher has received all
+            // events up to the revision in its header.
+            let revision = header.expect("the response has a header").revision;
             let history = history.borrow();
             let all = history.iter().filter(|change| range.includes(change));
             let count = all.take_while(|change| change.0 <= revision).count();
@@ -84,7 +89,8 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
     assert_eq!(received.iter().collect::<Vec<_>>(), expected, "{range:?}");
 }
 
-/// Changes keys, and interrupts the connection.
+/// Makes random changes and records them in `history`, and interrupts the connection at random. Finally sets each key
+/// to `LAST`.
 async fn change(server: &FakeServer, history: &RefCell<Vec<Change>>, mut random: Rng) {
     for step in 0..CHANGES {
         let (key, value) = (random.pick(&KEYS), format!("{step}"));
@@ -143,7 +149,7 @@ async fn a_watch_without_a_start_revision_reports_the_changes_after_its_start() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn watches_are_requested_again_after_increasing_pauses() {
+async fn watches_are_retried_with_exponential_backoff() {
     let _jitter = RETRY_JITTER_PERCENT.set(0);
     let (_delay, _max) = (WATCH_RETRY_DELAY.set(millis(10)), WATCH_RETRY_DELAY_MAX.set(millis(35)));
     let server = FakeServer::default();
@@ -155,6 +161,7 @@ async fn watches_are_requested_again_after_increasing_pauses() {
     };
     let start = fail();
     let mut watcher = connect(&server).watch("a").await.expect("the fifth attempt succeeds");
+    // The times of the attempts in milliseconds. The pause doubles from 10 ms up to the maximum of 35 ms.
     assert_eq!(times(&server, "Watch", start), [0, 10, 30, 65, 100]);
     // After a successful attempt, the pauses start with the shortest one again.
     let start = fail();
@@ -171,8 +178,8 @@ async fn a_stream_of_responses_ends_after_the_first_error() {
     let server = FakeServer::default();
     let first = server.put("a", "1");
     let last = server.put("a", "2");
-    let mut watcher = connect(&server).watch("a").revision(first).await.expect("it starts");
-    let events: Vec<_> = watcher.by_ref().take(2).try_collect().await.expect("it continues");
+    let mut watcher = connect(&server).watch("a").revision(first).await.expect("the watch starts");
+    let events: Vec<_> = watcher.by_ref().take(2).try_collect().await.expect("the watch continues");
     assert_eq!(events.len(), 2);
     server.stop();
     server.put("a", "3");
@@ -185,7 +192,9 @@ async fn a_stream_of_responses_ends_after_the_first_error() {
     assert!(matches!(&rest[..], [Err(error)] if is_compacted(error)), "{rest:?}");
 }
 
-/// While the client has unread events, it has no watch at the server that could fail.
+/// The unread event exceeds the limit of 1 byte, so the client cancels the watch of `a` at the server. Only the watch
+/// of `b` is requested again after the disconnection, and its error ends all watchers of the stream. The watcher of `a`
+/// must still return its event first, and then the error on every call.
 #[tokio::test(start_paused = true)]
 async fn a_slow_watcher_receives_its_events_before_the_error_that_ends_it() {
     let _limit = UNREAD_EVENTS_BYTES.set(1);

@@ -29,7 +29,9 @@ enum Style {
     Plain(Format),
     /// The configured format, with control characters escaped for a terminal.
     Terminal(Format),
-    /// Readable sentences on a terminal. Info lines are omitted unless a log level was requested.
+    /// Short lines for people, used on a terminal if the format is `Auto`. Only warnings and errors are shown, except
+    /// for warnings about default settings. With `is_verbose`, which means that the user has set a log level, no line
+    /// is omitted.
     Readable { is_verbose: bool },
 }
 
@@ -39,8 +41,8 @@ pub(super) struct OpenOutput {
     style: Style,
 }
 
-/// Writes a line to all outputs, which contain the same lines in the same order. A terminal omits info lines and
-/// warnings about defaults, unless a log level was requested.
+/// Writes a line to all outputs. A lock ensures that all outputs receive concurrent lines in the same order. An output
+/// with [`Style::Readable`] can omit the line.
 pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     static ORDER: Mutex<()> = Mutex::new(());
     let now = Local::now().fixed_offset();
@@ -58,6 +60,7 @@ pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
 }
 
 impl OpenOutput {
+    /// Returns the line in this output's style, or `None` if the output omits the line.
     fn text(&self, line: &Line<'_>, now: &DateTime<FixedOffset>) -> Option<String> {
         Some(match self.style {
             Style::Plain(format) => line.text(format, now),
@@ -71,7 +74,8 @@ impl OpenOutput {
         })
     }
 
-    /// Writes a notice if this output shows readable sentences.
+    /// Writes a notice if this output has [`Style::Readable`]. A notice describes an event that other outputs receive
+    /// as log lines.
     pub(super) fn write_notice(&self, notice: &str) {
         if matches!(self.style, Style::Readable { .. }) {
             self.sink.write((readable::plain(notice) + "\n").as_bytes());
@@ -79,11 +83,11 @@ impl OpenOutput {
     }
 }
 
-/// An open output.
+/// The destination of an open output.
 pub(super) enum Sink {
     Stderr,
     Stdout,
-    /// The journal with this socket.
+    /// systemd's journal, with the path of its socket.
     Journal(PathBuf),
     File(File),
     RotatingFile(Mutex<RotatingFile>),
@@ -93,7 +97,8 @@ impl Sink {
     /// Writes a line in one piece. Errors are ignored, as they could not be logged either.
     pub(super) fn write(&self, line: &[u8]) {
         let written = match self {
-            // Compat: if the journal is unavailable, its lines go to stderr.
+            // Compat: if the journal is unavailable, its lines go to stderr. `log` calls this for the journal only
+            // after sending has failed.
             Self::Stderr | Self::Journal(_) => std::io::stderr().lock().write_all(line),
             Self::Stdout => {
                 let mut stdout = std::io::stdout().lock();
@@ -172,9 +177,9 @@ mod tests {
 
     #[test]
     fn the_journal_receives_lines_with_their_priority() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("socket");
-        let receiver = UnixDatagram::bind(&path).expect("a socket");
+        let receiver = UnixDatagram::bind(&path).expect("the socket can be bound");
         let line = Line {
             level: Severity::Warn,
             caller: "server/start.rs:9".to_owned(),
@@ -188,7 +193,7 @@ mod tests {
         );
         log(&[OpenOutput { sink: Sink::Journal(path), style: Style::Plain(Format::Json) }], &line);
         let mut entry = [0; 1000];
-        let length = receiver.recv(&mut entry).expect("an entry");
+        let length = receiver.recv(&mut entry).expect("the journal receives an entry");
         let entry = String::from_utf8_lossy(&entry[..length]);
         assert!(entry.starts_with("PRIORITY=4\nPACKAGE=server\n"), "{entry}");
         assert!(entry.contains("\nMESSAGE={\"level\":\"warn\","), "{entry}");
@@ -196,28 +201,28 @@ mod tests {
 
     #[test]
     fn lines_and_notices_below_the_level_are_omitted() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("log");
         for (level, expected) in [(Severity::Info, "notice info error"), (Severity::Warn, "error")]
         {
             let style = Style::Readable { is_verbose: true };
-            let sink = Sink::File(open_file(&path).expect("a file"));
+            let sink = Sink::File(open_file(&path).expect("the file can be opened"));
             let state = State { level, outputs: vec![OpenOutput { sink, style }] };
             state.write_notice("notice");
             for (level, message) in [(Severity::Info, "info"), (Severity::Error, "error")] {
                 let caller = "server/start.rs:9".to_owned();
                 state.write(&Line { level, caller, message, fields: Vec::new(), target: "" });
             }
-            let text = std::fs::read_to_string(&path).expect("a log");
+            let text = std::fs::read_to_string(&path).expect("the log file is readable");
             let last_words = text.lines().filter_map(|line| line.rsplit(' ').next());
             assert_eq!(last_words.collect::<Vec<_>>().join(" "), expected);
-            std::fs::remove_file(&path).expect("it exists");
+            std::fs::remove_file(&path).expect("the log file exists");
         }
     }
 
     #[test]
     fn all_outputs_have_the_same_order_of_lines() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let paths = ["a", "b"].map(|name| folder.path().join(name));
         let outputs = paths.iter().cloned().map(Output::File).collect();
         let outputs = open(&of(outputs)).unwrap_or_else(|error| panic!("{error}"));
@@ -229,7 +234,8 @@ mod tests {
                 threads.spawn(move || (0..1000).for_each(|_| log(outputs, &line)));
             }
         });
-        let [a, b] = paths.map(|path| std::fs::read_to_string(path).expect("a log"));
+        let [a, b] =
+            paths.map(|path| std::fs::read_to_string(path).expect("the log file is readable"));
         assert_eq!((a.lines().count(), a == b), (2000, true));
     }
 
@@ -238,18 +244,18 @@ mod tests {
     }
 
     #[test]
-    fn files_are_written_to_at_their_end() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn log_files_are_appended_to_and_open_errors_are_reported() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("log");
         for line in ["one\n", "two\n"] {
             let outputs = vec![Output::File(path.clone()), Output::File(path.clone())];
             let outputs = open(&of(outputs)).unwrap_or_else(|error| panic!("{error}"));
             outputs.iter().for_each(|output| output.sink.write(line.as_bytes()));
         }
-        assert_eq!(std::fs::read_to_string(&path).expect("a log"), "one\ntwo\n");
+        assert_eq!(std::fs::read_to_string(&path).expect("the log file is readable"), "one\ntwo\n");
         let outputs = vec![Output::Stderr, Output::File("/dev/null".into())];
         assert_eq!(open(&of(outputs)).map(|outputs| outputs.len()), Ok(1));
-        let rotation = Rotation::parse("{}").expect("the default");
+        let rotation = Rotation::parse("{}").expect("the empty rotation config is valid");
         let settings = Settings {
             outputs: vec![Output::File("/dev/null/a/log".into())],
             rotation: Some(rotation),

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::process::Stdio;
 
 /// The time to live of a candidate's session, in seconds. If the leader's process is killed, the next candidate leads
-/// after this time.
+/// after this time at the latest.
 const ELECTION_TTL: i64 = 60;
 
 pub(crate) async fn lock(call: &mut Call) -> Result<(), Exit> {
@@ -27,7 +27,8 @@ pub(crate) async fn lock(call: &mut Call) -> Result<(), Exit> {
     lock_with(call, &client, &name, &program).await
 }
 
-/// Acquires a lock, and keeps it while `program` runs. If `program` is empty, keeps the lock until a signal arrives.
+/// Acquires a lock, and keeps it while `program` runs. If the session is lost, prints a note and lets the program
+/// continue. If `program` is empty, keeps the lock until a signal arrives, and fails if the session is lost.
 async fn lock_with(
     call: &mut Call,
     client: &Client,
@@ -60,14 +61,14 @@ async fn lock_with(
             running.await
         }
     };
-    // Compat: the key is deleted even if the session was lost. If this fails, so does the command, but the error of the
-    // program has priority.
+    // Compat: as in etcdctl, the key is deleted even if the session was lost. If the deletion fails, `lock` fails too.
+    // If the program has also failed, `lock` reports the program's error.
     let unlocked = client.delete(queue_entry.key).await;
     ended.map_err(Exit::from).and(unlocked.map(drop).map_err(Exit::from))
 }
 
-/// Waits for a lock or an election. If the session is lost, fails with the message `lost_text` instead of waiting for
-/// longer, because the cluster may be unreachable.
+/// Returns the result of `waiting`, which acquires a lock or wins an election. If the session is lost first, fails at
+/// once with the message `lost_text`: the cluster may be unreachable, so `waiting` might never complete.
 async fn while_session_lives<T>(
     session: &Session,
     lost_text: &str,
@@ -86,6 +87,7 @@ async fn canceled_by_signal(stop: Stop) -> CancelReason {
 }
 
 /// Prints the key of a lock or an election, and waits until a signal arrives. The caller must then delete the key.
+/// Fails with the message `lost_text` if the session is lost first.
 ///
 /// After an error, the caller does not delete the key: the session is usually lost, and a request would only delay the
 /// message. The key is then deleted when its lease expires.
@@ -156,10 +158,10 @@ mod tests {
     use tokio::time::{advance, sleep, timeout};
 
     #[tokio::test(start_paused = true)]
-    async fn a_command_continues_without_its_lock() {
-        let folder = tempfile::tempdir().expect("a folder");
+    async fn a_program_continues_with_a_note_after_its_lock_is_lost() {
+        let folder = tempfile::tempdir().expect("the temporary folder is created");
         let pipe = folder.path().join("pipe");
-        nix::unistd::mkfifo(&pipe, Mode::S_IRWXU).expect("a pipe");
+        nix::unistd::mkfifo(&pipe, Mode::S_IRWXU).expect("the pipe is created");
         let (server, errors) = (FakeServer::default(), Output::default());
         let (mut call, _) = call("lock k --ttl 60");
         call.io.errors = Box::new(errors.clone());
@@ -169,7 +171,11 @@ mod tests {
         let locking = lock_with(&mut call, &client, b"k", &program);
         let losing = async {
             let opening = spawn_blocking(|| File::options().write(true).open(pipe));
-            let writer = opening.await.expect("no panic").expect("the command reads the pipe");
+            let writer = opening
+                .await
+                .expect("the task does not panic")
+                .expect("the command reads the pipe");
+            // The session has lease 1. The client notices the loss at its next renewal, and then prints the note.
             server.expire(1);
             advance(Duration::from_secs(30)).await;
             for _ in 0..1000 {
@@ -183,9 +189,10 @@ mod tests {
         assert_eq!(errors.text(), note);
     }
 
-    /// If the command continued, two commands could hold the lock.
+    /// `lock` without a program, and `elect`, must fail when their lease expires. Another client can then acquire the
+    /// lock, so a command that continued to run would wrongly appear to hold it.
     #[tokio::test(start_paused = true)]
-    async fn a_command_that_only_keeps_a_lock_ends_when_it_is_lost() {
+    async fn lock_without_a_program_and_elect_fail_when_the_lease_expires() {
         for (words, error) in
             [("lock k", "session expired"), ("elect k me", "elect: session expired")]
         {
@@ -216,7 +223,8 @@ mod tests {
         let server = FakeServer::default();
         server.put("e/1", "one");
         server.put("e/2", "two");
-        let ((mut call, output), stop) = (call("elect -l e"), Stop::new().expect("signals exist"));
+        let ((mut call, output), stop) =
+            (call("elect -l e"), Stop::new().expect("the signal handlers are installed"));
         let client = connect(&server);
         let observing = timeout(Duration::from_secs(9), observe(&mut call, &client, b"e", &stop));
         let changes = async {
@@ -226,7 +234,7 @@ mod tests {
             server.delete("e/1");
         };
         let (observed, ()) = tokio::join!(observing, changes);
-        observed.expect_err("it continues until a signal arrives");
+        observed.expect_err("the observer runs until a signal arrives");
         assert_eq!(output.text(), "e/1\none\ne/1\nanother value\ne/2\ntwo\n");
     }
 

@@ -11,8 +11,8 @@ pub struct Rows {
     pub rows: Vec<Vec<String>>,
 }
 
-/// The characters of the three horizontal lines: above the headings, below the headings, and below the last row. Each
-/// line has a character for its left end, one between two columns, and one for its right end.
+/// The box-drawing characters of the three horizontal lines: above the headings, below the headings, and below the last
+/// row. Each line has a character for its left end, one between two columns, and one for its right end.
 const LINES: [[char; 3]; 3] = [
     ['\u{250c}', '\u{252c}', '\u{2510}'],
     ['\u{251c}', '\u{253c}', '\u{2524}'],
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_with_borders() {
+    fn a_table_has_borders_and_centered_uppercase_headings() {
         let rows = vec![vec!["7f".to_owned(), "started".to_owned()]];
         let drawn = Rows { head: &["ID", "is_it"], rows }.draw();
         let plain: String = drawn

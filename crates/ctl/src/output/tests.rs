@@ -1,5 +1,5 @@
-//! Formats of responses that unit tests of the commands do not request. `tests/commands` compares all formats with those
-//! of etcdctl.
+//! Tests of the output formats that the unit tests of the commands do not cover. `tests/commands` compares all formats
+//! with those of etcdctl.
 
 use super::*;
 use api::etcdserverpb as pb;
@@ -20,8 +20,9 @@ fn kv(key: &'static str, value: &'static str) -> KeyValue {
     KeyValue { key: key.into(), value: value.into(), ..KeyValue::default() }
 }
 
+/// With `--hex`, JSON has hexadecimal ids only for responses that set `has_hex_ids`.
 #[test]
-fn only_ids_of_members_are_hexadecimal_in_json() {
+fn json_ids_are_hexadecimal_only_if_the_response_supports_it() {
     let header = Some(ResponseHeader { member_id: 255, ..ResponseHeader::default() });
     for (has_hex_ids, id) in [(true, "\"ff\""), (false, "255")] {
         let response = pb::MoveLeaderResponse { header };
@@ -32,7 +33,7 @@ fn only_ids_of_members_are_hexadecimal_in_json() {
 }
 
 #[test]
-fn an_added_learner_is_shown_in_all_formats() {
+fn an_added_learner_is_shown_as_text_json_and_protobuf() {
     let member = pb::Member {
         id: 0xabcd_ef01_2345_6789,
         is_learner: true,
@@ -53,7 +54,7 @@ fn an_added_learner_is_shown_in_all_formats() {
 }
 
 #[test]
-fn previous_keys_are_shown_before_the_present_ones() {
+fn previous_key_values_are_shown_for_deletions_and_watch_events() {
     let deleted = pb::DeleteRangeResponse {
         deleted: 1,
         prev_kvs: vec![kv("a", "1")],
@@ -106,6 +107,7 @@ fn the_role_root_has_all_permissions() {
     assert_eq!(show("other"), "Role other\nKV Read:\nKV Write:\n");
 }
 
+/// A remaining TTL of 0 means less than a second. The server reports an expired lease with a TTL of -1.
 #[test]
 fn a_lease_has_not_expired_in_its_last_second() {
     let show = |granted_ttl, ttl| {
@@ -124,7 +126,7 @@ fn a_lease_has_not_expired_in_its_last_second() {
     assert_eq!(show(0, -1), format!("{lease} already expired\n"));
 }
 
-/// As etcdctl, the command encodes only the header of the remaining time of a lease.
+/// Tests `-w protobuf`. For `lease timetolive`, the output contains only the response header, as in etcdctl.
 #[test]
 fn encoded_responses_can_be_decoded() {
     let expected = ResponseHeader { revision: 7, ..ResponseHeader::default() };
@@ -164,7 +166,7 @@ fn responses_of_several_members_contain_the_endpoints() {
 }
 
 #[test]
-fn the_table_of_members_has_a_row_for_each() {
+fn the_member_table_has_a_row_for_each_member() {
     let member = |id, name: &str| pb::Member {
         id,
         name: name.to_owned(),

@@ -12,7 +12,7 @@ fn parsed(line: &str) -> Parsed {
 }
 
 /// Returns the error message for an invalid command line.
-fn wrong(line: &str) -> String {
+fn error_text(line: &str) -> String {
     match parsed(line) {
         Parsed::UnknownCommand(text) | Parsed::InvalidArguments(_, text) => text,
         other => panic!("{line}: {other:?}"),
@@ -20,10 +20,11 @@ fn wrong(line: &str) -> String {
 }
 
 #[test]
-fn flags_can_be_anywhere() {
+fn flags_are_accepted_before_and_after_the_command() {
     for line in [
         "get a -w json --limit 5",
         "--write-out=json get --limit=5 a",
+        // `ge` is an abbreviation of `get`.
         "-wjson ge a --limit 0x5",
         "-w=json get --limit 5 -- a",
     ] {
@@ -35,17 +36,21 @@ fn flags_can_be_anywhere() {
         assert!(found.flags.is_set("limit") && !found.flags.is_set("rev"));
     }
     let Parsed::Run(found) = parsed("get a --endpoints a,b --endpoints c") else {
-        panic!("it runs")
+        panic!("the command line is rejected")
     };
     let endpoints = ["a", "b", "c"].map(str::to_owned).into();
     assert_eq!(found.flags.value("endpoints"), &Value::List(endpoints));
-    let Parsed::Run(found) = parsed("lock name -- sh -c x") else { panic!("it runs") };
+    let Parsed::Run(found) = parsed("lock name -- sh -c x") else {
+        panic!("the command line is rejected")
+    };
     assert_eq!((found.args.len(), found.args_before_dash), (4, Some(1)));
 }
 
 #[test]
 fn the_value_of_a_flag_can_contain_equals_signs() {
-    let Parsed::Run(found) = parsed("get a --user=a=b --password=abc=") else { panic!("it runs") };
+    let Parsed::Run(found) = parsed("get a --user=a=b --password=abc=") else {
+        panic!("the command line is rejected")
+    };
     assert_eq!(found.flags.value("user"), &Value::Text("a=b".into()));
     assert_eq!(found.flags.value("password"), &Value::Text("abc=".into()));
 }
@@ -59,7 +64,7 @@ fn help_pages_are_shown_for_help_flags_and_groups() {
 
 #[test]
 fn invalid_arguments_are_rejected() {
-    let check = |line, want: &str| assert_eq!(wrong(line), want, "{line}");
+    let check = |line, want: &str| assert_eq!(error_text(line), want, "{line}");
     check("get a --bogus", "unknown flag: --bogus");
     check("get -x", "unknown shorthand flag: 'x' in -x");
     check("get a --limit", "flag needs an argument: --limit");
@@ -85,9 +90,9 @@ fn flag_names_are_unique() {
             assert!(seen.insert(flag.name.to_owned()), "{path:?}: {}", flag.name);
             assert!(flag.short.is_none_or(|short| seen.insert(short.to_string())), "{}", flag.name);
         }
-        // This also parses all defaults.
+        // `Flags::new` parses the default of each flag, so this also checks that all defaults are valid.
         assert_eq!(Flags::new(accepted_flags(path)).values().count(), accepted_flags(path).count());
-        for command in path.last().expect("there is one").commands {
+        for command in path.last().expect("the path starts with the root command").commands {
             path.push(command);
             walk(path);
             path.pop();

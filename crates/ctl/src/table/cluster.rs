@@ -1,4 +1,7 @@
-//! The commands for the cluster and its members.
+//! The definitions of the commands for the cluster and its members, with their flags and help texts.
+//!
+//! The arguments of `Command::leaf` are the function that runs the command, its name, the synopsis of its arguments
+//! (empty if it has none), and its description. A `shared` flag of a group is also accepted by the group's commands.
 
 use super::requests::CONSISTENCY;
 use crate::command::Command;
@@ -161,7 +164,8 @@ pub(super) static SNAPSHOT: Command = Command::group(
         .details(
             "The name of the file is the time in UTC, as in 2026-05-31T180000Z.db. The command deletes only\n\
              files with such names, and only after the new backup is complete. It also deletes the\n\
-             incomplete files of earlier commands that were killed.",
+             incomplete files of earlier commands that were killed. Backups with a time in the future count\n\
+             as the oldest.",
         )
         .examples(&["snapshot rotate /backups --keep 14 # the folder then has at most 14 backups"])
         .flags(&[Flag::number("keep", "number of backups to keep, including the new one").default("7")])

@@ -1,4 +1,11 @@
 //! Tests the limits of a connection's task with exact values.
+//!
+//! The test handler (`tests/http2/support`) has these methods: `Echo` returns the request message, `Stream` returns
+//! each message of a stream, `Parts` responds with a message in parts, and `Never` does not respond. A gRPC message has
+//! a prefix of 5 bytes, and a frame a header of 9 bytes.
+//!
+//! `setting(4, 0)` sets the client's `SETTINGS_INITIAL_WINDOW_SIZE` to 0, so that responses stay queued in the server.
+//! Frames of type `0x77` are unknown, and the server ignores them.
 
 mod extremes;
 mod transport;
@@ -31,7 +38,7 @@ use tokio::time::Instant;
 /// A transport with prepared input. It records the size of each read and write.
 #[derive(Default)]
 struct RecordingTransport {
-    /// An empty piece is the end of the input.
+    /// The pieces that reads return. An empty piece is the end of the input. Without pieces, a read is pending.
     input: VecDeque<Vec<u8>>,
     /// The number of bytes that can be written. Unlimited if `None`.
     space: Option<usize>,
@@ -132,7 +139,7 @@ async fn poll_once<H: Handler, F: Service>(driver: &mut Driver<RecordingTranspor
     assert!(polled.is_pending(), "the connection stays open");
 }
 
-/// The first 33 bytes of a connection.
+/// Returns the first 33 bytes that a client sends: the connection preface and an empty SETTINGS frame.
 fn preface() -> Vec<u8> {
     [PREFACE, &frame(SETTINGS, 0, 0, b"")].concat()
 }
@@ -147,9 +154,10 @@ async fn a_busy_connection_yields_to_other_tasks() {
     assert_eq!(driver.stream.reads.len(), 6);
 }
 
-/// The process can be suspended for longer than any timeout, for example with its virtual machine.
+/// The process can be suspended for longer than any timeout, for example with its virtual machine. A client whose reply
+/// has arrived during that time must not be disconnected.
 #[tokio::test(start_paused = true)]
-async fn waiting_input_is_read_before_a_client_times_out() {
+async fn pending_input_is_read_before_a_client_times_out() {
     let options = Options::default();
     for input in [Some(frame(SETTINGS, ACK, 0, b"")), None] {
         let is_open = input.is_some();
@@ -162,6 +170,7 @@ async fn waiting_input_is_read_before_a_client_times_out() {
     }
 }
 
+/// The driver is first polled with another waker. Its timer must wake the task that polled it last.
 #[tokio::test(start_paused = true)]
 async fn timeouts_wake_the_current_task() {
     let mut driver = driver([preface()]);
@@ -183,13 +192,14 @@ async fn the_read_buffer_grows_when_full_and_shrinks_when_idle() {
     driver.stream.reads.clear();
     driver.stream.input.push_back(frame(PING, 0, 0, &[0; 8]));
     poll_once(&mut driver).await;
-    assert_eq!(driver.stream.reads[0], 100, "the connection was idle");
+    assert_eq!(driver.stream.reads[0], 100, "the buffer shrank while the connection was idle");
 }
 
 #[tokio::test]
 async fn the_read_buffer_is_extended_if_little_space_remains() {
     let _limits = [READ_BUFFER_BYTES_MIN.set(100), READ_SPACE_BYTES_MIN.set(30)];
-    // In the first case, 30 bytes of the buffer are free after the first read; in the second, 29.
+    // The input has 33 + 9 + `ignored` bytes. So 30 bytes of the buffer are free after the first read in the first
+    // case, and 29 in the second. `second` is the free space in the second read.
     for (ignored, second) in [(28, 30), (29, 100)] {
         let mut driver = driver([[preface(), frame(0x77, 0, 0, &vec![0; ignored])].concat()]);
         poll_once(&mut driver).await;
@@ -198,14 +208,18 @@ async fn the_read_buffer_is_extended_if_little_space_remains() {
 }
 
 #[tokio::test]
-async fn one_write_has_a_limited_number_of_pieces() {
+async fn a_vectored_write_has_a_limited_number_of_slices() {
     let _limits = [WRITE_PIECES_MAX.set(2), SHARED_BYTES_MIN.set(1)];
     let mut driver = driver([]);
     for piece in [&b"one"[..], b"two", b"three", b"four"] {
         driver.connection.out.put(Bytes::from_static(piece));
     }
     poll_once(&mut driver).await;
-    assert_eq!(driver.stream.writes, [2, 2, 1], "the settings come before the four pieces");
+    assert_eq!(
+        driver.stream.writes,
+        [2, 2, 1],
+        "the settings and the four pieces make five slices"
+    );
 }
 
 #[tokio::test]
@@ -238,16 +252,21 @@ async fn window_is_reopened(client: &mut Client, text: &[u8]) -> bool {
 async fn unread_responses_keep_the_window_closed() {
     let _limit = UNREAD_RESPONSE_BYTES_MAX.set(20);
     let options = Options { stream_window: 40, ..Options::default() };
+    // With its prefix, the response has 20 bytes, which is the limit, or 21.
     for (text, opens) in [(15, true), (16, false)] {
         let mut client = Client::open(options.clone()).await;
         client.send(&frame(SETTINGS, 0, 0, &setting(4, 0))).await;
         client.send(&frame(HEADERS, END_HEADERS, 1, &call("/t.T/Stream"))).await;
         assert_eq!(window_is_reopened(&mut client, &vec![b'x'; text]).await, opens, "{text} bytes");
         if !opens {
-            // The client reads one byte, so that 20 remain.
+            // Let the server send one byte, so that 20 remain queued.
             client.send(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])).await;
             let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
-            assert_eq!((update.id, update.number(0)), (1, 21), "all that was withheld");
+            assert_eq!(
+                (update.id, update.number(0)),
+                (1, 21),
+                "the update covers all withheld bytes"
+            );
         }
     }
 }
@@ -257,20 +276,29 @@ async fn a_paused_stream_keeps_its_window_closed() {
     let mut client = Client::open(Options { stream_window: 40, ..Options::default() }).await;
     client.send(&frame(HEADERS, END_HEADERS, 1, &call("/t.T/Never"))).await;
     assert!(window_is_reopened(&mut client, &[b'x'; 15]).await);
-    let responder =
-        client.events.responders.lock().expect("no test fails in it").pop().expect("a call");
+    let responder = client
+        .events
+        .responders
+        .lock()
+        .expect("the mutex is not poisoned")
+        .pop()
+        .expect("a call is open");
     let pauses = [responder.pause(), responder.pause()];
     assert!(!window_is_reopened(&mut client, &[b'x'; 15]).await);
     let [first, second] = pauses;
     drop(first);
-    assert!(!window_is_reopened(&mut client, &[b'x'; 5]).await, "one pause is left");
+    assert!(
+        !window_is_reopened(&mut client, &[b'x'; 5]).await,
+        "the second guard still pauses the stream"
+    );
     drop(second);
     let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
+    // The update covers the two messages that were sent during the pause: 20 and 10 bytes with their prefixes.
     assert_eq!((update.id, update.number(0)), (1, 30));
 }
 
 #[tokio::test]
-async fn output_that_waits_in_the_buffer_of_the_transport_starts_the_stall_timeout() {
+async fn a_blocked_flush_starts_the_stall_timeout() {
     let handler = TestHandler { events: Arc::default() };
     let input = [preface()].into();
     let stream = RecordingTransport { input, is_blocked: true, ..RecordingTransport::default() };
@@ -294,7 +322,8 @@ async fn a_paused_stream_is_listed_once_after_empty_frames() {
     let stream = RecordingTransport { input: input.into(), ..RecordingTransport::default() };
     let mut driver = Driver::new(stream, BytesMut::new(), Arc::default(), handler, service);
     poll_once(&mut driver).await;
-    let responder = events.responders.lock().expect("no test fails in it").pop().expect("a call");
+    let responder =
+        events.responders.lock().expect("the mutex is not poisoned").pop().expect("a call is open");
     let _pause = responder.pause();
     driver.stream.input.extend([frame(DATA, 0, 1, b"").repeat(3), frame(DATA, 0, 1, b"x")]);
     poll_once(&mut driver).await;
@@ -308,20 +337,25 @@ async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
     let mut client = Client::open(options).await;
     client.send(&frame(SETTINGS, 0, 0, &setting(4, 0))).await;
     let start = Instant::now();
+    // The message has 6 bytes. Its deadline is the stall timeout plus 3 seconds, for 6 bytes at 2 bytes per second.
     client.call(1, "/t.T/Parts", &ByteSequence::request(6, 6, 6)).await;
     let end = client.wait_for(|frame| frame.kind == RST_STREAM).await;
     assert_eq!((Reason(end.number(0)), start.elapsed().as_secs()), (Reason::CANCEL, 13));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_server_closes_connections_that_clients_keep_open() {
+async fn a_failed_connection_is_closed_after_the_hang_up_timeout() {
     let _limit = HANG_UP_TIMEOUT.set(Duration::from_millis(1500));
     let mut client = Client::open(Options::default()).await;
     let start = Instant::now();
     client.send(&frame(PING, 0, 0, b"too short")).await;
-    assert!((&mut client.server_task).await.expect("it does not panic").is_err());
+    assert!((&mut client.server_task).await.expect("the server task does not panic").is_err());
     assert_eq!(start.elapsed(), Duration::from_millis(1500));
-    assert_eq!(client.goaway().await.0, Reason::FRAME_SIZE_ERROR, "the reason was sent first");
+    assert_eq!(
+        client.goaway().await.0,
+        Reason::FRAME_SIZE_ERROR,
+        "GOAWAY was sent before the close"
+    );
 }
 
 /// Returns a message with varying bytes.
@@ -353,13 +387,15 @@ async fn calls_succeed_with_any_limits() {
         client.send(&frame(DATA, END_STREAM, 9, b"")).await;
         assert_eq!(data(&client.response(9).await), text(len), "limits {seed}");
         let events = Arc::clone(&client.events);
-        client.close().await.expect("no error");
+        client.close().await.expect("the connection closes gracefully");
         assert_eq!(events.open_calls(), 0, "limits {seed}");
     }
 }
 
+/// The server closes a connection whose queued responses exceed `queued_bytes_max`. With its prefix, the response has
+/// 20 bytes, which is the limit, or 21.
 #[tokio::test]
-async fn unread_bytes_are_limited() {
+async fn a_connection_is_closed_when_its_queued_responses_exceed_the_limit() {
     for (len, is_served) in [(15, true), (16, false)] {
         let options = Options { queued_bytes_max: 20, ..Options::default() };
         let mut client = Client::open(options).await;
@@ -367,7 +403,7 @@ async fn unread_bytes_are_limited() {
         client.call(1, "/t.T/Echo", &message(&text(len))).await;
         client.send(&frame(PING, 0, 0, &[0; 8])).await;
         let last = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
-        // The reply to the ping can be sent before the response is queued.
+        // The reply to the first ping can be sent before the response is queued, so a second ping is needed.
         client.send(&frame(PING, 0, 0, &[0; 8])).await;
         let next = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
         let is_open = last.kind == PING && next.kind == PING;

@@ -15,7 +15,8 @@ limits::limit! {
     /// Time for which the addresses of a host are reused. If a host moves, its new address is found after this time.
     const HOST_LOOKUP_TTL: Duration = Duration::from_secs(5), least Duration::from_millis(1);
 
-    /// Time for which a failed lookup is reused. It is shorter, because clients may wait for the name of a new host.
+    /// Time for which a failed lookup is reused. It is shorter than `HOST_LOOKUP_TTL`, because clients may be waiting
+    /// for the name of a new host to appear in the DNS.
     const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(1), least Duration::from_millis(1);
 }
 
@@ -30,11 +31,12 @@ type Entry = tokio::sync::Mutex<Option<Lookup>>;
 #[derive(Debug)]
 struct Lookup {
     expires: Instant,
+    /// An error is stored as its kind and text, because `io::Error` cannot be cloned.
     result: Result<Arc<[SocketAddr]>, (io::ErrorKind, String)>,
 }
 
 impl HostCache {
-    /// Returns the addresses of `host:port`, which are never empty.
+    /// Returns at least one address for `authority`, which has the form `host:port`.
     pub(super) async fn addresses(&self, authority: &str) -> io::Result<Arc<[SocketAddr]>> {
         if let Ok(address) = authority.parse::<SocketAddr>() {
             return Ok([address].into());
@@ -42,6 +44,7 @@ impl HostCache {
         self.addresses_by(authority, || async { Ok(lookup_host(authority).await?.collect()) }).await
     }
 
+    /// Returns the cached result for `authority`, or calls `look_up` if there is none or it has expired.
     async fn addresses_by<F>(
         &self,
         authority: &str,
@@ -75,7 +78,8 @@ impl HostCache {
         if let Some(entry) = all.get(authority) {
             return Arc::clone(entry);
         }
-        // Names of former members must not accumulate.
+        // Remove expired entries whenever a name is added, so that names of former members do not accumulate. A locked
+        // entry is kept, because its lookup may be in progress.
         let is_used = |entry: &Entry| match entry.try_lock() {
             Ok(latest) => latest.as_ref().is_some_and(|lookup| lookup.expires > Instant::now()),
             Err(_) => true,
@@ -97,7 +101,7 @@ mod tests {
         let _limits = [HOST_LOOKUP_TTL.set(5 * second), FAILED_LOOKUP_TTL.set(second)];
         let almost = |time: Duration| time - Duration::from_millis(1);
         let (cache, count) = (HostCache::default(), AtomicU32::new(0));
-        let address: SocketAddr = "10.0.0.1:1".parse().expect("an address");
+        let address: SocketAddr = "10.0.0.1:1".parse().expect("the address is valid");
         let look_up = async |name: &str| {
             let found = cache.addresses_by(name, || async {
                 count.fetch_add(1, Ordering::Relaxed);
@@ -131,9 +135,15 @@ mod tests {
         assert_eq!(count.load(Ordering::Relaxed), 4);
         advance(5 * second).await;
         look_up("b:1").await;
-        assert_eq!(cache.0.lock().expect("no panic").len(), 1, "expired names are removed");
+        assert_eq!(
+            cache.0.lock().expect("the mutex is not poisoned").len(),
+            1,
+            "expired names are removed"
+        );
     }
 
+    /// Adding `b` removes unused entries. It must keep the entry of `a`, whose lookup is in progress, so that the
+    /// second call for `a` shares that lookup.
     #[tokio::test]
     async fn other_names_do_not_interrupt_a_lookup() {
         let (cache, count) = (HostCache::default(), AtomicU32::new(0));
@@ -143,7 +153,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 Ok(Vec::new())
             });
-            found.await.expect_err("no addresses").to_string()
+            found.await.expect_err("the lookup returns no addresses").to_string()
         };
         let errors = tokio::join!(look_up("a:1"), look_up("b:1"), look_up("a:1"));
         assert_eq!(<[String; 3]>::from(errors), ["no such host"; 3]);
@@ -151,10 +161,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_need_no_lookup() {
+    async fn ip_addresses_are_neither_looked_up_nor_cached() {
         let cache = HostCache::default();
-        let found = cache.addresses("[::1]:2379").await.expect("an address");
-        assert_eq!(found[..], ["[::1]:2379".parse().expect("an address")]);
-        assert!(cache.0.lock().expect("no panic").is_empty());
+        let found = cache.addresses("[::1]:2379").await.expect("the address is valid");
+        assert_eq!(found[..], ["[::1]:2379".parse().expect("the address is valid")]);
+        assert!(cache.0.lock().expect("the mutex is not poisoned").is_empty());
     }
 }

@@ -9,7 +9,7 @@ const PATH: &str = "/etc/resolv.conf";
 
 const DNS_PORT: u16 = 53;
 
-/// Maximum number of name servers.
+/// Maximum number of name servers. Further `nameserver` lines are ignored.
 const SERVERS_MAX: usize = 3;
 
 /// Maximum length of a name, without the final dot (RFC 1035, 2.3.4).
@@ -31,13 +31,15 @@ pub(crate) struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// Reads this machine's file. A missing file is the same as an empty one.
+    /// Reads this machine's file. A missing or unreadable file is the same as an empty one.
     pub(crate) fn read() -> ResolvConf {
         let text = std::fs::read_to_string(PATH).unwrap_or_default();
         let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         ResolvConf::parse(&text, host_name.trim_end())
     }
 
+    /// Parses the content of the file. If it has no search domains, the part of `host_name` after the first dot is
+    /// used.
     pub(super) fn parse(text: &str, host_name: &str) -> ResolvConf {
         let mut conf = ResolvConf {
             servers: Vec::new(),
@@ -68,6 +70,8 @@ impl ResolvConf {
         conf
     }
 
+    /// Applies one word of an `options` line, such as `ndots:5`. Ignores unknown and invalid options. Values are
+    /// clamped as in Go.
     fn set_option(&mut self, word: &str) {
         let Some((name, Ok(number))) =
             word.split_once(':').map(|(name, number)| (name, number.parse::<u32>()))
@@ -107,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_servers_of_a_file() {
+    fn name_servers_and_options_are_parsed_and_default_to_localhost() {
         let text = "search a.test\nnameserver 10.0.0.1\nnameserver fe80::1%eth0\n\
                     ;nameserver 10.0.0.2\nnameserver ::1\nsortlist 10.0.0.0\n\
                     options timeout:0 attempts:3 rotate other:9\n";
@@ -116,7 +120,7 @@ mod tests {
         assert_eq!(servers, ["10.0.0.1:53", "[::1]:53"]);
         assert_eq!((conf.timeout, conf.attempts), (Duration::from_secs(1), 3));
         let servers = ResolvConf::parse("", "host").servers;
-        assert_eq!(servers, ["127.0.0.1:53".parse().expect("an address")]);
+        assert_eq!(servers, ["127.0.0.1:53".parse().expect("the address is valid")]);
     }
 
     #[test]
@@ -127,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn short_names_are_completed() {
+    fn relative_names_are_expanded_with_the_search_domains() {
         let check = |text: &str, name: &str, want: &[&str]| {
             let names = ResolvConf::parse(text, "host.own.test").full_names(name);
             assert_eq!(names, want, "{name} with {text:?}");

@@ -55,7 +55,7 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
     }
 }
 
-/// Requests the stream. Errors are texts for the log, because the reader always tries again.
+/// Requests the stream. Errors are only texts for the log, because `read_streams` retries after every kind of error.
 async fn dial(
     peer: &PeerState,
     kind: StreamKind,
@@ -70,6 +70,7 @@ async fn dial(
     request.headers_mut().insert(HOST, url.host_header());
     let mut exchange = connection::send(&peer.settings, url, request).await.map_err(|error| {
         if error.is_refused() {
+            // The peer's process has probably stopped.
             peer.raft.report_gone(peer.id);
         }
         error_text(&error)
@@ -124,6 +125,7 @@ async fn read(
         buffer.extend_from_slice(data);
         loop {
             match decoder.decode(&mut buffer) {
+                // A link heartbeat only keeps the stream from timing out, and is not a message for raft.
                 Ok(Some(message)) if is_link_heartbeat(&message) => {}
                 Ok(Some(message)) => raft_queues.push(message),
                 Ok(None) => break,
@@ -146,7 +148,7 @@ mod tests {
     use tracing::Level;
 
     #[tokio::test]
-    async fn the_clusters_of_both_members_are_logged_if_they_differ() {
+    async fn a_cluster_id_mismatch_is_logged_with_both_ids() {
         let response = "HTTP/1.1 412 Precondition Failed\r\nX-Server-Version: 3.7.4\r\n\
                         X-Etcd-Cluster-ID: 2000\r\nContent-Length: 20\r\n\r\ncluster ID mismatch\n";
         let (member, url) = member_with_response(&Arc::default(), response);
@@ -162,7 +164,7 @@ mod tests {
         let raft = Arc::<NullRaft>::default();
         let (member, url) = member_with_response(&raft, response);
         let member = Arc::new(member);
-        let exchange = dial(&member, kind, &url).await.expect("it responds");
+        let exchange = dial(&member, kind, &url).await.expect("the peer responds");
         let (queues, messages, _proposals) = raft_queues(&member);
         let reason = read(&member, kind, exchange, &queues).await;
         drop(queues);
@@ -172,12 +174,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_ends_at_invalid_data_and_at_the_end_of_the_response() {
-        // A heartbeat of the connection, and a frame of an unknown kind.
+        // One chunk of two bytes: a link heartbeat (0), and a frame of an unknown kind (9).
         let invalid = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                        2\r\n\0\x09\r\n";
         let ended = read_response(StreamKind::Append, invalid).await;
         assert_eq!(ended, ("stream holds a frame of unknown kind 9".to_owned(), 0));
-        // The length of a message, a heartbeat from member 2 to member 1, and trailers.
+        // One chunk with a length of eight bytes and a raft heartbeat from member 2 to member 1, and then trailers.
         let complete = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                         e\r\n\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02\r\n0\r\nX-Trailer: 1\r\n\r\n";
         let ended = read_response(StreamKind::Message, complete).await;
@@ -185,7 +187,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_are_received_wherever_their_data_is_divided() {
+    async fn messages_are_decoded_across_any_chunk_boundary() {
+        // Each has a length of eight bytes before it. The message is a raft heartbeat from member 2 to member 1.
         let (message, link_heartbeat) =
             ("\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02", "\0\0\0\0\0\0\0\x02\x08\x08");
         let data = [message, message, link_heartbeat, message, message].concat();
@@ -205,14 +208,16 @@ mod tests {
     async fn a_url_without_a_response_is_replaced_by_the_next_one() {
         let (member, first) = unresponsive_member();
         let member = Arc::new(member);
-        let second = PeerUrl::parse("http://second:1").expect("a URL");
+        let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
         member.update_urls(vec![first, second.clone()]);
         // The peer responded to another request before.
         member.set_active();
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
         let limit = member.settings.read_timeout + member.settings.dial_timeout;
-        timeout(limit + Duration::from_secs(1), reading).await.expect_err("it never ends");
+        timeout(limit + Duration::from_secs(1), reading)
+            .await
+            .expect_err("the reader runs until it is dropped");
         assert_eq!(member.pick_url(), Some(second));
         assert_eq!(member.active_since(), None);
     }
@@ -221,12 +226,14 @@ mod tests {
     async fn a_url_that_closes_connections_is_replaced_by_the_next_one() {
         let (member, first) = member_served_by(&Arc::default(), |_| std::future::ready(()));
         let member = Arc::new(member);
-        let second = PeerUrl::parse("http://second:1").expect("a URL");
+        let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
         member.update_urls(vec![first, second.clone()]);
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
-        // This is before the second attempt.
-        timeout(REDIAL_INTERVAL.get() / 2, reading).await.expect_err("it never ends");
+        // Stop after the first attempt, before a second one could change the URL again.
+        timeout(REDIAL_INTERVAL.get() / 2, reading)
+            .await
+            .expect_err("the reader runs until it is dropped");
         assert_eq!(member.pick_url(), Some(second));
     }
 
@@ -244,7 +251,9 @@ mod tests {
         let member = Arc::new(member);
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(member, StreamKind::Message, queues);
-        timeout(Duration::from_millis(130), reading).await.expect_err("it never ends");
+        timeout(Duration::from_millis(130), reading)
+            .await
+            .expect_err("the reader runs until it is dropped");
         assert_eq!(*lock(&times), [0, 37, 74, 111]);
     }
 
@@ -254,7 +263,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n";
         let (member, url) = member_with_response(&Arc::default(), head);
         let member = Arc::new(member);
-        let exchange = dial(&member, StreamKind::Message, &url).await.expect("it responds");
+        let exchange = dial(&member, StreamKind::Message, &url).await.expect("the peer responds");
         let (queues, ..) = raft_queues(&member);
         let reason = read(&member, StreamKind::Message, exchange, &queues).await;
         assert_eq!(reason, "nothing heard for 5s");

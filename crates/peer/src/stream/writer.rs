@@ -1,4 +1,5 @@
-//! Sends one stream: a queue, and the task that writes it to the response body while a peer has the stream open.
+//! The sending side of a stream: a queue of messages, and the task that writes them. The peer opens the stream with an
+//! HTTP request, and the task writes the messages to the body of the response.
 //!
 //! All waiting messages are encoded into one buffer and written together. While that buffer is being sent, more
 //! messages collect in the queue, so under load, many messages share the cost of a write.
@@ -21,8 +22,8 @@ type BodySender = mpsc::Sender<Bytes>;
 limits::limit! {
     /// Maximum number of messages that are encoded before a stream sends them. Further ones go into the next batch.
     const STREAM_BATCH_MESSAGES_MAX: usize = 2048, least 1;
-    /// Maximum number of bytes of encoded messages before a stream sends them and encodes further ones. More would
-    /// delay heartbeats.
+    /// Number of bytes of encoded messages at which a stream sends them before it encodes further ones. The last
+    /// message can exceed the limit. A higher limit would delay heartbeats.
     const STREAM_BATCH_BYTES_MAX: usize = 4 << 20, least 1;
 }
 
@@ -32,12 +33,12 @@ pub(crate) struct StreamQueue {
     messages: mpsc::Sender<Message>,
     /// Passes each connection on which the peer opens the stream to the [`Writer`].
     connections: mpsc::Sender<BodySender>,
-    /// Whether the peer has opened the stream.
+    /// Whether the peer currently has the stream open.
     attached: Arc<AtomicBool>,
 }
 
 impl StreamQueue {
-    /// Returns true if the peer has opened this stream.
+    /// Returns true if the peer currently has this stream open.
     pub(crate) fn is_attached(&self) -> bool {
         self.attached.load(Ordering::Acquire)
     }
@@ -49,7 +50,7 @@ impl StreamQueue {
 
     /// Starts to write to `connection`, and stops writing to the previous one.
     pub(crate) async fn attach(&self, connection: BodySender) {
-        // If the peer was removed, nothing writes to its streams.
+        // Sending fails only if the writer task has stopped because the peer was removed.
         let _ = self.connections.send(connection).await;
     }
 }
@@ -131,6 +132,7 @@ impl Writer {
                 let bytes = buffer.len() as u64;
                 let sending = connection.send(buffer.split().freeze());
                 if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
+                    // Count the rest of the batch as dropped. `false`: none of these messages is a snapshot.
                     self.peer.drop_messages(messages.count() as u64, false);
                     return;
                 }
@@ -139,6 +141,7 @@ impl Writer {
         }
     }
 
+    /// Empties the queue after the connection was lost, and reports the peer to raft as unreachable.
     fn drop_queued_messages(&mut self) {
         let mut count = 0;
         while self.messages.try_recv().is_ok() {
@@ -158,21 +161,25 @@ mod tests {
     use std::time::Duration;
     use tokio::time::Instant;
 
-    /// Returns the number of messages in each buffer, if messages with contexts of these lengths are waiting.
+    /// Queues one message for each of the `lengths`, with a context of that many bytes, and then opens the stream.
+    /// Returns the number of messages in each buffer that the stream sends.
     async fn batches(lengths: &[usize]) -> Vec<usize> {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Message);
         let messages: Vec<_> = lengths.iter().map(|length| message(2, *length)).collect();
         for message in &messages {
-            queue.messages().try_send(message.clone()).expect("there is space");
+            queue.messages().try_send(message.clone()).expect("the queue has capacity");
         }
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
         let (mut received, mut counts) = (Vec::new(), Vec::new());
         while received.len() < messages.len() {
-            let mut buffer = BytesMut::from(buffers.recv().await.expect("it is written"));
+            let mut buffer =
+                BytesMut::from(buffers.recv().await.expect("the writer sends a buffer"));
             let before = received.len();
-            while let Some(message) = codec::message::decode(&mut buffer).expect("it is sound") {
+            while let Some(message) =
+                codec::message::decode(&mut buffer).expect("the buffer decodes")
+            {
                 received.extend(Some(message).filter(|message| !is_link_heartbeat(message)));
             }
             counts.push(received.len() - before);
@@ -193,13 +200,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_sends_a_number_of_messages_at_once() {
+    async fn a_batch_is_limited_by_its_number_of_messages() {
         let _limit = STREAM_BATCH_MESSAGES_MAX.set(3);
         assert_eq!(batches(&[0, 900, 3, 20, 1, 7, 5]).await, [3, 3, 1]);
     }
 
     #[tokio::test]
-    async fn a_stream_sends_a_number_of_bytes_at_once() {
+    async fn a_batch_ends_when_it_reaches_the_byte_limit() {
         let mut encoded = BytesMut::new();
         for length in [0, 90, 3] {
             codec::message::encode(&mut encoded, &message(2, length));
@@ -225,7 +232,8 @@ mod tests {
         writing.abort();
     }
 
-    /// The receiver of a new stream does not know the previous append.
+    /// An append that continues the previous one is usually sent in a short form. The decoder of a new connection does
+    /// not know the previous append, so the first one must be sent in full.
     #[tokio::test]
     async fn a_new_stream_starts_with_a_complete_append() {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Append);
@@ -243,10 +251,11 @@ mod tests {
             let (connection, mut buffers) = mpsc::channel(1);
             queue.attach(connection).await;
             buffers.recv().await.expect("a stream starts with a heartbeat");
-            queue.messages().send(append.clone()).await.expect("there is space");
+            queue.messages().send(append.clone()).await.expect("the queue has capacity");
             let mut decoder = codec::msgappv2::Decoder::new(1, 2);
             let received = loop {
-                let mut buffer = BytesMut::from(buffers.recv().await.expect("it is written"));
+                let mut buffer =
+                    BytesMut::from(buffers.recv().await.expect("the writer sends a buffer"));
                 let message = decoder.decode(&mut buffer).expect("a valid stream");
                 if let Some(message) = message.filter(|message| !is_link_heartbeat(message)) {
                     break message;
@@ -258,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn messages_for_a_lost_connection_are_counted() {
+    async fn queued_messages_of_a_lost_connection_are_counted_as_dropped() {
         let _limits = (STREAM_BATCH_MESSAGES_MAX.set(3), STREAM_BATCH_BYTES_MAX.set(1));
         let member = Arc::new(member());
         let (queue, writing) = stream_queue(Arc::clone(&member), StreamKind::Message);
@@ -267,12 +276,13 @@ mod tests {
         queue.attach(connection).await;
         buffers.recv().await.expect("a stream starts with a heartbeat");
         for _ in 0..9 {
-            queue.messages().try_send(message(2, 0)).expect("there is space");
+            queue.messages().try_send(message(2, 0)).expect("the queue has capacity");
         }
         while queue.is_attached() {
             tokio::time::sleep(member.settings.write_timeout).await;
         }
-        // The first message is in the channel, and the second was being written.
+        // Of the 9 messages, the one in the channel and the one whose write timed out do not count. If a heartbeat was
+        // one of these two, one more message counts.
         assert!([7, 8].contains(&member.dropped()), "{} messages", member.dropped());
         writing.abort();
     }
@@ -289,7 +299,7 @@ mod tests {
         assert_eq!(buffers.recv().await, None);
         assert!(!attached.load(Ordering::Acquire));
         drop(connections);
-        writing.await.expect("it ends");
+        writing.await.expect("the writer task exits");
     }
 
     #[tokio::test(start_paused = true)]
@@ -303,7 +313,7 @@ mod tests {
         buffers.recv().await.expect("a stream starts with a heartbeat");
         let start = Instant::now();
         for _ in 0..3 {
-            buffers.recv().await.expect("it is open");
+            buffers.recv().await.expect("the stream is open");
         }
         let tolerance = Duration::from_millis(10);
         assert!(start.elapsed().abs_diff(read_timeout) < tolerance, "{:?}", start.elapsed());
@@ -320,7 +330,7 @@ mod tests {
         // The first heartbeat fills the channel, and nothing is read from it.
         let (connection, buffers) = mpsc::channel(1);
         queue.attach(connection).await;
-        queue.messages().send(message(2, 0)).await.expect("there is space");
+        queue.messages().send(message(2, 0)).await.expect("the queue has capacity");
         tokio::time::sleep(write_timeout / 2).await;
         assert!(queue.is_attached());
         tokio::time::sleep(write_timeout).await;

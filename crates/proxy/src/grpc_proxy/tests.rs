@@ -30,8 +30,10 @@ fn dial(server: &FakeServer) -> impl Fn() -> DuplexStream + Clone + Send + Sync 
     move || server.open()
 }
 
+/// An authenticated user must get the same results with and without a namespace, and with and without `Ordered`, which
+/// prevents serializable reads from returning older data than earlier responses.
 #[tokio::test(start_paused = true)]
-async fn users_have_the_same_results_with_all_views_of_the_keys() {
+async fn authenticated_calls_work_with_and_without_a_namespace_and_ordering() {
     for (namespace, is_ordered) in [("", false), ("", true), ("ns/", false), ("ns/", true)] {
         let server = FakeServer::default();
         server.require_login("ann", "secret");
@@ -40,6 +42,7 @@ async fn users_have_the_same_results_with_all_views_of_the_keys() {
             let ordered = Ordered::new(proxy.keys.call_client.clone());
             proxy.keys.ordered = is_ordered.then_some(ordered);
         });
+        // The fake server accepts the token "0" without a login.
         let ann = config(&proxy).token("0").connect().expect("the settings are valid");
         let mut watcher = ann.watch("a").await.expect("the user may watch the key");
         let lease = ann.grant(60).await.expect("the server responds").id;
@@ -70,7 +73,7 @@ async fn users_have_the_same_results_with_all_views_of_the_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_watches_in_use_are_kept() {
+async fn watches_are_shared_per_token_and_dropped_when_unused() {
     let proxy = proxy(dial(&FakeServer::default()), |_| {});
     let watches = |token| proxy.watches(token).expect("a valid token");
     let ann = watches(Some("ann"));
@@ -78,7 +81,7 @@ async fn only_watches_in_use_are_kept() {
     let other = watches(None);
     assert!(Arc::ptr_eq(&ann, &watches(Some("ann"))), "connections with one token share watches");
     assert!(Arc::ptr_eq(&other, &watches(None)));
-    assert_eq!(proxy.watches.lock().expect("no panic").len(), 2);
+    assert_eq!(proxy.watches.lock().expect("the mutex is not poisoned").len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,20 +109,24 @@ async fn messages_can_be_longer_than_the_flow_control_windows() {
     }
 }
 
-/// A member that never responds, and reports each accepted call and the reason why its client has reset it.
+/// A member that never responds. It sends `None` to `events` when it accepts a call, and `Some(reason)` when the proxy
+/// resets that call.
 async fn silent_member(stream: DuplexStream, events: mpsc::Sender<Option<Reason>>) {
-    let mut member = h2::server::handshake(stream).await.expect("HTTP/2");
+    let mut member = h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     while let Some(Ok((_request, mut response))) = member.accept().await {
         let events = events.clone();
         tokio::spawn(async move {
-            events.send(None).await.expect("the test waits for it");
+            events.send(None).await.expect("the test holds the receiver");
             let reason = poll_fn(|context| response.poll_reset(context)).await;
-            events.send(Some(reason.expect("the stream is reset"))).await.expect("it waits");
+            events
+                .send(Some(reason.expect("the stream is reset")))
+                .await
+                .expect("the test holds the receiver");
         });
     }
 }
 
-/// Otherwise, the member would give a lock to a client that does not wait for it any more.
+/// If the proxy did not pass on a cancellation, the member would grant a lock to a client that no longer waits for it.
 #[tokio::test(start_paused = true)]
 async fn calls_that_clients_cancel_are_canceled_at_the_member() {
     let lock = frame(&LockRequest { name: "a".into(), lease: 0 });
@@ -138,11 +145,11 @@ async fn calls_that_clients_cancel_are_canceled_at_the_member() {
         };
         let proxy = proxy(dial, |proxy| proxy.keys.namespace = namespace.to_owned());
         let handshake = h2::client::handshake(open(&proxy, Port::Clients)).await;
-        let (mut client, connection) = handshake.expect("HTTP/2");
+        let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
         tokio::spawn(connection);
         let request = Request::post(format!("http://local.test{path}"));
         let request = request.header("content-type", "application/grpc").body(());
-        let sent = client.send_request(request.expect("a request"), false);
+        let sent = client.send_request(request.expect("the request is valid"), false);
         let (response, mut body) = sent.expect("the stream is open");
         body.send_data(message.clone(), true).expect("the stream is open");
         let event = timeout(5 * SECOND, events.recv()).await.expect("the member gets the call");
@@ -181,6 +188,8 @@ async fn unknown_method(client: &Client) -> Error {
     called.expect_err("no server has this method")
 }
 
+/// A plain proxy forwards methods that it does not know, and a proxy with a namespace or leasing rejects them. A proxy
+/// with its own address lists itself instead of the members, and the metrics port forwards no calls.
 #[tokio::test(start_paused = true)]
 async fn only_permitted_calls_reach_the_members() {
     let server = FakeServer::default();
@@ -194,7 +203,8 @@ async fn only_permitted_calls_reach_the_members() {
     assert_eq!(unknown_method(&connect(&plain)).await.code(), Code::Unimplemented);
     assert_eq!(unknown(), 1, "a newer member could have this method");
     assert_eq!(urls(connect(&plain)).await, ["http://member.test:1"]);
-    let leasing = Leasing::new(&plain.keys.client, "owners/", 60).await.expect("it responds");
+    let leasing =
+        Leasing::new(&plain.keys.client, "owners/", 60).await.expect("the server responds");
     let restricted = [
         proxy(dial(&server), |proxy| proxy.keys.namespace = "ns/".to_owned()),
         proxy(dial(&server), |proxy| proxy.keys.leasing = Some(leasing)),
@@ -216,8 +226,10 @@ async fn only_permitted_calls_reach_the_members() {
     assert_eq!((unknown(), server.requests::<PutRequest>("Put").len()), (1, 0));
 }
 
+/// `/health` reads the key `a` in the namespace. A permission error counts as healthy, because the cluster has
+/// responded. A corrupt cluster and a timeout of one second do not.
 #[tokio::test(start_paused = true)]
-async fn health_is_that_of_the_cluster_and_not_that_of_a_user() {
+async fn the_health_check_ignores_permission_errors_but_not_corruption_or_timeouts() {
     let server = FakeServer::default();
     let proxy = proxy(dial(&server), |proxy| proxy.keys.namespace = "ns/".to_owned());
     let health = async || {
@@ -247,6 +259,7 @@ async fn silent_clients_are_disconnected() {
         let (mut stream, start) = (open(&proxy, Port::Clients), Instant::now());
         stream.write_all(first_bytes).await.expect("the proxy reads");
         assert_eq!(stream.read(&mut [0; 8]).await.expect("the connection ends"), 0);
+        // This is `PROXY_OPENING_TIMEOUT`. `PRI` is only the start of the HTTP/2 preface.
         assert_eq!(start.elapsed(), 10 * SECOND);
     }
 }
@@ -262,7 +275,7 @@ async fn read_head(stream: &mut DuplexStream) -> Option<String> {
 
 const GET: &[u8] = b"GET /v3/page HTTP/1.1\r\nHost: local.test\r\n\r\n";
 
-/// Responds to HTTP/1 requests with `ok`, and closes the connection after a number of them.
+/// Responds to HTTP/1 requests with `ok`, and closes the connection after `requests` requests.
 async fn http1_member(mut stream: DuplexStream, requests: usize) {
     for _ in 0..requests {
         if read_head(&mut stream).await.is_none() {
@@ -275,12 +288,13 @@ async fn http1_member(mut stream: DuplexStream, requests: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn http1_requests_use_another_connection_if_the_member_has_closed_the_last_one() {
+    // The number of requests after which the member closes a connection, and the connections needed for four requests.
     for (requests, connections) in [(1, 4), (2, 2), (9, 1)] {
         let opened = Arc::new(std::sync::Mutex::new(0));
         let count = Arc::clone(&opened);
         let proxy = proxy(
             move || {
-                *count.lock().expect("no panic") += 1;
+                *count.lock().expect("the mutex is not poisoned") += 1;
                 let (near, far) = duplex(1 << 16);
                 tokio::spawn(http1_member(far, requests));
                 near
@@ -297,7 +311,7 @@ async fn http1_requests_use_another_connection_if_the_member_has_closed_the_last
             assert_eq!(&body, b"ok");
             sleep(SECOND).await;
         }
-        assert_eq!(*opened.lock().expect("no panic"), connections);
+        assert_eq!(*opened.lock().expect("the mutex is not poisoned"), connections);
     }
 }
 

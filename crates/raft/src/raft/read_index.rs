@@ -14,10 +14,9 @@ impl<S: Storage> Raft<S> {
         if self.has_committed_in_term() || planted::is(Bug::ReadBeforeCommit) {
             self.start_read(request);
         } else {
-            // A new leader does not know yet which entries its predecessors committed. Etcd serves
-            // the read immediately if the leader is the only voter. That is unsafe: a change of only
-            // the commit index is not synced, so after a crash it can be lower than the index of an
-            // earlier read.
+            // A new leader does not know yet which entries its predecessors committed, so the read waits. etcd serves
+            // it immediately if the leader is the only voter. That is unsafe: a write that changes only the commit
+            // index is not synced, so after a crash the commit index can be lower than the index of an earlier read.
             self.pending_reads.push(request);
         }
     }
@@ -33,9 +32,9 @@ impl<S: Storage> Raft<S> {
 
     fn start_read(&mut self, request: Message) {
         let commit = self.log.committed;
-        // The only voter needs no confirmation. A leader that was removed does: it remains leader
-        // until another one is elected, but the only remaining voter may already be the new leader.
-        // Etcd serves the read immediately in this case too.
+        // A leader that is the only voter needs no confirmation. A leader that was removed from the voters needs one,
+        // even if only one voter remains: that voter may already be the new leader, without this node knowing it.
+        // etcd serves the read immediately in this case too.
         let is_voter =
             self.tracker.config.voters.contains(self.id) || planted::is(Bug::ReadByRemovedLeader);
         let is_only_voter = self.tracker.is_singleton() && is_voter;
@@ -57,7 +56,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Records a follower's confirmation, and serves the reads that a quorum has confirmed.
+    /// Records a follower's response to a heartbeat, and serves the reads that a quorum has confirmed. `context` is the
+    /// number of the latest read that the heartbeat covered (`read_only.rs`), or empty if no read was waiting.
     pub(super) fn confirm_reads(&mut self, from: u64, context: &[u8]) {
         if self.lease_based_reads() || context.is_empty() {
             return;
@@ -100,18 +100,21 @@ mod tests {
         MessageType, Snapshot, SnapshotMetadata,
     };
 
-    /// Entry 3 was committed and read, but the durable commit index is still 2.
+    /// Before a crash, entry 3 was committed and read, but the durable commit index is still 2. So a read must wait for
+    /// the first entry of the new term, which has the index 4.
     #[test]
     fn a_restarted_single_voter_serves_no_stale_read() {
         let conf_state = Some(ConfState { voters: vec![1], ..ConfState::default() });
         let metadata = Some(SnapshotMetadata { conf_state, index: Some(2), term: Some(1) });
         let mut storage = MemoryStorage::new();
-        storage.apply_snapshot(Snapshot { metadata, ..Snapshot::default() }).expect("newer");
+        storage
+            .apply_snapshot(Snapshot { metadata, ..Snapshot::default() })
+            .expect("the storage is empty");
         storage.append(&[Entry { index: Some(3), term: Some(1), ..Entry::default() }]);
         storage.set_hard_state(HardState { term: Some(1), vote: Some(1), commit: Some(2) });
         let config = Config { id: 1, pre_vote: false, ..Config::default() };
-        let mut node = RawNode::new(config, storage).expect("a valid start");
-        node.campaign().expect("not refused");
+        let mut node = RawNode::new(config, storage).expect("the configuration is valid");
+        node.campaign().expect("a voter may campaign");
         let mut requested = false;
         let mut reads = Vec::new();
         while node.has_ready() {
@@ -134,14 +137,16 @@ mod tests {
         let conf_state = Some(ConfState { voters: vec![1, 2], ..ConfState::default() });
         let metadata = Some(SnapshotMetadata { conf_state, index: Some(2), term: Some(1) });
         let mut storage = MemoryStorage::new();
-        storage.apply_snapshot(Snapshot { metadata, ..Snapshot::default() }).expect("newer");
+        storage
+            .apply_snapshot(Snapshot { metadata, ..Snapshot::default() })
+            .expect("the storage is empty");
         storage.set_hard_state(HardState { term: Some(1), vote: None, commit: Some(2) });
         let config = Config { id: 1, pre_vote: false, ..Config::default() };
-        let mut node = RawNode::new(config, storage).expect("a valid start");
+        let mut node = RawNode::new(config, storage).expect("the configuration is valid");
         // This starts term 2, which is later than that of the snapshot.
-        node.campaign().expect("not refused");
+        node.campaign().expect("a voter may campaign");
         served_reads(&mut node);
-        node.step(response(MessageType::MsgVoteResp, 0)).expect("a vote");
+        node.step(response(MessageType::MsgVoteResp, 0)).expect("the vote is accepted");
         served_reads(&mut node);
         node
     }
@@ -178,20 +183,21 @@ mod tests {
     #[test]
     fn a_removed_leader_confirms_reads_with_the_remaining_voter() {
         let mut node = leader_of_two();
-        node.step(response(MessageType::MsgAppResp, 3)).expect("an acknowledgement");
+        node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         remove(&mut node, 1);
         node.read_index("read".into());
         assert_eq!(served_reads(&mut node), 0);
         let context = Some(bytes::Bytes::copy_from_slice(&1u64.to_le_bytes()));
         let heartbeat = Message { context, ..response(MessageType::MsgHeartbeatResp, 0) };
-        node.step(heartbeat).expect("a response");
+        node.step(heartbeat).expect("the heartbeat response is accepted");
         assert_eq!(served_reads(&mut node), 1);
     }
 
+    /// Reads are numbered from 1, and a heartbeat response contains the number in 8 bytes.
     #[test]
-    fn only_the_number_of_the_read_confirms_it() {
+    fn a_heartbeat_response_confirms_a_read_only_with_a_context_that_was_sent() {
         let mut node = leader_of_two();
-        node.step(response(MessageType::MsgAppResp, 3)).expect("an acknowledgement");
+        node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         node.read_index("read".into());
         // This leader has sent none of the first three contexts.
         let contexts =
@@ -199,7 +205,7 @@ mod tests {
         let served = contexts.map(|context| {
             let context = Some(bytes::Bytes::copy_from_slice(context));
             let heartbeat = Message { context, ..response(MessageType::MsgHeartbeatResp, 0) };
-            node.step(heartbeat).expect("a response");
+            node.step(heartbeat).expect("the heartbeat response is accepted");
             served_reads(&mut node)
         });
         assert_eq!(served, [0, 0, 0, 1]);
@@ -208,7 +214,7 @@ mod tests {
     #[test]
     fn waiting_reads_are_served_when_the_only_other_voter_is_removed() {
         let mut node = leader_of_two();
-        node.step(response(MessageType::MsgAppResp, 3)).expect("an acknowledgement");
+        node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         node.read_index("read".into());
         assert_eq!(served_reads(&mut node), 0);
         remove(&mut node, 2);

@@ -1,7 +1,7 @@
 //! The in-flight window of one follower: appends that were sent and not yet acknowledged.
 //!
-//! The queue contains the last index and size of each append, oldest first. It grows only when needed, so an idle
-//! follower uses no memory.
+//! The queue contains the last index and size of each append, oldest first. It grows only when needed, so no memory is
+//! reserved for the maximum number of appends.
 
 use std::collections::VecDeque;
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_by_count_and_freed_in_order() {
+    fn the_window_is_full_at_the_message_limit_and_is_freed_up_to_an_index() {
         let mut inflights = Inflights::new(3, 0);
         for index in [2, 4, 6] {
             assert!(!inflights.is_full());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn full_by_bytes_after_the_append_that_reaches_them() {
+    fn the_window_is_full_after_the_append_that_reaches_the_byte_limit() {
         let mut inflights = Inflights::new(10, 100);
         inflights.add(1, 99);
         assert!(!inflights.is_full());

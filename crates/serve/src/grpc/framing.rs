@@ -19,8 +19,9 @@ const ENCODING_FIELD: &str = "grpc-encoding";
 /// The maximum length of a message to a client.
 const SENT_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Returns true if a client may compress its messages. Compat: responses are compressed if and only
-/// if this is true, whatever `grpc-accept-encoding` contains.
+/// Returns true if the request's header fields announce gzip, so that its messages may be compressed. Fails for an
+/// unsupported encoding. Compat: as in etcd, responses are compressed if and only if the request announces gzip,
+/// whatever `grpc-accept-encoding` contains.
 pub(super) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
     let encoding = head.get(ENCODING_FIELD).map_or(&b""[..], HeaderValue::as_bytes);
     gzip::is_announced(encoding)
@@ -51,7 +52,9 @@ struct RequestReader {
     /// Received data that was not processed yet.
     data: Bytes,
     is_compressed: bool,
+    /// The maximum length of a message, in bytes.
     max: usize,
+    /// The code of the error if the body ends within a message.
     incomplete_code: Code,
 }
 
@@ -136,7 +139,7 @@ impl http_body::Body for MessageBody {
     }
 }
 
-/// Encodes a message with its flag and its length.
+/// Encodes a message with its prefix: one byte that is 1 if the message is compressed, and four bytes for the length.
 fn frame(reply: &Reply, is_compressed: bool) -> Result<Bytes, Status> {
     let mut frame = vec![0; PREFIX_LEN];
     reply.put(&mut frame);
@@ -174,7 +177,8 @@ mod tests {
         KeyValue { key: key.into(), ..KeyValue::default() }
     }
 
-    /// Reads the messages from `bytes`, which arrive in pieces of `size` bytes.
+    /// Reads the messages of a streaming call from `bytes`, which arrive in pieces of `size` bytes. A message may have
+    /// at most 60 bytes.
     async fn read(bytes: &[u8], size: usize, is_compressed: bool) -> Vec<Result<Bytes, Status>> {
         let pieces: Vec<_> =
             bytes.chunks(size).map(|piece| Ok::<_, Infallible>(piece.to_vec().into())).collect();
@@ -183,21 +187,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn responses_are_read_in_any_pieces() {
+    async fn messages_round_trip_with_any_chunk_size() {
         for is_compressed in [false, true] {
             let replies = ["a", "", "some more"].map(|key| Ok(Reply::new(pair(key))));
             let last = Err(Status::from(api::Error::NoLeader));
             let replies = stream::iter(replies.into_iter().chain([last])).boxed();
             let response = message_response(replies, is_compressed);
             assert_eq!(response.headers().contains_key(ENCODING_FIELD), is_compressed);
-            let all = response.into_body().collect().await.expect("no error");
+            let all = response.into_body().collect().await.expect("the body is complete");
             let trailers = all.trailers().expect("a status after the messages");
             assert_eq!(Status::read(trailers), Some(api::Error::NoLeader.into()));
             let bytes = all.to_bytes();
             for size in [1, 3, 7, 1000] {
                 let found = read(&bytes, size, is_compressed).await;
-                let found: Vec<_> =
-                    found.into_iter().map(|message| message.expect("no error")).collect();
+                let found: Vec<_> = found
+                    .into_iter()
+                    .map(|message| message.expect("the message is valid"))
+                    .collect();
                 let sent = ["a", "", "some more"].map(|key| Bytes::from(pair(key).encode_to_vec()));
                 assert_eq!(found, sent, "in pieces of {size}");
             }
@@ -250,10 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn only_gzip_is_read() {
+    fn gzip_is_the_only_accepted_compression() {
         let announced = |encoding: &'static str| {
             is_compressed(&HeaderMap::from_iter([(
-                ENCODING_FIELD.parse().expect("a name"),
+                ENCODING_FIELD.parse().expect("a valid header name"),
                 HeaderValue::from_static(encoding),
             )]))
         };

@@ -1,8 +1,8 @@
 //! Implements the requests for keys and values, for all transports.
 //!
-//! `put`, `txn`, `delete_range` and `range` are for the frequent calls in `fast_calls`. They never block, and call
-//! `done` with the response on any thread. They start a task only if a request must wait. `put_async`, `txn_async`,
-//! `delete_range_async` and `range_async` are the async versions for all other callers.
+//! `put`, `txn`, `delete_range` and `range` are for the frequent calls, which the module `fast_calls` serves. They
+//! never block, and call `done` with the response on any thread. They start a task only if a request must wait.
+//! `put_async`, `txn_async`, `delete_range_async` and `range_async` are the async versions for all other callers.
 
 use crate::grpc::call::Call;
 use crate::grpc::range::{PendingRange, RangeReply};
@@ -31,7 +31,7 @@ pub(crate) fn put(
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
         return reject(call.server(), error, done);
     }
-    // The response to a put has no share of the memory budget.
+    // No memory is reserved for the response to a put, so there is no reservation (`share`) to pass on.
     let done =
         |result: Result<BudgetedResponse<_>, _>| done(result.map(|budgeted| budgeted.response));
     call.resources().write(request, call.caller(), done);
@@ -76,7 +76,8 @@ pub(crate) fn txn(
     resources.read(ReadOnlyTxn::new(request, slow_log), serializable, caller, done);
 }
 
-/// Reads keys. With `in_parts`, a large response is returned in parts.
+/// Reads keys. With `in_parts`, a large response can be returned as `RangeReply::Parts`: it is still one gRPC message,
+/// but is read from the store and encoded piece by piece while it is sent.
 pub(crate) fn range(
     call: Call<'_>,
     request: RangeRequest,
@@ -153,7 +154,7 @@ pub(crate) async fn compact(
 /// The receiver of a response.
 type ResponseReceiver<T> = oneshot::Receiver<Result<T, Status>>;
 
-/// Returns a callback, and the receiver of its argument.
+/// Returns a callback to pass as `done`, and a receiver for the result with which the callback is called.
 fn callback<T: Send + 'static>()
 -> (impl FnOnce(Result<T, Status>) + Send + 'static, ResponseReceiver<T>) {
     let (sender, receiver) = oneshot::channel();
@@ -209,16 +210,17 @@ mod tests {
     ) -> T {
         let (other, mut response) = (Arc::default(), pin!(response));
         let all = member.resources().budget().reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
-        let all = all.expect("free memory");
-        assert!(response.as_mut().now_or_never().is_none(), "there is no free memory");
-        // The response contains changes during the wait.
+        // The reservation succeeds, because all memory is still free.
+        let all = all.expect("the budget has free memory");
+        assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
+        // Change the value to 300 bytes during the wait. The callers check that the response has this new value.
         member.put("a", 300).await;
         drop(all);
-        response.await.expect("free memory")
+        response.await.expect("the memory was released")
     }
 
     #[test]
-    fn all_ranges_of_both_branches_determine_whether_a_transaction_is_serializable() {
+    fn a_transaction_is_serializable_only_if_all_its_ranges_are() {
         let op = |serializable| {
             let range = RangeRequest { key: "a".into(), serializable, ..RangeRequest::default() };
             RequestOp { request: Some(Op::RequestRange(range)) }
@@ -237,17 +239,18 @@ mod tests {
         let inner = TxnRequest { success: vec![op(true)], ..TxnRequest::default() };
         let inner = RequestOp { request: Some(Op::RequestTxn(inner)) };
         let outer = TxnRequest { success: vec![inner], ..TxnRequest::default() };
-        assert!(!is_serializable(&outer), "as in etcd");
+        assert!(!is_serializable(&outer), "a nested transaction is never serializable, as in etcd");
     }
 
     #[tokio::test]
-    async fn a_request_that_is_dropped_has_an_error() {
+    async fn a_dropped_callback_fails_the_request_with_the_error_stopped() {
         let (done, response) = callback::<()>();
         drop(done);
         assert_eq!(receive(response).await, Err(api::Error::Stopped.into()));
     }
 
-    /// A client must not receive a value after its permission was revoked, however long the response waits.
+    /// A client must not receive a value after its permission was revoked, however long the response waits. So any
+    /// change of users or roles during the wait rejects the range, even an unrelated one such as this new role.
     #[tokio::test]
     async fn a_change_of_permissions_rejects_a_waiting_range() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
@@ -256,29 +259,36 @@ mod tests {
         member.put("a", 200).await;
         let root = member.enable_auth().await;
         let (budget, other) = (member.resources().budget(), Arc::default());
-        let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await.expect("free memory");
+        let all = budget
+            .reserve(&other, MemoryNeed::Whole(u64::MAX))
+            .await
+            .expect("the budget has free memory");
         let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
         let call = member.call(&root, Method::Range).await;
         let mut response = pin!(range_async(call, range));
-        assert!(response.as_mut().now_or_never().is_none(), "there is no free memory");
+        assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
         // The range continues in a task, which identifies the user first.
         tokio::task::yield_now().await;
         let role = AuthRoleAddRequest { name: "a".into() };
-        auth::role_add(call, role).await.expect("a new role");
+        auth::role_add(call, role).await.expect("the role is new");
         drop(all);
         let rejected = response.await.map(drop).expect_err("the permissions have changed");
         assert_eq!(rejected, api::Error::AuthOldRevision.into());
         member.server.stop().await;
     }
 
-    /// Its client has given up, and may have put the keys again.
+    /// The request timeout also limits the wait for memory. A deletion must not take effect later, because its client
+    /// would have given up by then, and may have put the keys again.
     #[tokio::test]
-    async fn a_deletion_waits_no_longer_for_memory_than_for_its_entry() {
+    async fn a_deletion_that_waits_for_memory_times_out_without_deleting() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 200).await;
         let (budget, other) = (member.resources().budget(), Arc::default());
-        let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await.expect("free memory");
+        let all = budget
+            .reserve(&other, MemoryNeed::Whole(u64::MAX))
+            .await
+            .expect("the budget has free memory");
         let delete =
             DeleteRangeRequest { key: "a".into(), prev_kv: true, ..DeleteRangeRequest::default() };
         let call = member.call(&caller, Method::DeleteRange).await;
@@ -291,16 +301,17 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// Otherwise, the other calls of the thread would wait while the response is read.
+    /// Building a large response from the store takes long, and would delay the other calls on the caller's thread.
+    /// So only a small response is built there.
     #[tokio::test]
-    async fn another_thread_reads_the_large_response_of_a_transaction() {
+    async fn a_large_transaction_response_is_built_on_another_thread() {
         let _limit = SMALL_RESPONSE_BYTES.set(600);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 300).await;
         member.put("b", 300).await;
         let call = member.call(&caller, Method::Txn).await;
-        // Returns true if this thread reads the response.
-        let reads_here = async |range_end: &'static str| {
+        // Returns true if this thread builds the response. One key is below the limit, and two are above it.
+        let builds_here = async |range_end: &'static str| {
             let (key, range_end) = ("a".into(), range_end.into());
             let range = RangeRequest { key, range_end, ..RangeRequest::default() };
             let success = vec![RequestOp { request: Some(Op::RequestRange(range)) }];
@@ -308,9 +319,9 @@ mod tests {
             txn(call, TxnRequest { success, ..TxnRequest::default() }, |response| {
                 done(response.map(|_| std::thread::current().id()));
             });
-            receive(reader).await.expect("free memory") == std::thread::current().id()
+            receive(reader).await.expect("the range succeeds") == std::thread::current().id()
         };
-        assert_eq!((reads_here("b").await, reads_here("c").await), (true, false));
+        assert_eq!((builds_here("b").await, builds_here("c").await), (true, false));
         member.server.stop().await;
     }
 
@@ -319,7 +330,8 @@ mod tests {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 200).await;
-        // Memory for single keys is not reserved in short transactions.
+        // This range has an end, although it contains only one key: a transaction with a few operations reserves no
+        // memory for reads of single keys (`UNCOUNTED_READS_MAX` in the crate `apply`), and would not wait.
         let range =
             RangeRequest { key: "a".into(), range_end: "b".into(), ..RangeRequest::default() };
 
@@ -332,7 +344,7 @@ mod tests {
         let call = member.call(&caller, Method::Txn).await;
         let found = wait_for_memory(&member, txn_async(call, read)).await.response;
         let Some(Response::ResponseRange(found)) = &found.responses[0].response else {
-            panic!("the transaction has a range");
+            panic!("the first response is not a range response");
         };
         assert_eq!((found.count, found.kvs[0].value.len()), (1, 300));
 

@@ -1,4 +1,7 @@
 //! The service Maintenance: calls for operators.
+//!
+//! `call.rs` checks the caller's permission before these functions run, as the table in `methods.rs` specifies. Only
+//! [`alarm`] checks the permission itself, because the permission depends on the action.
 
 use crate::grpc::call::Call;
 use crate::grpc::fill_revision;
@@ -106,7 +109,7 @@ pub(crate) async fn hash_kv(
     Ok(response)
 }
 
-/// Sends the database as a file in etcd's format.
+/// Sends the database in parts, as a file in etcd's format. The last message contains the SHA-256 of the file.
 pub(crate) async fn snapshot(
     call: Call<'_>,
     _: SnapshotRequest,
@@ -162,7 +165,7 @@ struct SnapshotSender {
     remaining_bytes: u64,
     /// The hash of the parts that were sent; `None` after the hash was sent.
     hash: Option<Context>,
-    /// The storage version.
+    /// The storage version, which each response repeats; empty if it is not known.
     version: String,
 }
 
@@ -190,7 +193,7 @@ fn storage_version(server: &Server) -> String {
     server.cluster().storage_version().map(|version| version.to_string()).unwrap_or_default()
 }
 
-/// Formats an alarm like Go, without fields whose value is 0.
+/// Formats an alarm as Go prints a protobuf message: fields whose value is 0 are omitted.
 fn alarm_text(alarm: &AlarmMember) -> String {
     let mut fields = Vec::new();
     if alarm.member_id != 0 {
@@ -216,17 +219,18 @@ mod tests {
     use aws_lc_rs::digest::digest;
     use std::time::Duration;
 
-    /// Clients show the progress, and check the hash.
+    /// Clients use `remaining_bytes` to show the progress, and the hash to verify the file.
     #[tokio::test]
-    async fn a_snapshot_has_its_remaining_length_and_ends_with_its_hash() {
+    async fn a_snapshot_stream_reports_the_remaining_bytes_and_ends_with_its_hash() {
         let (member, caller) = (Member::start().await, Caller::default());
         for key in ["a", "b", "c"] {
             member.put(key, 100_000).await;
         }
         let call = member.call(&caller, Method::Snapshot).await;
-        let parts = snapshot(call, SnapshotRequest {}).await.expect("a snapshot");
-        let parts: Vec<_> = parts.map(|part| part.expect("a part")).collect().await;
-        let (hash, parts) = parts.split_last().expect("a hash");
+        let parts = snapshot(call, SnapshotRequest {}).await.expect("the snapshot starts");
+        let parts: Vec<_> =
+            parts.map(|part| part.expect("the snapshot is readable")).collect().await;
+        let (hash, parts) = parts.split_last().expect("the stream is not empty");
         assert!(parts.len() > 1, "{} parts", parts.len());
         let mut database = Vec::new();
         let total = parts[0].remaining_bytes + parts[0].blob.len() as u64;
@@ -258,14 +262,16 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), decided).await.expect("a cluster version");
+        tokio::time::timeout(Duration::from_secs(20), decided)
+            .await
+            .expect("the cluster version is decided in time");
         let call = member.call(&caller, Method::Downgrade).await;
         for (action, target) in [(DowngradeAction::Enable, "3.6.0"), (DowngradeAction::Cancel, "")]
         {
             let request = DowngradeRequest { action: action as i32, version: "3.6.0".into() };
             downgrade(call, request).await.expect("a valid request");
             let status = status_of(call, StatusRequest {}).await.expect("a valid request");
-            let info = status.downgrade_info.expect("it is always set");
+            let info = status.downgrade_info.expect("the status always has the downgrade info");
             assert_eq!((info.enabled, &*info.target_version), (!target.is_empty(), target));
         }
         member.server.stop().await;

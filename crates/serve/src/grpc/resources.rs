@@ -19,14 +19,16 @@ use usage::Usage;
 #[derive(Clone)]
 pub(crate) struct Resources {
     pub(super) server: Server,
+    /// Limits the memory of all large responses together.
     budget: Budget,
+    /// Creates the `ResponseHeader` of responses.
     pub(super) headers: Headers,
     /// Limits the number of large reads that run at the same time.
     pub(super) turns: Turns,
     pub(super) runtime: Handle,
     /// Counts requests by client, prefix and user.
     pub(crate) usage: Usage,
-    /// The state for the requests of the service Usage, which read the statistics in `usage`.
+    /// The state for requests to Quorate's gRPC service `Usage`, which read the statistics in `usage`.
     pub(super) usage_requests: Arc<UsageRequests>,
     /// Requests that read or write keys are logged if they take longer than this.
     slow_request_threshold: Duration,
@@ -59,8 +61,8 @@ impl Resources {
         }
     }
 
-    /// Returns resources for the requests that a single call consists of. Slow ones are not logged, because the log has
-    /// a line for the call.
+    /// Returns resources for the requests that the server makes itself to execute a client's call, such as the
+    /// transactions of an undo. These requests are never logged as slow, because the client did not send them.
     pub(super) fn for_inner_requests(&self) -> Self {
         Self { slow_request_threshold: Duration::MAX, ..self.clone() }
     }
@@ -94,7 +96,8 @@ impl Resources {
         Ok((Some(share), identity))
     }
 
-    /// Reserves memory for a response of `bytes` bytes, unless it is small.
+    /// Reserves memory for a response of `bytes` bytes, and waits if the budget is exhausted. Returns `None` for a
+    /// small response, which needs no reservation.
     pub(crate) async fn reserve(
         &self,
         bytes: u64,
@@ -126,20 +129,24 @@ mod tests {
     use std::pin::pin;
 
     #[tokio::test]
-    async fn small_responses_need_no_share_of_the_memory() {
+    async fn small_responses_reserve_no_memory() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let member = Member::start().await;
         for (bytes, needs_share) in [(100, false), (101, true)] {
-            let share =
-                member.resources().reserve(bytes, &Arc::default()).await.expect("free memory");
+            let share = member
+                .resources()
+                .reserve(bytes, &Arc::default())
+                .await
+                .expect("the budget has free memory");
             assert_eq!(share.is_some(), needs_share, "{bytes} bytes");
         }
         member.server.stop().await;
     }
 
-    /// The user still has the permission, so the request must not fail.
+    /// A role is added while a request waits for memory, which makes the identity from before the wait outdated. The
+    /// user still has the permission, so `prepare` must return an identity that passes the check.
     #[tokio::test]
-    async fn users_may_change_while_a_response_waits_for_memory() {
+    async fn the_caller_is_identified_again_after_waiting_for_memory() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let member = Member::start_with(config).await;
@@ -147,16 +154,16 @@ mod tests {
         let root = member.enable_auth().await;
         let (resources, other) = (member.resources(), Arc::default());
         let all = resources.budget().reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
-        let all = all.expect("free memory");
+        let all = all.expect("the budget has free memory");
         let delete =
             DeleteRangeRequest { key: "a".into(), prev_kv: true, ..DeleteRangeRequest::default() };
         let mut prepared = pin!(resources.prepare(&delete, &root));
-        assert!(prepared.as_mut().now_or_never().is_none(), "there is no free memory");
+        assert!(prepared.as_mut().now_or_never().is_none(), "the request must wait for memory");
         let call = member.call(&root, Method::RoleAdd).await;
         let role = AuthRoleAddRequest { name: "a".into() };
-        auth::role_add(call, role).await.expect("a new role");
+        auth::role_add(call, role).await.expect("the role is new");
         drop(all);
-        let (_share, identity) = prepared.await.expect("free memory");
+        let (_share, identity) = prepared.await.expect("the memory was released");
         let store = member.server.auth();
         assert_eq!(store.check_write(identity.info(), &delete.key, &delete.range_end), Ok(()));
         member.server.stop().await;

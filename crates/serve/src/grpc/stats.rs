@@ -1,5 +1,6 @@
-//! The details of slow requests for keys in the server's log: counts and sizes, but no values of
-//! keys.
+//! Builds the details that the server logs for a slow range, put, deletion or transaction: counts, sizes in bytes and a
+//! description of the request, but no values of keys. In all functions, `response` or `extent` is `None` if the request
+//! has failed.
 //!
 //! Compat: as in etcd, the request count of ranges and deletions is 0, and so is the response count of puts and
 //! transactions.
@@ -16,9 +17,11 @@ use server::describe;
 
 /// The size of a range response.
 pub(super) struct Extent {
+    /// The number of key-value pairs in the response.
     pub records: usize,
-    /// The number of keys in the range.
+    /// The number of keys in the range. It exceeds `records` if the request has a lower limit, or only counts keys.
     pub count: i64,
+    /// The encoded size of the response.
     pub bytes: usize,
 }
 
@@ -62,7 +65,8 @@ pub(super) fn logged_txn(data: &Bytes, response: Option<&TxnResponse>) -> Reques
     txn(&decode_entry(data).txn.unwrap_or_default(), response)
 }
 
-/// Returns the details of a transaction, with the sizes of the executed branch.
+/// Returns the details of a transaction. The request count and size cover only the operations of the executed branch.
+/// A failed transaction has no such branch, so its details are empty.
 pub(super) fn txn(txn: &TxnRequest, response: Option<&TxnResponse>) -> RequestDetails {
     let Some(response) = response else { return RequestDetails::default() };
     let executed = if response.succeeded { &txn.success } else { &txn.failure };
@@ -102,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_has_the_size_of_the_executed_branch() {
+    fn the_stats_of_a_transaction_count_only_the_executed_branch() {
         let put = |key: &'static str| PutRequest { key: key.into(), ..PutRequest::default() };
         let op = |key| RequestOp { request: Some(Request::RequestPut(put(key))) };
         let txn = TxnRequest {
@@ -118,11 +122,15 @@ mod tests {
             let expected = [number(ops.len()), ops.iter().map(size).sum(), 0, size(&response)];
             assert_eq!(numbers(&logged_txn(&data, Some(&response))), expected);
         }
-        assert_eq!(numbers(&logged_txn(&data, None)), [0; 4], "a rejected transaction");
+        assert_eq!(
+            numbers(&logged_txn(&data, None)),
+            [0; 4],
+            "a rejected transaction counts as zero"
+        );
     }
 
     #[test]
-    fn a_range_has_the_number_of_keys_without_the_limit() {
+    fn the_stats_of_a_range_count_all_keys_despite_its_limit() {
         let request = RangeRequest { key: "a".into(), limit: 2, ..RangeRequest::default() };
         let extent = Extent { records: 2, count: 5, bytes: 70 };
         assert_eq!(numbers(&range(&request, Some(extent))), [0, size(&request), 5, 70]);
@@ -130,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn puts_and_deletions_have_the_sizes_of_their_messages() {
+    fn the_stats_of_puts_and_deletions_have_message_sizes_but_no_values() {
         let request = PutRequest { key: "a".into(), value: "secret".into(), ..<_>::default() };
         let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
         let response = DeleteRangeResponse { deleted: 3, ..DeleteRangeResponse::default() };

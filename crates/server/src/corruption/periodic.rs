@@ -1,4 +1,5 @@
-//! The periodic comparisons of all members by the leader, as in etcd. `corruption.rs` evaluates the hashes.
+//! The periodic corruption checks, as in etcd: the leader requests hashes of the keys from all members, and raises the
+//! CORRUPT alarm if they differ. `corruption.rs` compares the hashes.
 
 use super::hash_request::request_hashes;
 use super::{CompactionHashes, find_corrupt_member};
@@ -31,9 +32,11 @@ pub(crate) async fn monitor_current_keys(server: Server, period: Duration) {
     }
 }
 
+/// Compares all members at the leader's current revision. Returns the id of the first corrupt member, if any.
 async fn check_current_keys(server: &Server) -> Result<Option<u64>, Error> {
     let before = own_hash(server, 0).await?;
     let others = request_hashes(server, before.hash_revision).await;
+    // After the linearizable read, no correct member can have reported a higher revision than that of `after`.
     server.linearizable().await?;
     let after = own_hash(server, 0).await?;
     Ok(find_corrupt_member(server.id(), before, &others, after))
@@ -56,8 +59,8 @@ pub(crate) async fn monitor_compactions(server: Server, period: Duration) {
     }
 }
 
-/// Compares the hashes of the newest compaction, and then those of older ones, until all members have reported a hash,
-/// or a hash differs.
+/// Compares the hashes of the compactions that were not checked yet, newest first. Stops at the first compaction for
+/// which all members report a hash, or for which the reported hashes differ.
 async fn check_compactions(server: &Server, hashes: &mut CompactionHashes) {
     let timeout = format_duration(server.shared.config.request_timeout());
     tracing::info!(
@@ -104,6 +107,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_keys_are_compared_again_after_an_error() {
+        // The mock responds to every request with HTTP status 404.
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_leader().await;
         // From now on, all requests fail as if the member had stopped.
@@ -125,7 +129,7 @@ mod tests {
         };
         let monitor = monitor_current_keys(server.clone(), Duration::from_millis(1));
         tokio::select! {
-            () = monitor => panic!("it runs until the member stops"),
+            () = monitor => panic!("the monitor returned before the member stopped"),
             () = two_errors => {}
         }
         server.stop().await;
@@ -135,10 +139,12 @@ mod tests {
     async fn an_older_compaction_is_compared_if_a_member_lacks_the_newest_hash() {
         let requested = Arc::<Mutex<Vec<i64>>>::default();
         let revisions = Arc::clone(&requested);
-        // The other member reports a hash only for the first compaction, and this hash differs.
+        // The other member reports a hash only for the first compaction (revision 2), and it differs from the leader's.
         let other = MockMember::start(move |path, body| {
             let revision = match path {
-                "/members/hashkv" => HashKvRequest::read(body).expect("it is valid").revision,
+                "/members/hashkv" => {
+                    HashKvRequest::read(body).expect("the hash request is valid").revision
+                }
                 _ => return (404, Vec::new()),
             };
             revisions.lock().expect("the lock is not poisoned").push(revision);
@@ -152,7 +158,7 @@ mod tests {
         for revision in 2..5 {
             server.propose(put("key", "value")).await.expect("the request is valid");
             let compaction = CompactionRequest { revision, physical: true };
-            server.compact(compaction).await.expect("there is such a revision");
+            server.compact(compaction).await.expect("the revision exists");
         }
         let mut hashes = CompactionHashes::default();
         check_compactions(&server, &mut hashes).await;
@@ -165,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_compactions_of_a_member_without_others_stay_unchecked() {
+    async fn the_compactions_of_a_single_member_stay_unchecked() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
@@ -173,11 +179,11 @@ mod tests {
         for revision in [2, 3] {
             server.propose(put("key", "value")).await.expect("the request is valid");
             let compaction = CompactionRequest { revision, physical: true };
-            server.compact(compaction).await.expect("there is such a revision");
+            server.compact(compaction).await.expect("the revision exists");
         }
         let mut hashes = CompactionHashes::default();
         check_compactions(&server, &mut hashes).await;
-        // They are compared once the cluster has another member.
+        // Both compactions stay unchecked, so that they are compared once the cluster has another member.
         let unchecked = hashes.unchecked(server.shared.views.compaction_hashes());
         assert_eq!(unchecked.iter().map(|hash| hash.hash_revision).collect::<Vec<_>>(), [3, 2]);
         server.stop().await;

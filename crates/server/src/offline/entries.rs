@@ -1,5 +1,5 @@
-//! Determines which releases of etcd can apply an entry of the log. A member of an older release stops at an unknown
-//! entry, or misinterprets it. So an export and `quorateutl migrate` check the entries first.
+//! Determines which releases of etcd can apply an entry of the log. A member of an older release crashes at an unknown
+//! entry, or misinterprets it. So an export to etcd's format and `quorateutl migrate` check the entries first.
 //!
 //! Source: the options `etcd_version_field` in `api/etcdserverpb/raft_internal.proto` and
 //! `rpc.proto`.
@@ -18,7 +18,8 @@ pub(super) fn unknown_to(release: Version, entry: &Entry) -> Option<String> {
         return None;
     }
     let Ok(request) = InternalRaftRequest::decode(entry.data()) else {
-        // Releases before 3.6 can apply requests of the old API.
+        // Data that cannot be decoded is assumed to be a request of the v2 API, which only releases before 3.6 can
+        // apply.
         let has_old_api = release < V3_6;
         return (!has_old_api).then(|| "a request of etcd's old API (v2)".to_owned());
     };
@@ -34,7 +35,7 @@ pub(super) fn unknown_to(release: Version, entry: &Entry) -> Option<String> {
 }
 
 /// Returns the first release that knows all fields of an entry, according to the rules of etcd's tools. Returns `None`
-/// if all releases know them.
+/// if all releases know them, or if the entry does not contain an `InternalRaftRequest`.
 #[must_use]
 pub fn first_release(entry: &Entry) -> Option<Version> {
     let is_normal = entry.r#type() == EntryType::EntryNormal;
@@ -45,7 +46,8 @@ pub fn first_release(entry: &Entry) -> Option<Version> {
     fields(&request).into_iter().map(|(since, _)| since).chain(release_in_test).max()
 }
 
-/// Returns the fields of a request that not every release knows, with the first release that does.
+/// Returns the fields that are set in a request and that not every release knows, each with the first release that
+/// does.
 fn fields(request: &InternalRaftRequest) -> Vec<(Version, &'static str)> {
     let adds_hashed = |add: &api::etcdserverpb::AuthUserAddRequest| !add.hashed_password.is_empty();
     let changes_hashed = |change: &api::etcdserverpb::AuthUserChangePasswordRequest| {
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_known_from_its_release_on() {
+    fn an_entry_is_unknown_to_releases_older_than_its_fields() {
         let put = InternalRaftRequest { put: Some(PutRequest::default()), ..Default::default() };
         assert_eq!(unknown_to(release(4), &entry(&put)), None);
         assert_eq!(unknown_to(release(4), &Entry::default()), None);
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_version_above_the_release_ends_its_servers() {
+    fn a_cluster_version_entry_is_unknown_to_older_releases() {
         let set = ClusterVersionSetRequest { ver: "3.6.0".to_owned() };
         let set = InternalRaftRequest { cluster_version_set: Some(set), ..Default::default() };
         assert!(unknown_to(release(5), &entry(&set)).unwrap().contains("3.6.0"));
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_release_of_an_entry_knows_all_of_its_fields() {
+    fn an_entry_requires_the_release_of_its_newest_field() {
         let first = |request: &InternalRaftRequest| first_release(&entry(request));
         let new = InternalRaftRequest::default;
         assert_eq!(first(&InternalRaftRequest { put: Some(PutRequest::default()), ..new() }), None);
@@ -128,7 +130,7 @@ mod tests {
         let test = DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
         request.downgrade_version_test = Some(test);
         assert_eq!(first(&request), Some(release(6)));
-        // etcd's tools use such an entry to request any release.
+        // Such an entry can require any release, even one that does not exist yet.
         let test = DowngradeVersionTestRequest { ver: "3.9.0".to_owned() };
         request.downgrade_version_test = Some(test);
         assert_eq!(first(&request), Some(release(9)));
@@ -138,8 +140,8 @@ mod tests {
     }
 
     #[test]
-    fn requests_of_the_old_api_are_for_old_servers() {
-        // Method and path, as etcd 3.5 encodes them.
+    fn v2_requests_are_known_to_etcd_3_5_but_not_to_3_6() {
+        // A v2 request with the method `PUT` and the path `/0/x`, as etcd 3.5 encodes it.
         let old = Entry { data: Some(b"\x12\x03PUT\x1a\x04/0/x"[..].into()), ..Entry::default() };
         assert_eq!(unknown_to(release(5), &old), None);
         assert!(unknown_to(release(6), &old).unwrap().contains("v2"));

@@ -26,7 +26,8 @@ impl Unfinished {
         Self(unfinished)
     }
 
-    /// Gives finished work its final name. A signal that arrives at the same time removes none of it.
+    /// Calls `rename`, which gives the finished files their final names, and removes the paths of this guard from the
+    /// list. The list stays locked in between, so a concurrent signal cannot remove any file of a finished result.
     pub(super) fn finish<T, E>(self, rename: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let mut paths = paths();
         let renamed = rename();
@@ -45,8 +46,8 @@ impl Drop for Unfinished {
     }
 }
 
-/// Installs a handler that removes unfinished files before a signal ends the process. Only for programs that
-/// handle no signals themselves.
+/// Installs a handler for `SIGHUP`, `SIGINT` and `SIGTERM` that removes the unfinished files, and then terminates the
+/// process. Programs that handle these signals themselves must not call this function.
 ///
 /// # Errors
 /// The error of the operating system.
@@ -66,7 +67,7 @@ pub fn clean_up_on_signals() -> io::Result<()> {
 /// Removes files and directories.
 fn remove_all(paths: &[PathBuf]) {
     for path in paths {
-        // Ignore errors: the file may not exist yet, and the next run removes the remaining ones.
+        // Ignore errors: the file may not exist yet. The next run of the command removes any file that remains.
         let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     }
 }
@@ -80,8 +81,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let [directory, file, missing, finished] =
             ["directory", "file", "missing", "finished"].map(|name| dir.path().join(name));
-        fs::create_dir_all(directory.join("inner")).expect("there is space");
-        fs::write(&file, b"content").expect("there is space");
+        fs::create_dir_all(directory.join("inner")).expect("the directory is writable");
+        fs::write(&file, b"content").expect("the directory is writable");
         // Tests that run at the same time have other files in this list.
         let listed = || {
             let mut paths = paths().clone();
@@ -92,13 +93,17 @@ mod tests {
         let unfinished = Unfinished::new(all.clone());
         let renamed = Unfinished::new(vec![finished.clone()]);
         assert_eq!(listed(), [&all[..], std::slice::from_ref(&finished)].concat());
-        fs::write(&finished, b"content").expect("there is space");
+        fs::write(&finished, b"content").expect("the directory is writable");
         assert_eq!(renamed.finish(|| Ok::<_, ()>(7)), Ok(7));
         assert_eq!(listed(), all);
         remove_all(&listed());
-        let remaining =
-            fs::read_dir(dir.path()).expect("it exists").map(|entry| entry.map(|its| its.path()));
-        assert_eq!(remaining.collect::<io::Result<Vec<_>>>().expect("it exists"), [finished]);
+        let remaining = fs::read_dir(dir.path())
+            .expect("the directory is readable")
+            .map(|entry| entry.map(|its| its.path()));
+        assert_eq!(
+            remaining.collect::<io::Result<Vec<_>>>().expect("the directory is readable"),
+            [finished]
+        );
         let failed = Unfinished::new(Vec::new()).finish(|| Err::<(), _>("no space"));
         assert_eq!(failed, Err("no space"));
         drop(unfinished);

@@ -3,9 +3,9 @@
 //!
 //! Messages between members are short and frequent, and other members wait for them. With one thread, the task that
 //! receives a message and the driver that processes it need a single wake-up. A thread pool would wake a second thread
-//! to search for more work. Requests of clients do not delay messages either.
+//! to search for more work. Client connections are served on other threads, so they do not delay these messages.
 //!
-//! Long work must not run on this thread, but on the runtime of the program.
+//! Long work must not run on this thread, but on the program's main tokio runtime.
 
 use crate::background::thread;
 use crate::peers::Peers;
@@ -73,7 +73,7 @@ pub(crate) fn transport(runtime: &Handle, shared: &Arc<Shared>, dialer: Dialer) 
     Transport::new(local, handler, settings)
 }
 
-/// Returns the valid URLs. Logs the others.
+/// Returns the valid URLs. Logs a warning for each invalid one.
 fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     let mut parsed = Vec::new();
     for url in urls {
@@ -90,8 +90,8 @@ fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
 pub(crate) struct NetworkPeers {
     pub shared: Arc<Shared>,
     pub transport: Transport,
-    /// The runtime for tasks that send snapshots. It is not that of the peer protocol, because these tasks run for
-    /// long.
+    /// The runtime for tasks that send snapshots. It is not the runtime of the [`RaftThread`], because these tasks run
+    /// for a long time.
     pub runtime: Handle,
 }
 
@@ -115,7 +115,7 @@ impl Peers for NetworkPeers {
     }
 
     fn add_remote(&self, id: u64, urls: &[String]) {
-        // The transport ignores a remote without URLs.
+        // Unlike in `add`, no check for an empty list is needed: the transport ignores such a call.
         self.transport.add_remote(id, parse_urls(urls));
     }
 
@@ -124,8 +124,8 @@ impl Peers for NetworkPeers {
     }
 }
 
-/// Serves the peer port until the member stops. HTTP requests that do not belong to the peer protocol are passed to
-/// `fallback`, which runs on the runtime of the caller.
+/// Serves the peer port on `runtime` until the member stops. HTTP requests that do not belong to the peer protocol are
+/// passed to `fallback`, which runs on the runtime of the caller.
 pub(crate) async fn serve_peers(
     runtime: &Handle,
     transport: Transport,
@@ -176,11 +176,11 @@ mod tests {
     fn the_thread_exits_if_no_driver_is_started() {
         let RaftThread { runtime: _runtime, driver, stop, thread } = RaftThread::start();
         drop((driver, stop));
-        thread.join().expect("it does not panic");
+        thread.join().expect("the raft thread does not panic");
     }
 
     #[tokio::test]
-    async fn a_member_is_connected_once_it_has_a_url_that_can_be_used() {
+    async fn a_member_is_added_as_a_peer_only_with_a_valid_url() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_leader().await;
         let (shared, transport) = (Arc::clone(&server.shared), server.transport.clone());
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_that_cannot_be_used_are_skipped() {
+    fn invalid_peer_urls_are_skipped() {
         let urls = ["http://h:1", "h:2", "http://h:3"].map(str::to_owned);
         let parsed = parse_urls(&urls);
         let authorities: Vec<&str> = parsed.iter().map(PeerUrl::authority).collect();

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
 
-/// The local member, as the transport calls it. The reference is weak, because the member owns the transport.
+/// The transport's access to the local member. The reference is weak, because the member owns the transport.
 pub(crate) struct RaftHandler {
     pub(crate) shared: Weak<Shared>,
 }
@@ -23,20 +23,21 @@ impl RaftHandler {
     /// Passes a report to the driver.
     fn report(&self, input: Input) {
         if let Some(shared) = self.shared.upgrade() {
-            // If the queue is full, the report of an unreachable peer is lost. The next failure
-            // causes another report.
+            // If the queue is full, the report of an unreachable peer is lost, and the next failure causes another
+            // report. The queue always accepts the result of a snapshot transfer.
             let _ = shared.inbox.try_send(input);
         }
     }
 }
 
 limits::limit! {
-    /// Maximum number of parts of a received snapshot that wait to be written. At this limit, the sender of the
-    /// snapshot waits, because more parts would only use memory.
+    /// Maximum number of parts of a received snapshot that wait to be written. At this limit, the peer that sends the
+    /// snapshot must wait. A higher limit would only use more memory.
     const RECEIVED_PARTS_MAX: usize = 16, least 1;
 }
 
-/// Reads the parts of a snapshot that a task receives. Reading blocks the thread until the next part arrives.
+/// A blocking reader for the thread that saves a snapshot. The task that receives the snapshot sends the parts through
+/// a channel, and a read blocks until the next part arrives.
 struct SnapshotReader {
     parts: mpsc::Receiver<io::Result<Bytes>>,
     /// The unread rest of the last part.
@@ -111,7 +112,7 @@ impl peer::Raft for RaftHandler {
             });
             while let Some(part) = body.next().await {
                 if parts.send(part).await.is_err() {
-                    // The thread has failed. It returns the reason below.
+                    // The thread has failed. `saving` returns its error below.
                     break;
                 }
             }
@@ -202,7 +203,7 @@ mod tests {
         let shared = single.member.shared();
         let receive = |from| shared.receive(Message { from: Some(from), ..Message::default() });
         assert_eq!(receive(removed.id), Err("the sender was removed"));
-        // A new member can be unknown to a member that lags behind.
+        // The unknown id 77 is accepted too: a member that lags behind may not know a new member yet.
         assert_eq!([receive(present.id), receive(77)], [Ok(()); 2]);
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let is_removed = [removed.id, present.id, 77].map(|id| handler.is_id_removed(id));
@@ -216,7 +217,7 @@ mod tests {
         let (mut image, mut database) =
             (single.member.with_machine(|machine| machine.image()), Vec::new());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut database)
-            .expect("it is complete");
+            .expect("the image is written to memory");
         let shared = single.member.shared();
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let metadata = SnapshotMetadata { index: Some(7), ..SnapshotMetadata::default() };
@@ -237,21 +238,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_transport_of_a_stopped_member_has_no_effect() {
+    async fn the_handler_of_a_stopped_member_rejects_messages_and_snapshots() {
         let handler = RaftHandler { shared: Weak::new() };
         handler.report_unreachable(2);
         handler.report_gone(2);
         handler.removed();
         handler.note(2, Traffic::Lost);
-        let error = handler.process(Message::default()).await.expect_err("there is no member");
+        let error = handler.process(Message::default()).await.expect_err("the member was dropped");
         assert_eq!(error.reason, "the member is stopping");
         let body: SnapshotBody = Box::pin(futures_util::stream::empty());
         let error = handler.save_snapshot(&Message::default(), body).await;
-        assert_eq!(error.expect_err("there is no member").to_string(), "the member is stopping");
+        assert_eq!(
+            error.expect_err("the member was dropped").to_string(),
+            "the member is stopping"
+        );
     }
 
     #[test]
-    fn a_snapshot_waits_for_the_disk_in_as_many_parts_as_the_limit() {
+    fn the_number_of_buffered_snapshot_parts_is_limited() {
         let _limit = RECEIVED_PARTS_MAX.set(2);
         let (sender, mut received) = SnapshotReader::channel();
         let send = |part: &'static str| sender.try_send(Ok(Bytes::from(part))).is_ok();
@@ -264,9 +268,9 @@ mod tests {
     fn parts_are_read_in_order_and_an_error_is_returned() {
         let (sender, mut received) = SnapshotReader::channel();
         for part in ["ab", "", "cde"] {
-            sender.try_send(Ok(Bytes::from(part))).expect("there is room");
+            sender.try_send(Ok(Bytes::from(part))).expect("the channel has capacity");
         }
-        sender.try_send(Err(io::Error::other("cut short"))).expect("there is room");
+        sender.try_send(Err(io::Error::other("cut short"))).expect("the channel has capacity");
         drop(sender);
         let mut found = [0; 4];
         received.read_exact(&mut found).expect("five bytes were sent");
@@ -274,15 +278,18 @@ mod tests {
         assert_eq!(received.read(&mut found).expect("one byte remains"), 1);
         assert_eq!(found[0], b'e');
         received.read(&mut found).expect_err("the sender has reported an error");
-        assert_eq!(received.read(&mut found).expect("nothing follows"), 0);
+        assert_eq!(
+            received.read(&mut found).expect("a closed channel reads as the end of the file"),
+            0
+        );
     }
 
     #[tokio::test]
-    async fn a_snapshot_is_not_received_further_after_the_disk_has_failed() {
+    async fn receiving_a_snapshot_stops_after_a_disk_error() {
         let _limit = RECEIVED_PARTS_MAX.set(1);
         let single = SingleMember::start(Config::default());
         let shared = single.member.shared();
-        shared.dirs.fs.remove_dir_all(&shared.dirs.snap).expect("it exists");
+        shared.dirs.fs.remove_dir_all(&shared.dirs.snap).expect("the snapshot directory exists");
         let handler = RaftHandler { shared: Arc::downgrade(shared) };
         let received = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&received);
@@ -293,6 +300,6 @@ mod tests {
         let saved = handler.save_snapshot(&Message::default(), Box::pin(parts)).await;
         saved.expect_err("the directory is missing");
         let received = received.load(Ordering::Relaxed);
-        assert!(received <= 2, "{received} parts");
+        assert!(received <= 2, "{received} parts were received despite the disk error");
     }
 }

@@ -13,8 +13,8 @@ impl Server {
     /// Checks the password of a user, and returns a new token.
     ///
     /// # Errors
-    /// [`api::Error::AuthNotEnabled`], `AuthFailed`, `NoPasswordUser`, `TooManyRequests`; as
-    /// [`Server::propose`].
+    /// [`api::Error::AuthNotEnabled`], `AuthFailed`, `NoPasswordUser`, `TooManyRequests`, and the
+    /// errors of [`Server::propose`].
     pub async fn log_in(&self, name: &str, password: String) -> Result<String, Error> {
         self.linearizable().await?;
         let password: Arc<str> = password.into();
@@ -26,7 +26,7 @@ impl Server {
                 AuthToken::Simple => self.issue_token(name).await?,
                 AuthToken::Jwt(jwt) => {
                     let (jwt, user) = (jwt.clone(), name.to_owned());
-                    // A signature takes no longer than a put, so do not wait for an idle processor.
+                    // A signature takes no longer than a put, so it need not wait for an idle processor (timeout 0).
                     let sign = move || jwt.sign(&user, revision);
                     let signed =
                         self.shared.passwords.run_in_turn(name, Duration::ZERO, sign).await?;
@@ -57,7 +57,8 @@ impl Server {
         token.ok_or_else(|| api::Error::AuthFailed.into())
     }
 
-    /// Checks a password, unless the same one was correct before. Logs a wrong one.
+    /// Checks a password. Skips the slow bcrypt comparison if the cache shows that this password matches the user's
+    /// current hash. Logs a warning for a wrong password or user.
     async fn check_password(
         &self,
         auth: Arc<AuthStore>,
@@ -76,7 +77,7 @@ impl Server {
                     })
                     .await?
             }
-            // Without a hash, nothing is computed, so this need not wait in the queue.
+            // The user does not exist, or authentication is disabled. This check needs no bcrypt, and so no queue.
             None => auth.check_password(name, password),
         };
         match (checked, hash) {
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_user_can_log_in_to_a_member_without_tokens() {
+    async fn logins_and_tokens_are_rejected_if_tokens_are_disabled() {
         let (_dir, server) = start(AuthToken::None).await;
         let login = server.log_in(auth::ROOT, "word".to_owned()).await;
         assert_eq!(login, Err(api::Error::AuthFailed.into()));
@@ -148,7 +149,8 @@ mod tests {
             ..RequestHeader::default()
         };
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
-        // It is not the turn of the login before this check ends.
+        // This work blocks the queue of root until `go` is dropped. So the login reads the old password hash, but
+        // compares it only after the change.
         let earlier = server.shared.passwords.run_in_turn(auth::ROOT, Duration::ZERO, move || {
             // The sender is dropped, and nothing is sent.
             let _ = wait.recv();
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_password_replaces_the_old_one_and_ends_its_logins() {
+    async fn a_password_change_invalidates_the_old_password_and_its_tokens() {
         let (_dir, server) = start(AuthToken::Simple).await;
         let log_in = async |password: &str| server.log_in(auth::ROOT, password.to_owned()).await;
         let failed = Err(api::Error::AuthFailed.into());
@@ -194,18 +196,18 @@ mod tests {
             assert_eq!(identity, Err(api::Error::InvalidAuthToken.into()));
         }
         assert_eq!(log_in("word").await, failed);
-        log_in("next").await.expect("it is the new password");
+        log_in("next").await.expect("the new password is accepted");
         server.stop().await;
     }
 
     #[tokio::test]
-    async fn a_password_waits_for_an_idle_processor_until_the_limit() {
+    async fn password_hashing_waits_for_an_idle_processor_until_the_timeout() {
         let idle_timeout = Duration::from_millis(70);
         let _limit = IDLE_PROCESSOR_TIMEOUT.set(idle_timeout);
         let (_dir, server) = start(AuthToken::default()).await;
         let (go, wait) = crossbeam_channel::bounded::<()>(0);
         let hour = Duration::from_secs(3600);
-        // This work keeps the thread that only runs on an idle processor.
+        // This work occupies the idle-priority thread, so `hash_password` must wait for `idle_timeout`.
         let mut other =
             Box::pin(server.shared.passwords.run_in_turn("ann", hour, move || wait.recv().is_ok()));
         assert!((&mut other).now_or_never().is_none());

@@ -1,4 +1,7 @@
-//! Tests of snapshot files with each truncation and each flipped bit, and of the rules of the directory.
+//! Tests of the snapshot directory: which files are loaded, renamed and removed, also after damage and crashes.
+//!
+//! A snapshot is stored as `<term>-<index>.snap`, and a database that was received with a snapshot as
+//! `<index>.snap.db`. The numbers are hexadecimal. `fs.crash(seed)` returns the files after a simulated power failure.
 
 use super::*;
 use bytes::Bytes;
@@ -16,6 +19,7 @@ fn snapshot(term: u64, index: u64) -> raftpb::Snapshot {
     }
 }
 
+/// Returns the record that the write-ahead log contains for a snapshot.
 fn record(term: u64, index: u64) -> raftpb::wal::Snapshot {
     raftpb::wal::Snapshot { term: Some(term), index: Some(index), conf_state: None }
 }
@@ -31,6 +35,7 @@ fn snapshotter() -> (Arc<MemFs>, Snapshotter) {
 fn the_newest_snapshot_with_a_record_is_loaded() {
     let (fs, snapshotter) = snapshotter();
     assert!(matches!(snapshotter.load(), Err(Error::NoSnapshot { .. })));
+    // An empty snapshot creates no file.
     snapshotter.save_snap(&snapshot(0, 0)).unwrap();
     for (term, index) in [(1, 1), (1, 0x20), (2, 0x1f), (10, 2)] {
         snapshotter.save_snap(&snapshot(term, index)).unwrap();
@@ -51,7 +56,7 @@ fn the_newest_snapshot_with_a_record_is_loaded() {
             "readme.snap",
         ]
     );
-    // Databases are kept, because one may not be imported yet.
+    // `purge(1)` keeps the newest snapshot. It keeps all databases, because the member may still have to import one.
     fs.open(Path::new("/snap/0000000000000009.snap.db"), OpenMode::CreateNew).unwrap();
     snapshotter.purge(1).unwrap();
     assert_eq!(
@@ -93,9 +98,9 @@ fn every_truncation_and_bit_flip_is_reported() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         corrupt(&bytes, format!("bit {bit} flipped"));
     }
-    let mut renamed = good.clone();
-    renamed.push(0);
-    corrupt(&renamed, "a byte added".to_owned());
+    let mut extended = good.clone();
+    extended.push(0);
+    corrupt(&extended, "a byte added".to_owned());
     testkit::figures::note(
         "snap-damage",
         format!("{} truncations, {} bit flips, all reported", good.len(), good.len() * 8),
@@ -116,6 +121,7 @@ fn a_corrupt_file_is_renamed_and_an_older_one_is_loaded() {
     );
 }
 
+/// `read` compares the name with the content only if the name has the form `<term>-<index>.snap`.
 #[test]
 fn a_snapshot_is_readable_under_any_other_name() {
     let (fs, snapshotter) = snapshotter();
@@ -126,7 +132,7 @@ fn a_snapshot_is_readable_under_any_other_name() {
 }
 
 #[test]
-fn a_snapshot_that_the_disk_cannot_read_is_not_set_aside() {
+fn a_snapshot_is_not_renamed_as_broken_after_a_read_error() {
     let (fs, snapshotter) = snapshotter();
     snapshotter.save_snap(&snapshot(1, 5)).unwrap();
     snapshotter.save_snap(&snapshot(1, 9)).unwrap();
@@ -148,7 +154,7 @@ fn a_file_under_a_wrong_name_is_reported() {
 
 #[test]
 fn an_interrupted_read_of_a_received_database_is_repeated() {
-    /// Is interrupted before each byte.
+    /// A reader that returns the error `Interrupted` before each byte. The flag is true if the last read failed.
     struct Interrupted(&'static [u8], bool);
     impl std::io::Read for Interrupted {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
@@ -164,7 +170,8 @@ fn an_interrupted_read_of_a_received_database_is_repeated() {
     assert_eq!(fs.read(&snapshotter.db_file_path(7).unwrap()).unwrap(), b"image");
 }
 
-/// A crash between the rename and the sync of the directory leaves an existing file whose name is not durable.
+/// A crash between the rename and the sync of the directory leaves an existing file whose name is not durable. If
+/// the same database is received again, `save_db_from` keeps that file, so it must still sync the directory.
 #[test]
 fn the_name_of_an_existing_database_is_synced() {
     let (fs, snapshotter) = snapshotter();
@@ -174,7 +181,7 @@ fn the_name_of_an_existing_database_is_synced() {
     assert_eq!(snapshotter.save_db_from(&mut &b"image"[..], 0x10).unwrap(), 5);
     for seed in 0..32 {
         let left = fs.crash(seed).read(&snapshotter.db_file_path(0x10).unwrap());
-        assert_eq!(left.expect("its name is durable"), b"image");
+        assert_eq!(left.expect("the database's directory entry is durable"), b"image");
     }
 }
 
@@ -186,7 +193,7 @@ fn databases_are_received_located_and_released() {
     assert_eq!(snapshotter.save_db_from(&mut &b"other"[..], 0x10).unwrap(), 5);
     snapshotter.save_db_from(&mut &image[..9], 0x20).unwrap();
     let path = snapshotter.db_file_path(0x10).unwrap();
-    assert_eq!(fs.read(&path).unwrap(), image, "the first one is kept");
+    assert_eq!(fs.read(&path).unwrap(), image, "the first database with this index is kept");
     assert!(matches!(snapshotter.db_file_path(3), Err(Error::NoDatabase { index: 3, .. })));
 
     struct Breaks;
@@ -222,14 +229,14 @@ fn a_snapshot_that_cannot_be_written_leaves_no_file() {
         let files = fs.read_dir(Path::new("/snap")).unwrap().len();
         assert_eq!(files, usize::from(saved.is_ok()), "operation {nth}");
         if saved.is_ok() {
-            assert!(nth > 4, "it is opened, written and synced, and so is its name");
+            assert!(nth > 4, "a save opens, writes and syncs the file, and syncs the directory");
             return;
         }
     }
 }
 
 #[test]
-fn only_leftovers_are_removed() {
+fn remove_leftovers_deletes_only_temporary_files() {
     let (fs, snapshotter) = snapshotter();
     let kept = ["0000000000000010.snap.db", "0000000000000001-0000000000000005.snap.broken", "db"];
     for name in kept.into_iter().chain(["db.tmp.123", "tmp.0000000000000010.snap.db", "tmp9"]) {
@@ -252,12 +259,12 @@ fn the_newest_snapshots_remain_after_a_purge() {
     assert_eq!(names(), 5);
     snapshotter.purge(2).unwrap();
     let records: Vec<_> = (1..=3).map(|index| record(1, index)).collect();
-    assert!(snapshotter.load_newest_available(&records).is_err(), "these are purged");
+    assert!(snapshotter.load_newest_available(&records).is_err(), "snapshots 1 to 3 were purged");
     assert_eq!((names(), snapshotter.load().unwrap()), (2, snapshot(1, 5)));
 }
 
 #[test]
-fn each_unreadable_snapshot_is_kept() {
+fn corrupt_snapshots_with_the_same_name_are_all_kept() {
     let (fs, snapshotter) = snapshotter();
     for content in [&b"first"[..], b"second"] {
         let name = "/snap/0000000000000001-0000000000000005.snap";
@@ -272,7 +279,7 @@ fn each_unreadable_snapshot_is_kept() {
 }
 
 #[test]
-fn longer_remains_of_an_interrupted_write_are_replaced() {
+fn a_save_replaces_a_longer_file_from_an_interrupted_write() {
     let (fs, snapshotter) = snapshotter();
     for name in ["0000000000000001-0000000000000005.snap", "tmp.0000000000000010.snap.db"] {
         let path = Path::new("/snap").join(name);
@@ -309,7 +316,8 @@ fn a_received_database_survives_every_crash() {
     }
 }
 
-/// A second snapshot can arrive while the member installs the first one.
+/// A second snapshot can arrive while the member installs the first one. So `release_snap_dbs` must delete only the
+/// databases before the given index.
 #[test]
 fn the_database_of_a_newer_snapshot_is_not_released() {
     let (fs, snapshotter) = snapshotter();

@@ -1,4 +1,5 @@
-//! The results and events that entries have for clients, for raft, and for the other stages of a member.
+//! Tests of the results and events that applied entries produce for clients, for raft, and for the other stages of a
+//! member.
 
 use super::*;
 use api::authpb::UserAddOptions;
@@ -18,6 +19,7 @@ fn revoke(id: i64) -> InternalRaftRequest {
     request(|its| its.lease_revoke = Some(LeaseRevokeRequest { id }))
 }
 
+/// Returns a put of `key`. The lease 0 means none.
 fn put_with_lease(key: &'static str, lease: i64) -> InternalRaftRequest {
     request(|its| its.put = Some(PutRequest { lease, ..put(key) }))
 }
@@ -29,7 +31,7 @@ fn apply_all(machine: &mut StateMachine, requests: impl IntoIterator<Item = Inte
     }
 }
 
-/// Returns the keys that the last entry changed.
+/// Returns the keys that have changed since the changes were last taken.
 fn changed_keys(machine: &mut StateMachine) -> Vec<Bytes> {
     machine
         .take_changes()
@@ -63,8 +65,10 @@ fn a_revocation_deletes_only_the_keys_whose_last_put_had_the_lease() {
     assert_eq!(changed_keys(&mut machine), ["moved"]);
 }
 
+/// The timers that expire leases are outside the state machine, and depend on its `LeaseEvent`s. A grant reports the
+/// TTL after it was raised to the minimum, and a failed revocation reports nothing.
 #[test]
-fn the_clock_of_leases_receives_all_their_changes() {
+fn grants_checkpoints_and_revocations_emit_lease_events() {
     let mut machine = machine();
     machine.settings.min_lease_ttl = 5;
     let checkpoints =
@@ -95,11 +99,14 @@ fn the_clock_of_leases_receives_all_their_changes() {
     assert_eq!(machine.take_lease_events(), []);
 }
 
+/// A checkpoint records the remaining seconds of a lease. It always takes effect in memory, but is stored only with
+/// `persist_checkpoints`, and not below cluster version 3.6. A checkpoint of 0 always removes the stored one.
 #[test]
 fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
     let stored = |machine: &StateMachine| {
-        let (lessor, _) = Lessor::load(machine.store.buckets(), 1, []).expect("valid leases");
-        lessor.get(1).expect("it is granted").remaining_ttl
+        let (lessor, _) =
+            Lessor::load(machine.store.buckets(), 1, []).expect("the stored leases are valid");
+        lessor.get(1).expect("lease 1 exists").remaining_ttl
     };
     for (version, persist, expected) in
         [("3.5.0", true, 0), ("3.6.0", true, 40), ("3.7.0", true, 40), ("3.6.0", false, 0)]
@@ -116,7 +123,7 @@ fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
             [request(|its| its.cluster_version_set = set_version), grant(1, 60), checkpoint(40)],
         );
         assert_eq!(stored(&machine), expected, "{version} {persist}");
-        assert_eq!(machine.lessor().get(1).expect("it is granted").remaining_ttl, 40);
+        assert_eq!(machine.lessor().get(1).expect("lease 1 exists").remaining_ttl, 40);
         // An earlier setting or version can have stored the checkpoint.
         machine.lessor.checkpoint(&mut machine.store, 1, 40, true);
         apply_all(&mut machine, [checkpoint(0)]);
@@ -140,14 +147,15 @@ fn a_rejected_member_is_not_passed_to_raft() {
     assert_ne!(machine.store.buckets().get(Bucket::Meta, b"confState").cloned(), before);
 }
 
-/// An exported database contains this configuration.
+/// The stored `confState` must be current, because an exported database contains it.
 #[test]
 fn the_stored_raft_configuration_includes_the_last_change() {
     let mut machine = machine();
     for (id, voters) in [(1, "[1]"), (2, "[1,2]")] {
         let urls = vec![format!("http://h:{id}")];
         machine.add_member(&Member { id, ..Member::new("", urls, "", None) });
-        let stored = machine.store.buckets().get(Bucket::Meta, b"confState").expect("it is set");
+        let stored =
+            machine.store.buckets().get(Bucket::Meta, b"confState").expect("confState is stored");
         let stored = String::from_utf8_lossy(stored);
         assert!(stored.starts_with(&format!("{{\"voters\":{voters},")), "{stored}");
     }
@@ -190,7 +198,7 @@ fn tokens_are_assigned_and_revoked_by_entries() {
     let change = AuthUserChangePasswordRequest { name: name(), ..<_>::default() };
     let delete = AuthUserDeleteRequest { name: name() };
     let revoked = || vec![TokenEvent::Revoked { username: name() }];
-    // Four entries were applied before.
+    // A token ends with the index of the entry before the login: `enable_auth` has four entries.
     let assigned = TokenEvent::Assigned { username: name(), token: "random.4".to_owned() };
     for (request, is_applied, expected) in [
         (login("ann", "random"), true, vec![assigned]),
@@ -214,10 +222,10 @@ fn tokens_are_assigned_and_revoked_by_entries() {
 }
 
 #[test]
-fn users_and_alarms_come_from_the_store_of_a_received_snapshot() {
+fn installing_a_snapshot_replaces_users_and_alarms() {
     let disk = Arc::new(MemFs::new());
     let RestoredMachine { machine: mut leader, mut flusher, .. } =
-        StateMachine::restore(open(&disk), SETTINGS).expect("an empty store");
+        StateMachine::restore(open(&disk), SETTINGS).expect("an empty store is valid");
     apply_all(&mut leader, enable_auth());
     flusher.step(Duration::ZERO, u64::MAX).expect("the disk works");
     flusher.sync().expect("the disk works");
@@ -225,15 +233,17 @@ fn users_and_alarms_come_from_the_store_of_a_received_snapshot() {
 
     let mut follower = machine();
     let alarm = |kind: AlarmType| {
+        // The action 1 activates the alarm.
         let (action, alarm) = (1, kind.into());
         request(|its| its.alarm = Some(AlarmRequest { action, member_id: 1, alarm }))
     };
     apply_all(&mut follower, [alarm(AlarmType::Nospace)]);
     let mut published = None;
     let publish = |auth: &Arc<AuthStore>| published = Some(auth.revision());
-    follower.replace_and_publish_auth(open(&disk), publish).expect("a valid store");
+    follower.replace_and_publish_auth(open(&disk), publish).expect("the store is valid");
     assert_eq!((published, follower.auth().revision()), (Some(4), 4));
     assert!(follower.auth().is_enabled() && !follower.alarms().is_active(AlarmType::Nospace));
+    // The put succeeds only if the user exists and the alarm is gone.
     let header = RequestHeader { id: 7, username: "root".to_owned(), auth_revision: 4 };
     apply_all(
         &mut follower,
@@ -248,6 +258,7 @@ fn an_alarm_of_one_member_remains_when_that_of_another_is_deactivated() {
         let alarm = AlarmType::Nospace.into();
         request(|its| its.alarm = Some(AlarmRequest { action, member_id, alarm }))
     };
+    // The action 1 activates an alarm, and 2 deactivates it.
     apply_all(&mut machine, [alarm(1, 5), alarm(1, u64::MAX), alarm(2, 5)]);
     let put = put_with_lease("a", 0);
     assert_eq!(machine.apply_request(&put).reply, Err(api::Error::NoSpace));
@@ -256,8 +267,9 @@ fn an_alarm_of_one_member_remains_when_that_of_another_is_deactivated() {
 }
 
 #[test]
-fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
+fn the_id_in_the_header_overrides_the_id_in_the_request() {
     let mut machine = machine();
+    // `request` sets the id 7 in the request itself. The id in a header takes precedence.
     let headers = [None, Some(RequestHeader { id: 9, ..RequestHeader::default() })];
     for (header, id) in headers.into_iter().zip([7, 9]) {
         let txn = request(|its| (its.header, its.txn) = (header, Some(TxnRequest::default())));
@@ -267,21 +279,25 @@ fn the_id_of_a_request_is_in_its_header_or_in_the_request() {
             waiting.set(id);
             true
         });
-        let applied = applied.expect("it is valid").expect("a request");
+        let applied = applied.expect("the entry is valid").expect("the entry has a request");
         assert_eq!((applied.id, waiting.get()), (id, id));
     }
 }
 
-/// The first version of Quorate did not check permissions, and did not write the mark.
+/// The first version of Quorate did not check permissions, so its keys can differ from those of other members. Later
+/// versions write a mark to the bucket `meta`. A store with authentication and without the mark must be recognized.
 #[test]
-fn keys_of_a_store_without_checked_permissions_can_differ() {
+fn a_store_with_auth_and_without_the_marker_may_lack_permission_checks() {
     let mut machine = machine();
     apply_all(&mut machine, [put_with_lease("a", 0)]);
     assert!(!machine.may_lack_permission_checks(), "authentication is disabled");
     apply_all(&mut machine, enable_auth());
     assert!(!machine.may_lack_permission_checks(), "all later requests are checked");
     let mut keys = machine.store.buckets().bucket(Bucket::Meta).keys();
-    let mark = keys.find(|key| key.starts_with(b"quorate")).cloned().expect("the mark");
+    let mark = keys
+        .find(|key| key.starts_with(b"quorate"))
+        .cloned()
+        .expect("the meta bucket has the marker");
     machine.store.delete(Bucket::Meta, &mark);
     assert!(machine.may_lack_permission_checks());
     machine.mark_permissions_checked();

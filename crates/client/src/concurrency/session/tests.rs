@@ -1,16 +1,20 @@
-//! Tests of sessions that end while a lock is released, and of locks without a runtime.
+//! Tests of the release of a lock: if it is rejected, is slow, has no response, or starts outside a tokio runtime.
+//!
+//! Dropping a lock releases it: a background task deletes the lock's key with a `Txn` request. The lease of each
+//! session has a time to live of 60 seconds.
 
 use super::*;
 use crate::testing::{connect, millis};
 use fake_server::{FakeServer, Outcome};
 use tokio::time::{sleep, timeout};
 
+/// Returns the number of keys of the lock `a`.
 async fn keys(server: &FakeServer) -> i64 {
     connect(server).get("a/").prefix().await.expect("the server responds").count
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_release_is_rejected_ends_with_its_session() {
+async fn a_lock_whose_release_is_rejected_is_held_until_its_session_closes() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
@@ -26,10 +30,11 @@ async fn a_lock_whose_release_is_rejected_ends_with_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_without_a_response_ends_with_the_lease() {
+async fn a_release_without_a_response_is_retried_until_the_lease_expires() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
+    // The task that releases the lock owns a clone of the session, so `inner` shows whether the task still runs.
     let inner = Arc::downgrade(&session.0);
     server.pause();
     drop((lock, session));
@@ -50,26 +55,30 @@ async fn a_lock_that_is_dropped_on_a_thread_outside_the_runtime_is_released() {
 }
 
 #[test]
-fn a_lock_that_is_dropped_without_a_runtime_ends_with_its_lease() {
+fn a_lock_dropped_at_runtime_shutdown_is_held_until_its_lease_expires() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (first, second) = (runtime().expect("it starts"), runtime().expect("it starts"));
+    let (first, second) =
+        (runtime().expect("the runtime starts"), runtime().expect("the runtime starts"));
     let server = FakeServer::default();
     let (session, lock) = first.block_on(async {
         let session = Session::new(&connect(&server), 60).await.expect("the server responds");
         let lock = session.lock("a").await.expect("the lock is free");
         (session, lock)
     });
+    // The first runtime shuts down before it can run the release. The task that renews the lease stops with it.
     drop((lock, first));
     second.block_on(async {
         assert_eq!(keys(&server).await, 1);
-        timeout(millis(10_000), session.lost()).await.expect("nothing renews the lease");
+        timeout(millis(10_000), session.lost())
+            .await
+            .expect("the lease is lost once its renewal task has stopped");
         server.expire(session.lease());
         assert_eq!(keys(&server).await, 0);
     });
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
+async fn a_guard_created_outside_a_runtime_keeps_its_key_until_the_lease_is_revoked() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let put = connect(&server).put("a/1", "").lease(session.lease()).await;
@@ -84,8 +93,10 @@ async fn a_guard_that_never_had_a_runtime_leaves_its_key_to_the_lease() {
     assert_eq!(keys(&server).await, 0);
 }
 
+/// If the session locked `a` again before the release was complete, it would reuse the old key. The release would then
+/// delete that key, and another session could acquire the same lock.
 #[tokio::test(start_paused = true)]
-async fn all_requests_of_a_session_wait_for_a_slow_release() {
+async fn a_session_waits_for_a_slow_release_before_it_locks_again() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let other = Session::new(&connect(&server), 60).await.expect("the server responds");

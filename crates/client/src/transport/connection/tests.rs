@@ -1,4 +1,4 @@
-//! Tests of the flow control windows from the server's side, and of responses that are not gRPC.
+//! Tests the client's flow-control windows as a server sees them, responses that are not gRPC, and closed connections.
 
 use super::{CLIENT_CONNECTION_WINDOW_BYTES, CLIENT_STREAM_WINDOW_BYTES, Connection, PingSettings};
 use crate::testing::{download, millis};
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 /// Returns the bytes that a server can send before the client reads them.
 async fn window() -> usize {
     let (_unread, mut stream, _connection) = download().await;
+    // Request more than any window in the test, so that the smaller one of the two windows determines the capacity.
     stream.reserve_capacity(200_000);
     // The test clock is paused, so all messages have arrived after this pause.
     sleep(millis(1)).await;
@@ -30,10 +31,11 @@ async fn servers_can_send_as_much_as_the_windows_permit() {
 
 /// Responds to all calls with this HTTP status, as a load balancer does whose members are unreachable.
 async fn serve_status(stream: DuplexStream, status: u16) {
-    let mut connection = h2::server::handshake(stream).await.expect("HTTP/2");
+    let mut connection =
+        h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     while let Some(Ok((_, mut respond))) = connection.accept().await {
         let response = http::Response::builder().status(status).body(()).expect("a valid status");
-        respond.send_response(response, true).expect("the client waits for it");
+        respond.send_response(response, true).expect("the client waits for the response");
     }
 }
 
@@ -53,19 +55,21 @@ async fn http_errors_have_a_grpc_code() {
             near
         });
         let client = client.connect().expect("valid settings");
-        let error = client.put("a", "1").await.expect_err("it is no response of a member");
+        let error = client.put("a", "1").await.expect_err("the HTTP status is an error");
         assert_eq!(error.code(), code, "{status}: {error}");
     }
 }
 
-/// So the client can send the request again, even if it must not be processed twice.
+/// A request that fails because its connection was already closed is marked as `unprocessed`. The client can then
+/// retry the request, even if it is not idempotent.
 #[tokio::test]
 async fn a_request_on_a_closed_connection_is_unprocessed() {
     let server = FakeServer::default();
     let opened = server.clone();
     let dialer = Dialer::in_process(move || opened.open());
-    let address = Address::parse("http://a.test:1").expect("a URL");
-    let stream = dialer.connect(&address, millis(10_000)).await.expect("a connection");
+    let address = Address::parse("http://a.test:1").expect("the URL is valid");
+    let stream =
+        dialer.connect(&address, millis(10_000)).await.expect("the server accepts the connection");
     let keep_alive = PingSettings { interval: millis(10_000), timeout: millis(10_000) };
     let opened = Connection::open(stream, &address, &"http://a.test:1".into(), keep_alive).await;
     let (connection, work) = opened.expect("the server responds");

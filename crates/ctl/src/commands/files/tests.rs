@@ -1,4 +1,4 @@
-//! Exports of more keys than one request reads, edited keys, and completions.
+//! Tests of `export`, `import`, `tree`, `diff` and `edit`, and of the completion of keys.
 
 use super::{EXPORT_PAGE_KEYS, create_temporary_file};
 use crate::testing::{CommandResult, TestServer};
@@ -22,8 +22,11 @@ fn exported_keys_have_one_revision_and_can_be_imported() {
         let line = |nth| format!("{{\"key\":\"k{nth}\",\"value\":\"value {nth}\"}}\n");
         assert_eq!(text, (0..keys).map(line).collect::<String>());
         let sent: Vec<RangeRequest> = server.requests("Range");
+        // The first request reads the latest revision (0), and the others repeat the revision of its response. An empty
+        // store has revision 1, and the put of "j" and of each other key adds one.
         let mut revisions = vec![0];
-        revisions.resize(requests, i64::try_from(keys).expect("a few") + 2);
+        revisions
+            .resize(requests, i64::try_from(keys).expect("the number of keys fits into i64") + 2);
         assert_eq!(sent.iter().map(|range| range.revision).collect::<Vec<_>>(), revisions);
 
         let other = TestServer::start();
@@ -41,19 +44,20 @@ fn differences_between_revisions_are_found_on_all_pages() {
     for key in ["a", "b", "c", "d", "e"] {
         test_server.server.put(key, "1");
     }
+    // The five puts have the revisions 2 to 6. `diff 6` compares revision 6 with the latest one.
     assert_eq!(test_server.succeed(&["diff", "6"], ""), "");
     test_server.server.put("c", "2");
     test_server.server.delete("e");
     test_server.server.put("f", "1");
-    let ended = test_server.run(&["diff", "6"], "");
+    let result = test_server.run(&["diff", "6"], "");
     let expected = "- \"c\" \"1\"\n+ \"c\" \"2\"\n- \"e\" \"1\"\n+ \"f\" \"1\"\n";
-    assert_eq!((ended.code, &*ended.output), (1, expected));
-    let ended = test_server.run(&["diff", "7", "8"], "");
-    assert_eq!((ended.code, &*ended.output), (1, "- \"e\" \"1\"\n"));
+    assert_eq!((result.code, &*result.output), (1, expected));
+    let result = test_server.run(&["diff", "7", "8"], "");
+    assert_eq!((result.code, &*result.output), (1, "- \"e\" \"1\"\n"));
     test_server.server.compact(8);
-    let ended = test_server.run(&["diff", "7"], "");
-    assert_eq!(ended.code, 1);
-    assert!(ended.errors.contains("required revision has been compacted"), "{ended:?}");
+    let result = test_server.run(&["diff", "7"], "");
+    assert_eq!(result.code, 1);
+    assert!(result.errors.contains("required revision has been compacted"), "{result:?}");
 }
 
 #[test]
@@ -65,7 +69,7 @@ fn a_completion_shows_keys_up_to_the_limit() {
     }
     let complete = |typed| test_server.succeed(&["__complete", "get", typed], "");
     assert_eq!(complete("k/"), "k/1\nk/2\nk/3\n");
-    assert_eq!(complete("k"), "k/\n", "one level at a time");
+    assert_eq!(complete("k"), "k/\n", "a completion stops at the next slash");
     assert_eq!(complete("x"), "x\nx/\n");
     assert_eq!(complete("y"), "");
 }
@@ -101,6 +105,7 @@ fn a_comparison_of_two_clusters_prompts_once_for_the_password() {
         server.require_login("root", "secret");
     }
     let other = other.address.to_string();
+    // Revision 0 means the latest one.
     let words = ["diff", "0", "--with", &other, "--user", "root"];
     assert_eq!(test_server.succeed(&words, "secret\n"), "Password: \n");
 }
@@ -115,13 +120,14 @@ fn keys_of_any_bytes_are_exported_and_shown_as_a_tree() {
     assert_eq!(test_server.succeed(&["tree", "a"], ""), "\"a\\nb\"  1 B\n");
 }
 
-/// Returns the reason for a failed `edit`, and the text in the file that it has left, if that is readable.
-fn edit_error(ended: &CommandResult) -> (String, Option<String>) {
-    assert_eq!((ended.code, &*ended.output), (1, ""), "{ended:?}");
-    let (reason, file) = ended.errors.split_once("; your text is in ").expect("the file is named");
+/// Returns the reason for a failed `edit`, and the text in the temporary file that the command has kept for the user
+/// (`None` if it is unreadable). Deletes that file.
+fn edit_error(result: &CommandResult) -> (String, Option<String>) {
+    assert_eq!((result.code, &*result.output), (1, ""), "{result:?}");
+    let (reason, file) = result.errors.split_once("; your text is in ").expect("the file is named");
     let file = file.trim_end();
     let text = fs::read_to_string(file).ok();
-    fs::remove_file(file).expect("it is there");
+    fs::remove_file(file).expect("the temporary file exists");
     (reason.to_owned(), text)
 }
 
@@ -129,9 +135,10 @@ fn edit_error(ended: &CommandResult) -> (String, Option<String>) {
 fn a_failed_edit_keeps_the_text() {
     let mut test_server = TestServer::start();
     test_server.server.put("a", "old");
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let script = folder.path().join("editor");
-    fs::write(&script, "ln -s /no/such/file $1.new && mv -T $1.new $1").expect("there is room");
+    fs::write(&script, "ln -s /no/such/file $1.new && mv -T $1.new $1")
+        .expect("the file is written");
     let mut edit = |editor: &str, outcome: Option<Outcome>| {
         test_server.env = vec![("EDITOR".to_owned(), editor.to_owned())];
         if let Some(outcome) = outcome {
@@ -156,16 +163,17 @@ fn a_failed_edit_keeps_the_text() {
 
 #[test]
 fn temporary_files_have_different_names() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = |nth: u32| folder.path().join(format!("quoratectl-{}-{nth}", std::process::id()));
     for (nth, text) in [(0, "a"), (1, "b")] {
         assert_eq!(create_temporary_file(folder.path(), text.as_bytes()), Ok(file(nth)));
-        assert_eq!(fs::read_to_string(file(nth)).expect("a file"), text);
+        assert_eq!(fs::read_to_string(file(nth)).expect("the file is readable"), text);
     }
     for nth in 2..100 {
-        fs::write(file(nth), "").expect("there is room");
+        fs::write(file(nth), "").expect("the file is written");
     }
-    let error = create_temporary_file(folder.path(), b"").expect_err("there are too many");
+    let error =
+        create_temporary_file(folder.path(), b"").expect_err("all temporary file names are in use");
     assert_eq!(
         error.text,
         format!(
@@ -178,14 +186,16 @@ fn temporary_files_have_different_names() {
     assert!(error.text.ends_with("-0: no such file or directory"), "{error:?}");
 }
 
+/// `edit` removes one final newline from the edited text, unless the previous value also ended with a newline. It never
+/// adds a newline.
 #[test]
-fn an_edited_value_ends_as_before() {
+fn an_edit_removes_a_final_newline_unless_the_old_value_had_one() {
     let mut test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (script, text, names) = (path("editor"), path("text"), path("names"));
     let lines = format!("cat {text} >$1\necho $1 >>{names}\n");
-    fs::write(&script, lines).expect("there is space");
+    fs::write(&script, lines).expect("the file is written");
     test_server.env.push(("VISUAL".to_owned(), format!("sh {script}")));
     test_server.env.push(("EDITOR".to_owned(), "false".to_owned()));
     for (before, written, after) in [
@@ -201,7 +211,7 @@ fn an_edited_value_ends_as_before() {
             Some(value) => test_server.server.put("a", value),
             None => test_server.server.delete("a"),
         };
-        fs::write(&text, written).expect("there is space");
+        fs::write(&text, written).expect("the file is written");
         let message = if before == Some(after) { "The value has not changed\n" } else { "Saved\n" };
         assert_eq!(test_server.succeed(&["edit", "a"], ""), message, "{before:?} {written:?}");
         let found = test_server.succeed(&["get", "a", "--print-value-only"], "");
@@ -212,6 +222,7 @@ fn an_edited_value_ends_as_before() {
     assert!(names.lines().all(|name| !Path::new(name).exists()), "a temporary file is left");
 }
 
+/// With `--with`, the first revision refers to the cluster of `--endpoints`, and the second one to the other cluster.
 #[test]
 fn each_revision_of_a_comparison_belongs_to_its_cluster() {
     let (test_server, other) = (TestServer::start(), TestServer::start());

@@ -1,7 +1,8 @@
-//! Backups that arrive in parts of any size, and damaged ones.
+//! Tests of `snapshot save`. The command downloads an image, which is a database followed by its SHA-256 hash, to the
+//! temporary file `<file>.part`, and then renames that file. In these tests, `part` is that temporary file.
 
-use super::save;
-use crate::testing::{TestServer, call};
+use super::{download, save};
+use crate::testing::{TestServer, call, connect};
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use aws_lc_rs::digest::{SHA256, digest};
 use client::EtcdError;
@@ -12,81 +13,128 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-/// Makes the server send an image in parts of this size.
-fn send(test_server: &TestServer, image: &[u8], part: usize) {
-    let parts = image.chunks(part).enumerate().map(|(nth, blob)| {
+/// The exit code of a failed `snapshot save`, as in etcdctl.
+const INTERRUPTED: u8 = 5;
+
+/// Makes the server respond to the next snapshot request with `image`, in chunks of `chunk_bytes`.
+fn set_snapshot(test_server: &TestServer, image: &[u8], chunk_bytes: usize) {
+    let chunks = image.chunks(chunk_bytes).enumerate().map(|(nth, blob)| {
         let blob = blob.to_vec().into();
-        // Only the first part has the version.
+        // Only the first chunk has the version.
         let version = if nth == 0 { "3.7.4".to_owned() } else { String::new() };
         SnapshotResponse { blob, version, ..Default::default() }.encode_to_vec()
     });
-    test_server.server.set_next_outcome("Snapshot", Outcome::Respond(parts.collect()));
+    test_server.server.set_next_outcome("Snapshot", Outcome::Respond(chunks.collect()));
 }
 
 #[test]
 fn only_complete_backups_are_saved() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db");
-    let save = || test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
+    let save =
+        || test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "");
     let data: Vec<u8> = (0..=255).collect();
     let image = [&data[..], digest(&SHA256, &data).as_ref()].concat();
-    for part in [1, 31, 32, 33, 256, 1000] {
-        send(&test_server, &image, part);
-        let ended = save();
-        assert_eq!(ended.code, 0, "{ended:?}");
-        assert!(ended.output.ends_with("Server version 3.7.4\n"), "{ended:?}");
-        assert!(fs::read(&file).expect("it is saved") == image, "parts of {part} bytes");
+    for chunk_bytes in [1, 31, 32, 33, 256, 1000] {
+        set_snapshot(&test_server, &image, chunk_bytes);
+        let result = save();
+        assert_eq!(result.code, 0, "{result:?}");
+        assert!(result.output.ends_with("Server version 3.7.4\n"), "{result:?}");
+        assert!(
+            fs::read(&file).expect("the backup is saved") == image,
+            "parts of {chunk_bytes} bytes"
+        );
     }
     // A failed backup does not replace the previous one.
     let mut damaged = image.clone();
     damaged[100] ^= 1;
-    for wrong in [&damaged[..], &image[..image.len() - 1], &image[..20], &image[32..], &[]] {
-        send(&test_server, wrong, 50);
-        let ended = save();
-        assert_eq!(ended.code, 5, "{ended:?}");
-        assert!(ended.errors.contains("the snapshot is damaged"), "{ended:?}");
-        assert!(fs::read(&file).expect("it was saved before") == image);
-        assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no other file stays");
+    for invalid in [&damaged[..], &image[..image.len() - 1], &image[..20], &image[32..], &[]] {
+        set_snapshot(&test_server, invalid, 50);
+        let result = save();
+        assert_eq!(result.code, INTERRUPTED, "{result:?}");
+        assert!(result.errors.contains("the snapshot is damaged"), "{result:?}");
+        assert!(fs::read(&file).expect("the previous backup exists") == image);
+        assert_eq!(
+            fs::read_dir(&folder).expect("the folder is readable").count(),
+            1,
+            "only the previous backup remains"
+        );
     }
     test_server.server.set_next_outcome("Snapshot", Outcome::LoseRequest);
-    assert_eq!(save().code, 5);
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1);
+    assert_eq!(save().code, INTERRUPTED);
+    assert_eq!(fs::read_dir(&folder).expect("the folder is readable").count(), 1);
 }
 
 #[test]
 fn files_that_cannot_be_written_are_reported() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let save = |name: &str| {
+        // The smallest valid image: a database of 0 bytes, followed by its hash.
         let image = digest(&SHA256, b"");
-        send(&test_server, image.as_ref(), 50);
+        set_snapshot(&test_server, image.as_ref(), 50);
         let file = folder.path().join(name);
-        let ended = test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "");
-        assert_eq!(ended.code, 5, "{ended:?}");
-        ended.errors.replace(&folder.path().display().to_string(), "DIR")
+        let result =
+            test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "");
+        assert_eq!(result.code, INTERRUPTED, "{result:?}");
+        result.errors.replace(&folder.path().display().to_string(), "DIR")
     };
-    // A disk without space.
-    let part = folder.path().join("full.part");
-    std::os::unix::fs::symlink("/dev/full", &part).expect("a link");
-    assert_eq!(save("full"), "Error: could not write snapshot: no space left on device\n");
-    assert!(!part.is_symlink(), "no part stays");
-    fs::create_dir_all(folder.path().join("taken/file")).expect("a folder");
+    // The target is a directory, so the temporary file cannot be renamed.
+    fs::create_dir_all(folder.path().join("taken/file")).expect("the folder is created");
     let error = save("taken");
     let start = "Error: could not rename DIR/taken.part to DIR/taken (";
     assert!(error.starts_with(start), "{error}");
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "no part stays");
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        1,
+        "the temporary file is removed"
+    );
+}
+
+#[tokio::test]
+async fn a_full_disk_is_reported() {
+    let server = FakeServer::default();
+    let blob = digest(&SHA256, b"").as_ref().to_vec().into();
+    let response = SnapshotResponse { blob, ..Default::default() };
+    server.set_next_outcome("Snapshot", Outcome::message(&response));
+    let full = fs::OpenOptions::new().write(true).open("/dev/full").expect("/dev/full exists");
+    let error = download(&connect(&server), &full).await.expect_err("there is no space");
+    let text = "could not write snapshot: no space left on device";
+    assert_eq!((error.code, &*error.text), (INTERRUPTED, text));
+}
+
+#[test]
+fn a_link_in_place_of_the_temporary_file_is_rejected() {
+    let test_server = TestServer::start();
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
+    let path = |name: &str| folder.path().join(name);
+    fs::write(path("other"), "unchanged").expect("the file is written");
+    std::os::unix::fs::symlink(path("other"), path("symbolic.part")).expect("the link is created");
+    std::os::unix::fs::symlink(path("missing"), path("dangling.part"))
+        .expect("the link is created");
+    fs::hard_link(path("other"), path("hard.part")).expect("the link is created");
+    for name in ["symbolic", "dangling", "hard"] {
+        set_snapshot(&test_server, digest(&SHA256, b"").as_ref(), 50);
+        let file = path(name).display().to_string();
+        let result = test_server.run(&["snapshot", "save", &file], "");
+        let error = format!("Error: could not open {file}.part (it is a link or a special file)\n");
+        assert_eq!((result.code, result.errors), (INTERRUPTED, error));
+    }
+    assert_eq!(fs::read_to_string(path("other")).expect("the file still exists"), "unchanged");
+    assert!(!path("missing").exists());
 }
 
 /// Servers before etcd 3.6 do not send their version.
 #[test]
 fn an_unknown_version_is_not_shown() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
+    // A database of 0 bytes, followed by its hash.
     let blob = digest(&SHA256, b"").as_ref().to_vec().into();
-    let part = SnapshotResponse { blob, ..Default::default() };
-    test_server.server.set_next_outcome("Snapshot", Outcome::message(&part));
+    let response = SnapshotResponse { blob, ..Default::default() };
+    test_server.server.set_next_outcome("Snapshot", Outcome::message(&response));
     let output = test_server.succeed(&["snapshot", "save", &file], "");
     assert_eq!(output, format!("Snapshot saved at {file}\n"));
 }
@@ -95,31 +143,45 @@ fn an_unknown_version_is_not_shown() {
 fn a_rejected_user_gets_no_backup() {
     let test_server = TestServer::start();
     test_server.server.require_login("root", "secret");
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let save = |user| test_server.run(&["snapshot", "save", &file, "--user", user], "");
-    let ended = save("root:wrong");
+    let result = save("root:wrong");
     let error = "authentication failed, invalid user ID or password\n";
-    assert!(ended.code == 5 && ended.errors.ends_with(error), "{ended:?}");
+    assert!(result.code == INTERRUPTED && result.errors.ends_with(error), "{result:?}");
     let denied = Outcome::Fail(EtcdError::PermissionDenied);
     test_server.server.set_next_outcome("Snapshot", denied);
-    let ended = save("root:secret");
+    let result = save("root:secret");
     assert_eq!(
-        (ended.code, &*ended.errors),
-        (5, "Error: rpc error: code = PermissionDenied desc = etcdserver: permission denied\n")
+        (result.code, &*result.errors),
+        (
+            INTERRUPTED,
+            "Error: rpc error: code = PermissionDenied desc = etcdserver: permission denied\n"
+        )
     );
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no file stays");
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        0,
+        "the temporary file is removed"
+    );
 }
 
 #[test]
 fn a_server_that_sends_no_data_is_reported() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     test_server.server.set_next_outcome("Snapshot", Outcome::Ignore);
-    let ended = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
-    assert!(ended.code == 5 && ended.errors.ends_with("context deadline exceeded\n"), "{ended:?}");
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no part stays");
+    let result = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
+    assert!(
+        result.code == INTERRUPTED && result.errors.ends_with("context deadline exceeded\n"),
+        "{result:?}"
+    );
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        0,
+        "the temporary file is removed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,25 +189,29 @@ async fn an_unreachable_server_is_reported() {
     let server = FakeServer::default();
     let address = server.listen().await;
     server.stop();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let error = save(&mut call).await.expect_err("no connection is possible");
-    assert_eq!((error.code, &*error.text), (5, "context deadline exceeded"));
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0, "no part stays");
+    assert_eq!((error.code, &*error.text), (INTERRUPTED, "context deadline exceeded"));
+    assert_eq!(
+        fs::read_dir(&folder).expect("the folder is readable").count(),
+        0,
+        "the temporary file is removed"
+    );
 }
 
-/// Other commands end after five seconds.
+/// A backup still waits for data after 9 seconds, although the default timeout of other commands is 5 seconds.
 #[tokio::test(start_paused = true)]
 async fn by_default_a_backup_has_no_time_limit() {
     let server = FakeServer::default();
     let address = server.listen().await;
     server.set_next_outcome("Snapshot", Outcome::Ignore);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let disconnecting = async {
-        // The clock stands still until the request has arrived.
+        // While this loop keeps the runtime busy, tokio does not advance the paused clock to the next timer.
         while server.requests::<SnapshotRequest>("Snapshot").is_empty() {
             yield_now().await;
         }
@@ -157,33 +223,35 @@ async fn by_default_a_backup_has_no_time_limit() {
     assert!(!error.contains("deadline exceeded"), "{error}");
 }
 
-/// Two scheduled backups overlap if the first one takes too long.
+/// A second command fails while the first one has the lock on the temporary file. Two scheduled backups overlap in this
+/// way if the first one takes too long.
 #[test]
 fn a_file_that_another_command_is_writing_is_not_changed() {
     let test_server = TestServer::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("the temporary folder is created");
     let (file, part) = (folder.path().join("backup.db"), folder.path().join("backup.db.part"));
+    // A database of 0 bytes, followed by its hash.
     let image = digest(&SHA256, b"");
     let save = || {
-        send(&test_server, image.as_ref(), 50);
-        test_server.run(&["snapshot", "save", file.to_str().expect("a path")], "")
+        set_snapshot(&test_server, image.as_ref(), 50);
+        test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "")
     };
-    fs::write(&part, "an image that is longer than the next one").expect("there is space");
-    let other = fs::File::open(&part).expect("it exists");
-    other.lock().expect("nobody else has the lock");
-    let ended = save();
+    fs::write(&part, "an image that is longer than the next one").expect("the file is written");
+    let other = fs::File::open(&part).expect("the temporary file exists");
+    other.lock().expect("the file is not locked yet");
+    let result = save();
     let error = format!(
         "Error: could not open {} (another command is saving a snapshot to this file)\n",
         part.display()
     );
-    assert_eq!((ended.code, ended.errors), (5, error));
-    let left = fs::read_to_string(&part).expect("it stays");
+    assert_eq!((result.code, result.errors), (INTERRUPTED, error));
+    let left = fs::read_to_string(&part).expect("the file still exists");
     assert_eq!(left, "an image that is longer than the next one");
     assert!(!file.exists());
     // An interrupted command leaves its file, but not the lock.
     drop(other);
-    let ended = save();
-    assert_eq!(ended.code, 0, "{ended:?}");
-    assert_eq!(fs::read(&file).expect("it is saved"), image.as_ref());
+    let result = save();
+    assert_eq!(result.code, 0, "{result:?}");
+    assert_eq!(fs::read(&file).expect("the backup is saved"), image.as_ref());
     assert!(!part.exists());
 }

@@ -53,7 +53,7 @@ async fn a_message_above_4_gib_resets_its_stream() {
     let mut driver = Driver::new(stream, BytesMut::new(), Arc::default(), handler, service);
     poll_once(&mut driver).await;
     let frames = written(&mut driver.stream);
-    let last = frames.last().expect("a reset");
+    let last = frames.last().expect("the server resets the stream");
     assert_eq!((last.kind, last.id, last.number(0)), (RST_STREAM, 1, Reason::INTERNAL_ERROR.0));
     assert_eq!(driver.handler.0, [Code::Cancelled]);
 }
@@ -61,12 +61,15 @@ async fn a_message_above_4_gib_resets_its_stream() {
 #[tokio::test]
 async fn a_message_in_parts_above_4_gib_resets_its_stream() {
     let mut client = Client::open(Options::default()).await;
+    // The arguments of `request` are the length of the response, the size of its parts, and the offset of a failure.
     client.call(1, "/t.T/Parts", &ByteSequence::request(1 << 32, 100, 1 << 32)).await;
     let frames = client.response(1).await;
     assert_eq!((frames.len(), frames[0].kind), (1, RST_STREAM), "{frames:?}");
     assert_eq!(Reason(frames[0].number(0)), Reason::INTERNAL_ERROR);
 }
 
+/// Timeouts of `Duration::MAX` must neither expire nor overflow when they are added to a time. A message in parts gets
+/// extra time for its length. At a minimum rate of 1 byte per second, that extra time is not zero even for 100 bytes.
 #[tokio::test(start_paused = true)]
 async fn all_timeouts_can_be_disabled() {
     let _limit = RESPONSE_BYTES_PER_SECOND_MIN.set(1);
@@ -85,9 +88,10 @@ async fn all_timeouts_can_be_disabled() {
     }
 }
 
-/// When a deadline expires, the connection also removes the deadlines of calls that have ended before.
+/// The three `Echo` calls end at once, and leave their deadlines in the connection's heap. When the first `Never` call
+/// expires, the connection removes these stale deadlines. It must keep the deadline of the second `Never` call.
 #[tokio::test(start_paused = true)]
-async fn an_expired_deadline_leaves_the_later_ones() {
+async fn removing_stale_deadlines_keeps_the_deadlines_of_open_calls() {
     let _limit = STALE_DEADLINES_MAX.set(1);
     let mut client = Client::open(Options::default()).await;
     let start = Instant::now();
@@ -100,6 +104,7 @@ async fn an_expired_deadline_leaves_the_later_ones() {
             assert!(has(&client.response(id).await, "grpc-status", "0"));
         }
     }
+    // Status 4 is `DEADLINE_EXCEEDED`.
     for (id, seconds) in [(1, 1), (3, 5)] {
         assert!(has(&client.response(id).await, "grpc-status", "4"));
         assert_eq!(start.elapsed().as_secs(), seconds);

@@ -1,4 +1,5 @@
-//! Tests of the exact limits of times, windows and messages.
+//! Tests that the proxy's timeouts, HTTP/2 flow-control windows and maximum message size take effect at exactly their
+//! values. Each test overrides a limit with `set`, which lasts until the returned guard is dropped.
 
 use super::failures::{call, with_namespace};
 use super::*;
@@ -14,7 +15,7 @@ const fn millis(millis: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_has_the_exact_time_for_its_first_bytes() {
+async fn a_client_that_sends_nothing_is_disconnected_at_the_opening_timeout() {
     let _limit = PROXY_OPENING_TIMEOUT.set(millis(70));
     let proxy = with_namespace(&FakeServer::default(), "");
     let (mut stream, start) = (open(&proxy, Port::Clients), Instant::now());
@@ -27,11 +28,12 @@ async fn the_proxy_pauses_after_each_failure_to_accept_a_connection() {
     let _limit = PROXY_ACCEPT_RETRY_DELAY.set(millis(70));
     let proxy = with_namespace(&FakeServer::default(), "");
     let accepting = accept(failing_listener().await, proxy, Port::Clients);
+    // The times, in milliseconds, at which the accept loop runs during the first 230 ms.
     assert_eq!(active_times(accepting, millis(230)).await, [0, 70, 140, 210]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_have_an_error_when_the_member_has_not_responded_in_time() {
+async fn health_and_metrics_requests_fail_at_their_timeouts() {
     let _health = PROXY_HEALTH_TIMEOUT.set(millis(70));
     let _metrics = PROXY_METRICS_TIMEOUT.set(millis(90));
     let server = FakeServer::default();
@@ -44,29 +46,31 @@ async fn pages_have_an_error_when_the_member_has_not_responded_in_time() {
     }
 }
 
-/// Returns how many bytes a client and a member may send in a call before the proxy has read any.
+/// Returns how many bytes flow control lets each side send to the proxy at the start of a call: `[client, member]`.
 async fn windows() -> [usize; 2] {
     let (sender, mut capacities) = mpsc::channel(1);
     let dial = move || {
         let ((near, far), sender) = (duplex(1 << 20), sender.clone());
         tokio::spawn(async move {
-            let mut member = h2::server::handshake(far).await.expect("HTTP/2");
-            let (_request, mut respond) = member.accept().await.expect("a call").expect("a call");
+            let mut member =
+                h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+            let (_request, mut respond) =
+                member.accept().await.expect("the proxy sends a call").expect("the call is valid");
             let response = respond.send_response(Response::new(()), false);
             let mut body = response.expect("the stream is open");
             body.reserve_capacity(1 << 20);
             // The connection must be polled to receive the size of the window.
             drop(timeout(millis(10), member.accept()).await);
-            sender.send(body.capacity()).await.expect("the test waits for it");
+            sender.send(body.capacity()).await.expect("the test holds the receiver");
         });
         near
     };
     let proxy = proxy(dial, |_| {});
     let handshake = h2::client::handshake(open(&proxy, Port::Clients)).await;
-    let (mut client, connection) = handshake.expect("HTTP/2");
+    let (mut client, connection) = handshake.expect("the HTTP/2 handshake succeeds");
     tokio::spawn(connection);
     let request = Request::post("http://local.test/v3lockpb.Lock/Lock").body(());
-    let sent = client.send_request(request.expect("a request"), false);
+    let sent = client.send_request(request.expect("the request is valid"), false);
     let (_response, mut body) = sent.expect("the stream is open");
     body.reserve_capacity(1 << 20);
     sleep(millis(10)).await;
@@ -77,6 +81,7 @@ async fn windows() -> [usize; 2] {
 async fn clients_and_members_may_send_as_much_as_the_windows_permit() {
     let _stream = PROXY_STREAM_WINDOW_BYTES.set(1000);
     assert_eq!(windows().await, [1000; 2]);
+    // The window of the connection is the limit if it is smaller than the window of the stream.
     let _stream = PROXY_STREAM_WINDOW_BYTES.set(300_000);
     let _connection = PROXY_CONNECTION_WINDOW_BYTES.set(200_000);
     assert_eq!(windows().await, [200_000; 2]);
@@ -87,7 +92,7 @@ async fn a_message_can_have_exactly_the_maximum_length() {
     let _limit = PROXY_MESSAGE_BYTES.set(100);
     let proxy = with_namespace(&FakeServer::default(), "ns/");
     for (len, code) in [(100, grpc::Code::Ok), (101, grpc::Code::ResourceExhausted)] {
-        // The key has a prefix of two bytes.
+        // In the encoded message, the tag and the length of the field `key` take two bytes.
         let message = frame(&RangeRequest { key: vec![b'a'; len - 2].into(), ..<_>::default() });
         assert_eq!(message.len(), grpc::PREFIX_LEN + len);
         let (_, status) = call(&proxy, "/etcdserverpb.KV/Range", &message).await;

@@ -26,19 +26,21 @@ const RESERVED: [&str; 8] = [
     "user-agent",
 ];
 
-/// Maximum length of the JSON in relation to the largest request.
+/// The JSON of a message may be this many times as long as the largest permitted request, plus `JSON_EXTRA_BYTES`. JSON
+/// is longer than protobuf, for example because keys and values are in base64.
 const JSON_FACTOR: usize = 2;
 
 limits::limit! {
-    /// Bytes of JSON that a request may have beyond twice the size of the largest request, for names and white space.
+    /// Bytes of JSON that a request may have beyond twice the size of the largest request, for field names and spaces.
     const JSON_EXTRA_BYTES: usize = 1 << 20, least 1;
 }
 
-/// Returns the messages of a request, with at most `max` bytes each. `has_one_message` is true unless the client of the
-/// method sends a stream.
+/// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, a message may have `max` bytes plus
+/// `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false for methods whose client
+/// sends a stream of messages.
 ///
 /// # Errors
-/// The first message is invalid.
+/// The JSON of the first message is invalid, incomplete or too long.
 pub(super) async fn messages(
     method: &'static Method,
     has_one_message: bool,
@@ -60,7 +62,7 @@ pub(super) async fn messages(
             Err(_) if reader.is_interrupted => {
                 Some((Err(Status::new(Code::Cancelled, "context canceled")), None))
             }
-            // Compat: an invalid message ends the client's side of the stream.
+            // Compat: an invalid message after the first causes no error. It only ends the client's side of the stream.
             Err(_) => None,
         }
     });
@@ -72,7 +74,8 @@ pub(super) async fn messages(
     Ok(messages.boxed())
 }
 
-/// Returns the header fields of the call for those of a request.
+/// Returns the metadata of the gRPC call for the headers of an HTTP request: `Authorization`, and the headers that
+/// start with `PREFIX`, unless their remaining name is reserved.
 pub(super) fn call_headers(request_headers: &HeaderMap) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in request_headers {
@@ -107,7 +110,8 @@ struct ValueScanner {
 }
 
 impl ValueScanner {
-    /// Returns true if `text` contains a complete JSON value.
+    /// Returns true if `text` contains the end of a JSON value. Does not validate the value. `text` must start with the
+    /// text of the previous call.
     fn has_value(&mut self, text: &[u8]) -> bool {
         while let Some(byte) = text.get(self.position) {
             self.position += 1;
@@ -124,7 +128,7 @@ impl ValueScanner {
                         return true;
                     }
                 }
-                // A literal ends here. It is not a message, and is rejected later.
+                // A value without brackets, such as a number, ends here. It is not a message, and is rejected later.
                 _ if is_space && self.has_started && self.open == 0 => return true,
                 _ => {}
             }
@@ -140,6 +144,7 @@ struct JsonReader {
     /// The search for a byte-order mark at the start of the body is not complete.
     is_at_start: bool,
     buffer: BytesMut,
+    /// Maximum number of bytes in `buffer` while the end of the next value is missing.
     limit: usize,
     has_ended: bool,
     /// The client disconnected before the end of the body.
@@ -179,8 +184,8 @@ impl JsonReader {
         true
     }
 
-    /// Converts the next JSON value, and returns it as an encoded message. Returns `None` at the
-    /// end.
+    /// Converts the next JSON value, and returns it as an encoded message of the type `message`. Returns `None` at the
+    /// end of the body. `has_one_message` only selects the text of errors.
     async fn next(
         &mut self,
         message: &'static Message,
@@ -232,6 +237,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 fn encoding_hint(body: &[u8]) -> &'static str {
     match body {
         [0x1f, 0x8b, ..] => " (the body is compressed with gzip: send it uncompressed)",
+        // A byte-order mark of UTF-16, or the zero byte of an ASCII character in UTF-16.
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..] => {
             " (the body is in UTF-16: send it in UTF-8)"
         }
@@ -248,16 +254,19 @@ mod tests {
     use prost::Message as _;
 
     #[tokio::test]
-    async fn messages_are_read_in_any_pieces() {
+    async fn json_messages_are_read_with_any_chunk_size() {
         let text = "{\"progress_request\":{}}\n {\"cancel_request\":{\"watch_id\":7}}{}";
-        let message = Message::by_name("etcdserverpb.WatchRequest").expect("it is there");
+        let message =
+            Message::by_name("etcdserverpb.WatchRequest").expect("the message type exists");
         for len in [1, 3, 1000] {
             let parts: Vec<_> = text.as_bytes().chunks(len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
             let mut reader = JsonReader::new(body, 1000);
             let mut messages = Vec::new();
-            while let Some(bytes) = reader.next(message, false).await.expect("it is sound") {
-                messages.push(WatchRequest::decode(&bytes[..]).expect("it is a message"));
+            while let Some(bytes) = reader.next(message, false).await.expect("the JSON is valid") {
+                messages.push(
+                    WatchRequest::decode(&bytes[..]).expect("the bytes are a `WatchRequest`"),
+                );
             }
             assert_eq!(messages.len(), 3, "{messages:?}");
             assert_eq!(messages[2], WatchRequest::default());
@@ -265,15 +274,15 @@ mod tests {
     }
 
     async fn stream_messages(text: String, max: usize) -> Vec<Result<Bytes, Status>> {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("it is there");
+        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
         let messages = messages(method, false, max, whole(text)).await;
         messages.expect("the first message is valid").collect().await
     }
 
-    /// Only a call with one message has one if the body is empty.
+    /// An empty body counts as one empty message, unless the client sends a stream. A stream then has no messages.
     #[tokio::test]
     async fn an_empty_body_is_an_empty_message() {
-        let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("it is there");
+        let method = Method::by_name("etcdserverpb.Maintenance/Status").expect("the method exists");
         for (has_one_message, expected) in [(true, vec![Ok(Bytes::new())]), (false, vec![])] {
             let messages = messages(method, has_one_message, 1000, whole(" \n")).await;
             let messages: Vec<_> = messages.expect("a valid body").collect().await;
@@ -298,8 +307,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_disconnects_ends_the_call() {
-        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("it is there");
+    async fn a_client_disconnect_cancels_the_call() {
+        let method = Method::by_name("etcdserverpb.Watch/Watch").expect("the method exists");
         let parts =
             [Ok("{}{}".into()), Err(Status::new(Code::Unknown, "the connection is closed"))];
         let messages = messages(method, false, 1000, in_parts(stream::iter(parts))).await;
@@ -309,18 +318,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_message_of_a_stream_has_its_own_limit() {
+    async fn the_size_limit_applies_to_each_message_of_a_stream_separately() {
         let _limit = JSON_EXTRA_BYTES.set(30);
         let messages = stream_messages(r#"{"progress_request":{}}"#.repeat(100), 10).await;
         assert_eq!(messages.len(), 100);
         assert!(messages.iter().all(Result::is_ok), "{messages:?}");
     }
 
-    /// JSON can be longer than the message, so its limit is not enough.
+    /// The limit for JSON is higher than the limit for messages, so the converted message needs a check of its own.
     #[tokio::test]
-    async fn a_message_is_not_larger_than_over_grpc() {
+    async fn a_converted_message_has_the_size_limit_of_grpc() {
+        // The key consists of this many groups of 3 bytes. Each group is `QUFB` in base64.
         let triples = OVERHEAD_BYTES / 3;
-        // The key and the request each have a tag and a length, with four bytes together.
+        // The fields `key` and `create_request` each add 4 bytes: a tag of 1 byte, and a length of 3.
         let len = triples * 3 + 2 * 4;
         for (limit, is_valid) in [(len, true), (len - 1, false)] {
             let key = "QUFB".repeat(triples);
@@ -332,8 +342,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_error_names_the_encoding_of_the_body() {
-        let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
+    async fn a_utf8_byte_order_mark_is_skipped_and_other_encodings_are_explained() {
+        let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
         let read = async |body: &[u8], len: usize| {
             let parts: Vec<_> = body.chunks(len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
@@ -347,18 +357,19 @@ mod tests {
         }
         let utf_16: Vec<u8> = json.iter().flat_map(|byte| [*byte, 0]).collect();
         for body in [utf_16.clone(), [&b"\xff\xfe"[..], &utf_16].concat(), b"\xff\xfe{}".to_vec()] {
-            let status = read(&body, 100).await.expect_err("it is no JSON");
+            let status = read(&body, 100).await.expect_err("the body is not JSON in UTF-8");
             assert!(status.message.ends_with("send it in UTF-8)"), "{status}");
         }
-        let status = read(b"\x1f\x8b\x08", 100).await.expect_err("it is no JSON");
+        let status = read(b"\x1f\x8b\x08", 100).await.expect_err("the body is not JSON in UTF-8");
         assert!(status.message.ends_with("send it uncompressed)"), "{status}");
     }
 
     #[tokio::test]
-    async fn json_can_be_larger_than_the_request() {
+    async fn json_may_have_twice_the_request_limit_plus_an_allowance() {
         let _limit = JSON_EXTRA_BYTES.set(30);
-        let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
-        // A request of 10 bytes may have 50 bytes of JSON before its end is known.
+        let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
+        // With a request limit of 10 bytes, an incomplete value may have 2 * 10 + 30 bytes of JSON. The text before the
+        // spaces has 13 bytes.
         for (len, is_accepted) in [(50, true), (51, false)] {
             let start = format!("{{\"key\":\"YQ==\"{}", " ".repeat(len - 13));
             assert_eq!(start.len(), len);
@@ -373,8 +384,8 @@ mod tests {
     async fn the_size_of_a_request_is_limited() {
         let body = whole(format!("{{\"key\":\"{}", "a".repeat(2000)));
         let mut reader = JsonReader::new(body, 1000);
-        let message = Message::by_name("etcdserverpb.PutRequest").expect("it is there");
-        let rejected = reader.next(message, true).await.expect_err("it is refused");
+        let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
+        let rejected = reader.next(message, true).await.expect_err("the request is too large");
         assert_eq!(rejected.code, Code::ResourceExhausted);
     }
 }

@@ -30,7 +30,8 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
             }
         },
     );
-    // This metric does not exist in etcd, and is shown after the first difference.
+    // This metric does not exist in etcd. It has no sample until the leader has found a member whose latest changes
+    // differ from its own (`server/src/corruption/history.rs`).
     page.family(
         "quorate_history_differences_total",
         "counter",
@@ -66,6 +67,7 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
     );
 }
 
+/// The id and the metrics of each peer.
 type Peers = [(u64, Arc<PeerMetrics>)];
 
 fn peer_counters(page: &mut Page, all: &Peers) {
@@ -133,7 +135,7 @@ fn peer_counters(page: &mut Page, all: &Peers) {
 }
 
 fn peer_snapshots(page: &mut Page, all: &Peers) {
-    // Compat: these metrics are shown after the first snapshot.
+    // Compat: as in etcd, a peer has samples of these metrics only after a snapshot to or from it has started.
     let sends = |peer_metrics: &PeerMetrics| {
         peer_metrics.snapshots_sent.get() + peer_metrics.snapshot_send_failures.get()
     };
@@ -182,6 +184,7 @@ fn peer_snapshots(page: &mut Page, all: &Peers) {
     );
 }
 
+/// Adds a histogram for each peer with at least one observation. `label` is the name of the label with the peer's id.
 fn peer_histogram(
     family: &mut Family,
     label: &str,
@@ -202,7 +205,7 @@ mod tests {
     use crate::testing::Member;
 
     #[test]
-    fn only_members_with_snapshots_have_metrics_of_them() {
+    fn snapshot_metrics_list_only_peers_with_snapshot_transfers() {
         let all = [1, 2, 3, 4].map(|id| (id, Arc::<PeerMetrics>::default()));
         all[1].1.snapshots_being_sent.add(5);
         all[2].1.snapshots_received.inc();
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn differences_of_histories_are_shown_after_the_first() {
+    async fn the_history_differences_metric_is_omitted_while_it_is_zero() {
         let member = Member::start().await;
         let metrics = member.server.metrics();
         for expected in [None, Some("quorate_history_differences_total 1")] {

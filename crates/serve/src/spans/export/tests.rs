@@ -14,7 +14,8 @@ use std::future::pending;
 use std::sync::Mutex;
 use tokio::io::duplex;
 
-/// The requests to a collector: the time since its start in milliseconds, and the number of spans.
+/// For each request that a collector has received: the milliseconds since the collector's start, and the number of
+/// spans.
 type Received = Arc<Mutex<Vec<(u128, usize)>>>;
 
 /// Returns the configuration of a client for a collector that responds only if `responds` is true.
@@ -28,6 +29,8 @@ fn failing_collector(failures: usize, responds: bool) -> (Config, Received) {
     collector_with_response(ExportResponse { partial_success: None }, failures, responds)
 }
 
+/// Returns the configuration of a client for a collector that sends `response`, with an error status for the first
+/// `failures` requests. If `responds` is false, the collector records the requests, but never responds.
 fn collector_with_response(
     response: ExportResponse,
     failures: usize,
@@ -35,6 +38,7 @@ fn collector_with_response(
 ) -> (Config, Received) {
     let response = response.encode_to_vec();
     let len = u8::try_from(response.len()).expect("a short response");
+    // A gRPC message has a prefix of five bytes: the compression flag and the length.
     let response = Bytes::from([&[0, 0, 0, 0, len], &response[..]].concat());
     let (received, started) = (Received::default(), Instant::now());
     let requests = Arc::clone(&received);
@@ -45,10 +49,10 @@ fn collector_with_response(
             let (received, message) = (Arc::clone(&received), response.clone());
             async move {
                 let body = request.into_body().collect().await.expect("a whole request").to_bytes();
-                let request = ExportRequest::decode(&body[5..]).expect("a message of spans");
+                let request = ExportRequest::decode(&body[5..]).expect("a valid export request");
                 let entry = (started.elapsed().as_millis(), request.len());
                 let number = {
-                    let mut received = received.lock().expect("no panic");
+                    let mut received = received.lock().expect("the lock is not poisoned");
                     received.push(entry);
                     received.len()
                 };
@@ -57,7 +61,7 @@ fn collector_with_response(
                 }
                 let code = if number <= failures { Code::Internal } else { Code::Ok };
                 let code = HeaderValue::from(i32::from(code));
-                let status = [("grpc-status".parse().expect("a name"), code)];
+                let status = [("grpc-status".parse().expect("a valid header name"), code)];
                 let frames = [Frame::data(message), Frame::trailers(HeaderMap::from_iter(status))];
                 let frames = futures_util::stream::iter(frames.map(Ok::<_, BoxError>));
                 let response = Response::builder().header("content-type", "application/grpc");
@@ -81,6 +85,7 @@ fn start(collector: Config) -> (Tracer, Exporter) {
     Exporter::start_with(collector, tracing).expect("a valid configuration")
 }
 
+/// Starts and ends `count` calls, each of which adds one span to the queue of the exporter.
 fn end_calls(tracer: &Tracer, count: usize) {
     for _ in 0..count {
         tracer.start("a/B", None, None).expect("every call is sampled").end(Code::Ok);
@@ -101,11 +106,15 @@ async fn spans_are_sent_in_batches() {
     end_calls(&tracer, 1);
     sleep(millis(700)).await;
     exporter.end().await;
-    assert_eq!(*received.lock().expect("no panic"), [(0, 2), (0, 2), (700, 1), (1400, 1)]);
+    // Full batches are sent at once, and the remaining spans at the end of each interval.
+    assert_eq!(
+        *received.lock().expect("the lock is not poisoned"),
+        [(0, 2), (0, 2), (700, 1), (1400, 1)]
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn spans_are_sent_after_an_error_of_the_collector() {
+async fn the_export_continues_after_a_collector_error_without_resending() {
     let _limit = SPAN_INTERVAL.set(millis(700));
     let (config, received) = failing_collector(1, true);
     let (tracer, exporter) = start(config);
@@ -113,11 +122,12 @@ async fn spans_are_sent_after_an_error_of_the_collector() {
     sleep(millis(800)).await;
     end_calls(&tracer, 1);
     exporter.end().await;
-    assert_eq!(*received.lock().expect("no panic"), [(700, 2), (800, 1)]);
+    // The two spans of the failed request are not sent again.
+    assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 2), (800, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_spans_are_limited() {
+async fn spans_beyond_the_queue_limit_are_dropped_and_logged() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(100)];
     let _interval = SPAN_INTERVAL.set(millis(700));
     let (logs, (config, received)) = (testkit::Logs::record("quorate_serve"), collector(true));
@@ -128,14 +138,17 @@ async fn waiting_spans_are_limited() {
     sleep(millis(700)).await;
     end_calls(&tracer, 4);
     exporter.end().await;
-    assert_eq!(*received.lock().expect("no panic"), [(700, 3), (1400, 3), (1500, 3)]);
+    assert_eq!(
+        *received.lock().expect("the lock is not poisoned"),
+        [(700, 3), (1400, 3), (1500, 3)]
+    );
     let warnings = logs.take(tracing::Level::WARN);
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].ends_with(" dropped=2") && warnings[1].ends_with(" dropped=1"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_spans_are_logged_while_others_still_wait() {
+async fn dropped_spans_are_logged_while_the_collector_is_unresponsive() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(1)];
     let _times = [SPAN_INTERVAL.set(millis(10)), COLLECTOR_TIMEOUT.set(millis(100))];
     let logs = testkit::Logs::record("quorate_serve");
@@ -148,7 +161,7 @@ async fn dropped_spans_are_logged_while_others_still_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_collector_has_a_timeout() {
+async fn exports_to_an_unresponsive_collector_time_out() {
     let _limits = [
         SPAN_INTERVAL.set(millis(700)),
         COLLECTOR_TIMEOUT.set(millis(1300)),
@@ -160,7 +173,8 @@ async fn the_collector_has_a_timeout() {
     sleep(millis(1000)).await;
     end_calls(&tracer, 2);
     sleep(millis(2000)).await;
-    assert_eq!(*received.lock().expect("no panic"), [(700, 1), (2700, 2)]);
+    // The first request times out at 700 + 1300 ms, and the next one follows an interval later.
+    assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 1), (2700, 2)]);
     let start = Instant::now();
     exporter.end().await;
     assert_eq!(start.elapsed(), millis(400));

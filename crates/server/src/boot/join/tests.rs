@@ -1,4 +1,5 @@
-//! Tests with mocks of other members.
+//! Tests the requests that a member without data sends before its first start. The other members are mocks. Unless a
+//! test sets another name, the starting member is `a`.
 
 use super::*;
 use crate::peer_api::mock::{MockMember, json_of};
@@ -9,7 +10,7 @@ use tokio::net::TcpListener;
 
 const VERSIONS: &str = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0"}"#;
 
-/// Replies like a member that knows these members.
+/// Replies to `/version` with [`VERSIONS`], and to any other path with the JSON list `members`. The cluster id is 0xc1.
 async fn serve(listener: TcpListener, members: String) {
     while let Ok((mut stream, _)) = listener.accept().await {
         let mut request = vec![0; 4096];
@@ -18,17 +19,19 @@ async fn serve(listener: TcpListener, members: String) {
         let body = if asks_version { VERSIONS } else { &members };
         let head = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: c1\r\nConnection: close";
         let reply = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(reply.as_bytes()).await.expect("the client reads it");
+        stream.write_all(reply.as_bytes()).await.expect("the client reads the reply");
     }
 }
 
-/// Lets member a join the members b and c. Each of them also reports the members in its element of `replies`.
+/// Lets member `a`, with the peer URL `http://h:1`, join the members `b` and `c`. Both reply with a list of `b` and
+/// `c`, followed by their element of `replies`: either a comma and the JSON of `a`, or nothing if they do not know `a`.
 async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
     let mut listeners = Vec::new();
     for _ in replies {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.expect("a port is free"));
     }
-    let url = |its: &TcpListener| format!("http://{}", its.local_addr().expect("it is bound"));
+    let url =
+        |its: &TcpListener| format!("http://{}", its.local_addr().expect("the listener is bound"));
     let (b, c) = (url(&listeners[0]), url(&listeners[1]));
     for (listener, own) in listeners.into_iter().zip(replies) {
         let others = format!(r#"{{"id":1,"peerURLs":["{b}"]}},{{"id":2,"peerURLs":["{c}"]}}"#);
@@ -49,15 +52,17 @@ async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
 async fn one_matching_reply_is_enough_to_join() {
     let active = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a","clientURLs":["http://h:9"]}"#;
     let [added, replaced] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
+    // Member 7 has replaced member 5. A lagging member lists no member with this URL, or still lists member 5.
     for lagging in ["", active] {
         let joined = join([lagging, &replaced]).await.expect("one reply matches");
         assert_eq!((joined.id, joined.cluster_id), (7, 0xc1));
     }
     let unknown = join(["", ""]).await.expect_err("no reply matches").to_string();
     assert!(unknown.contains("member count is unequal"), "{unknown}");
+    // The id is rejected if any reply shows that a member with this id has started before.
     let without_client_urls = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a"}"#;
     for replies in [[active, &added], [&added, active], [without_client_urls, &added]] {
-        let error = join(replies).await.expect_err("its disk was emptied");
+        let error = join(replies).await.expect_err("the member has lost its data");
         assert!(matches!(error, Fatal::Forgotten { id: 5, .. }), "{error}");
     }
 }
@@ -68,13 +73,13 @@ async fn a_member_does_not_join_while_the_others_report_different_ids() {
         JOIN_RETRY_TIME.set(Duration::from_millis(1)),
         FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20)),
     );
-    // The first member with these URLs has never started, and was replaced.
+    // Member 5 has never started, and member 7 with the same URL has replaced it. So both replies match the flags.
     let [replaced, added] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
     for replies in [[&*replaced, &*added], [&*added, &*replaced]] {
         let error = join(replies).await.expect_err("one member lags behind").to_string();
         assert!(error.contains("different ids of this member"), "{error}");
     }
-    assert_eq!(join([&added, &added]).await.expect("they agree").id, 7);
+    assert_eq!(join([&added, &added]).await.expect("both members report the same id").id, 7);
 }
 
 #[tokio::test]
@@ -82,20 +87,20 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
     let time = Duration::from_secs(20);
     let _limits = (JOIN_RETRY_TIME.set(time), FOUNDERS_REPLY_TIMEOUT.set(time));
     let urls = Arc::<Mutex<Vec<String>>>::default();
-    // The first reply of one member contains the removed member with the same URL.
+    // The first reply of the lagging member still lists the removed member 5, which has the same URL as member 7.
     let others = [true, false].map(|is_lagging| {
         let (urls, mut requests) = (Arc::clone(&urls), 0);
         MockMember::start(move |path, _| {
             requests += usize::from(path == "/members");
             let id = if is_lagging && requests == 1 { 5 } else { 7 };
-            let urls = urls.lock().expect("no test panics with it");
+            let urls = urls.lock().expect("the lock is not poisoned");
             let members = [(id, "http://h:1"), (1, &*urls[0]), (2, &*urls[1])]
                 .map(|(id, url)| format!(r#"{{"id":{id},"peerURLs":["{url}"]}}"#));
             (200, format!("[{}]", members.join(",")).into_bytes())
         })
     });
     let [b, c] = others.map(|other| other.url);
-    *urls.lock().expect("no test panics with it") = vec![b.clone(), c.clone()];
+    *urls.lock().expect("the lock is not poisoned") = vec![b.clone(), c.clone()];
     let initial_cluster = InitialCluster::parse(&format!("a=http://h:1,b={b},c={c}"));
     let initial_cluster = initial_cluster.expect("the URLs are valid");
     let config = Config { name: "a".to_owned(), initial_cluster, ..Config::default() };
@@ -103,13 +108,15 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
     assert_eq!(joined.expect("the second replies match").id, 7);
 }
 
+/// Published client URLs normally show that a member has started before. For a member that has none, the cluster's
+/// version shows it: the version stays 3.0.0 until all initial members have started.
 #[tokio::test]
-async fn an_initial_member_without_client_urls_does_not_return_without_its_data() {
+async fn an_initial_member_without_client_urls_is_rejected_after_losing_its_data() {
     let _limit = FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20));
     let members_and_version = Arc::new(Mutex::new((String::new(), "3.0.0")));
     let replies = Arc::clone(&members_and_version);
     let other = MockMember::start(move |path, _| {
-        let (members, version) = replies.lock().expect("no test panics with it").clone();
+        let (members, version) = replies.lock().expect("the lock is not poisoned").clone();
         match path {
             "/members" => (200, members.into_bytes()),
             _ => {
@@ -128,15 +135,16 @@ async fn an_initial_member_without_client_urls_does_not_return_without_its_data(
     };
     let members = config.initial_cluster.members(&config.initial_cluster_token);
     let members = member::members_json(&members.expect("the members are valid"));
-    members_and_version.lock().expect("no test panics with it").0 = members;
+    members_and_version.lock().expect("the lock is not poisoned").0 = members;
     let started = check_new(&config, &Dialer::plain()).await;
     started.expect("the cluster has no version before all members have started");
-    members_and_version.lock().expect("no test panics with it").1 = "3.7.0";
+    members_and_version.lock().expect("the lock is not poisoned").1 = "3.7.0";
     let client_urls = vec!["http://h:2".to_owned()];
     let with_client_urls = Config { advertise_client_urls: client_urls, ..config.clone() };
     let started = check_new(&with_client_urls, &Dialer::plain()).await;
     started.expect("a member with client URLs has never published them");
-    let error = check_new(&config, &Dialer::plain()).await.expect_err("its disk was emptied");
+    let error =
+        check_new(&config, &Dialer::plain()).await.expect_err("the member has lost its data");
     assert!(matches!(error, Fatal::Forgotten { .. }), "{error}");
 }
 
@@ -146,6 +154,7 @@ fn member(id: u64, url: &str) -> Member {
 
 #[tokio::test]
 async fn errors_name_the_members_without_a_usable_reply() {
+    // The mocks reply with an empty list, with JSON that is not a list, and with status 500.
     let [joining, invalid, down] = [&b"[]"[..], b"{}", b""].map(|body| {
         MockMember::start(move |_, _| (if body.is_empty() { 500 } else { 200 }, body.to_vec()))
     });
@@ -164,18 +173,18 @@ async fn errors_name_the_members_without_a_usable_reply() {
 }
 
 #[tokio::test]
-async fn members_that_do_not_reply_are_asked_again_if_no_reply_matches() {
+async fn failed_requests_are_retried_if_no_reply_matches() {
     let members = Arc::<Mutex<String>>::default();
     let (present, mut requests) = (Arc::clone(&members), 0);
     let lagging =
         MockMember::start(|_, _| (200, br#"[{"id":1,"peerURLs":["http://h:9"]}]"#.to_vec()));
     let other = MockMember::start(move |path, _| {
         requests += usize::from(path == "/members");
-        let members = present.lock().expect("no test panics with it").clone();
+        let members = present.lock().expect("the lock is not poisoned").clone();
         (if requests == 1 { 500 } else { 200 }, members.into_bytes())
     });
     let urls = format!("a=http://h:1,b={},c={}", lagging.url, other.url);
-    *members.lock().expect("no test panics with it") = format!(
+    *members.lock().expect("the lock is not poisoned") = format!(
         r#"[{{"id":5,"peerURLs":["http://h:1"]}},{{"id":1,"peerURLs":["{}"]}},{{"id":2,"peerURLs":["{}"]}}]"#,
         lagging.url, other.url
     );
@@ -185,8 +194,9 @@ async fn members_that_do_not_reply_are_asked_again_if_no_reply_matches() {
     assert_eq!(joined.expect("the second reply matches").id, 5);
 }
 
+/// One reply does not match the flags, and another member has not replied. `Ok(None)` requests another round.
 #[test]
-fn requests_are_repeated_until_the_limit() {
+fn requests_are_retried_until_the_retry_time_has_elapsed() {
     let _limit = JOIN_RETRY_TIME.set(Duration::from_millis(700));
     let is_repeated = [699, 700].map(|waited| {
         let (mismatch, failures) = (Some(invalid(String::new())), vec![String::new()]);
@@ -199,19 +209,20 @@ fn requests_are_repeated_until_the_limit() {
 #[test]
 fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
     let error = |name: &str, version: Version| {
-        let initial_cluster = InitialCluster::parse("a=http://h:1,b=http://h:2").expect("URLs");
+        let initial_cluster =
+            InitialCluster::parse("a=http://h:1,b=http://h:2").expect("the URLs are valid");
         let config = Config { name: name.to_owned(), initial_cluster, ..Config::default() };
         let members = vec![member(5, "http://h:1"), member(7, "http://h:2")];
         let joined = JoinedCluster::from_members(&config, 0xc1, members, Some(version));
         joined.map(|joined| joined.id).map_err(|error| error.to_string())
     };
     let own = member::SERVER_VERSION;
-    // A cluster's version has no patch number, and that of the server may be higher.
+    // Only the major and minor numbers are compared, so a higher patch number is accepted.
     let newer = Version { minor: own.minor + 1, patch: 0, ..own };
     assert_eq!(error("a", Version { patch: own.patch + 1, ..own }), Ok(5));
     let text = error("a", newer).expect_err("the cluster is newer");
     assert!(text.starts_with("incompatible with current running cluster"), "{text}");
-    let text = error("c", own).expect_err("there is no such name");
+    let text = error("c", own).expect_err("the initial cluster has no member c");
     assert_eq!(text, r#"couldn't find local name "c" in the initial cluster configuration"#);
 }
 
@@ -241,13 +252,14 @@ fn members_are_matched_by_their_urls() {
     let others = [member(7, "http://h:2"), member(5, "http://h:3")];
     let unmatched = matched(&others).unwrap_err().to_string();
     assert!(unmatched.contains("unmatched member while checking PeerURLs"), "{unmatched}");
+    // `a` and `c` match by the text of their URLs. Only `b` needs a lookup, and only member 5 remains for it.
     let initial = InitialCluster::parse("a=http://x:1,b=http://y:1,c=http://z:1").unwrap();
     let members =
         [member(5, "http://10.0.0.1:1"), member(7, "http://z:1"), member(9, "http://x:1")];
     let matcher = PeerUrlMatcher::with_lookup(|_| vec![[10, 0, 0, 1].into()]);
     let matched = match_by_urls(&initial, &members, matcher).unwrap();
     assert_eq!(matched, [("a", 9), ("b", 5), ("c", 7)]);
-    // It is unknown which of two members with the same address is meant.
+    // Ambiguous lookups fail: first, `b` could be member 5 or 7; then, both `b` and `c` would be member 5.
     for urls in [["http://10.0.0.1:1", "http://w:1"], ["http://10.0.0.1:1", "http://10.0.0.2:1"]] {
         let members = [member(5, urls[0]), member(7, urls[1]), member(9, "http://x:1")];
         let matcher = PeerUrlMatcher::with_lookup(|_| vec![[10, 0, 0, 1].into()]);
@@ -271,7 +283,7 @@ fn the_id_of_an_active_member_is_not_reused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_waits_for_silent_members_until_the_limits() {
+async fn a_start_waits_for_unresponsive_members_until_the_reply_timeout() {
     let [founders, join] = [300, 500].map(Duration::from_millis);
     let _limits = (FOUNDERS_REPLY_TIMEOUT.set(founders), JOIN_REPLY_TIMEOUT.set(join));
     let (silent, _listener) = MockMember::silent();

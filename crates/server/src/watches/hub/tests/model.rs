@@ -1,17 +1,22 @@
-//! Random requests and changes, with limits from the same seed: each watcher receives exactly the events of its keys.
+//! A randomized test of the watch hub against a model, which is a plain list of all events. Each seed determines the
+//! limits and a sequence of writes, compactions and watch requests. Each watcher must receive exactly the events of its
+//! keys, in order.
 
 use super::*;
 use mvcc::Progress;
 use std::sync::Mutex;
 use testkit::Rng;
 
+/// The number of clients. Client `n` has the stream with id `10 + n`, because `Watching::start` already opens stream 1.
 const STREAMS: u64 = 3;
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// A client that reads now and then.
 struct Client {
+    /// The responses that the client has not read yet. The stream's [`Outbox`] shares the queue.
     items: Arc<Mutex<VecDeque<WatchItem>>>,
-    /// The watchers that the client has requested, in this order. `None` for a request that must be rejected.
+    /// The watchers that the client has requested and for which it has read no response yet, oldest first. `None` for a
+    /// request that must be rejected.
     requested: VecDeque<Option<WatchOptions>>,
     watchers: BTreeMap<i64, Expected>,
 }
@@ -19,6 +24,7 @@ struct Client {
 /// The events that a watcher must receive.
 struct Expected {
     options: WatchOptions,
+    /// The first revision that the watcher watches.
     from: i64,
     /// The number of its events that were received.
     received: usize,
@@ -50,13 +56,16 @@ impl WatchOutbox for Outbox {
     }
 }
 
+/// The state of the test for one seed.
 struct Run {
     random: Rng,
     watching: Watching,
     clients: Vec<Client>,
+    /// The model: all events so far, including compacted ones.
     history: Vec<Event>,
     /// Changes that were not sent to the watch stage yet.
     unsent: Vec<Arc<Changes>>,
+    /// The revision of the last compaction; 0 if there was none.
     compacted: i64,
 }
 
@@ -74,6 +83,7 @@ impl Run {
         Self { random, watching, clients, history: Vec::new(), unsent: Vec::new(), compacted: 0 }
     }
 
+    /// Performs one random action. The size of each range is the weight of its action.
     fn step(&mut self) {
         match self.random.below(60) {
             0..=19 => self.write(),
@@ -122,7 +132,8 @@ impl Run {
         self.unsent.push(Arc::new(changes));
     }
 
-    /// Sends the transactions as the apply stage does after a batch.
+    /// Sends the unsent changes to the watch stage, as the apply stage does after a batch, and lets the stage process
+    /// them.
     fn send(&mut self) {
         let view = self.watching.stage.views.latest();
         self.watching.changes.send(std::mem::take(&mut self.unsent), self.compacted, || view);
@@ -170,7 +181,8 @@ impl Run {
         self.watching.stage.hub.command(10 + client as u64, Command::Cancel(id));
     }
 
-    /// Compacts at a revision without deletions: whether a watcher receives those is not specified.
+    /// Compacts at a random revision, unless that revision has a deletion. It is not specified whether a watcher
+    /// receives a deletion at exactly the compacted revision.
     fn compact(&mut self) {
         let present = self.watching.mvcc.revision();
         let revision = self.random.between(self.compacted.min(present), present);
@@ -191,7 +203,7 @@ impl Run {
         self.compacted = revision;
     }
 
-    /// Reads responses, and checks each.
+    /// Lets a client read and check up to `items` responses. Returns false if fewer were waiting.
     fn read(&mut self, client: usize, items: usize) -> bool {
         let client = &mut self.clients[client];
         for _ in 0..items {
@@ -204,7 +216,7 @@ impl Run {
         true
     }
 
-    /// Lets all clients read all their responses.
+    /// Lets all clients read all their responses, and checks that no response or event is missing.
     fn finish(&mut self) {
         self.send();
         loop {
@@ -216,7 +228,7 @@ impl Run {
             }
         }
         for client in &self.clients {
-            // `step` closes some streams.
+            // `step` closes some streams. The hub then drops the stream's `Outbox`, the only other owner of the queue.
             let has_ended = Arc::strong_count(&client.items) == 1;
             assert!(has_ended || client.requested.is_empty(), "a request has no response");
             for (id, watcher) in &client.watchers {
@@ -235,7 +247,8 @@ impl Client {
     fn check(&mut self, item: WatchItem, history: &[Event], compacted: i64) {
         match item {
             WatchItem::Created { watch_id, revision } => {
-                let options = self.requested.pop_front().flatten().expect("it was requested");
+                let options =
+                    self.requested.pop_front().flatten().expect("the client requested the watcher");
                 let start = options.start_revision;
                 let from = if start == 0 { revision + 1 } else { start };
                 let complete_to = from - 1;
@@ -244,14 +257,19 @@ impl Client {
                 self.watchers.insert(watch_id, watcher);
             }
             WatchItem::Events { watch_id, events: items, .. } => {
-                let watcher = self.watchers.get_mut(&watch_id).expect("it was created before");
-                assert!(!watcher.is_canceled, "events of a canceled watcher");
+                let watcher =
+                    self.watchers.get_mut(&watch_id).expect("the watcher was created before");
+                assert!(!watcher.is_canceled, "a canceled watcher received events");
                 let expected = watcher.events(history);
                 let events: Vec<Event> = items.list().iter().map(event).collect();
                 let end = watcher.received + events.len();
                 assert_eq!(expected.get(watcher.received..end), Some(&events[..]));
                 let (next, last) = (expected.get(end).map(|next| next.0), events.last());
-                assert_ne!(next, last.map(|last| last.0), "a transaction was divided");
+                assert_ne!(
+                    next,
+                    last.map(|last| last.0),
+                    "a transaction was split across responses"
+                );
                 for (change, event) in expected[watcher.received..end].iter().zip(items.list()) {
                     watcher.check_previous(change, event, history, compacted);
                 }
@@ -259,12 +277,19 @@ impl Client {
                 watcher.received = end;
             }
             WatchItem::Canceled { watch_id, compact_revision, .. } => {
-                let watcher = self.watchers.get_mut(&watch_id).expect("it was created before");
+                let watcher =
+                    self.watchers.get_mut(&watch_id).expect("the watcher was created before");
+                // `compact_revision` is 0 if the client canceled. Otherwise, the next revision that the watcher needs
+                // must have been compacted.
                 let is_compacted = watcher.complete_to + 1 < compact_revision;
-                assert!(compact_revision == 0 || is_compacted, "its events still exist");
+                assert!(
+                    compact_revision == 0 || is_compacted,
+                    "a watcher was canceled although its events are not compacted"
+                );
                 watcher.is_canceled = true;
             }
             WatchItem::Progress { watch_id, revision } => {
+                // The watch id -1 addresses all watchers of the stream.
                 let watchers = self.watchers.iter_mut();
                 for (_, watcher) in watchers.filter(|(id, _)| [**id, -1].contains(&watch_id)) {
                     let next = watcher.events(history).get(watcher.received).map(|next| next.0);
@@ -273,7 +298,10 @@ impl Client {
                         "progress up to {revision} before the events of {next:?}"
                     );
                     let start = watcher.options.start_revision;
-                    assert!(watcher.is_canceled || revision >= start, "{revision}, before {start}");
+                    assert!(
+                        watcher.is_canceled || revision >= start,
+                        "progress at {revision} precedes the start revision {start}"
+                    );
                     watcher.complete_to = watcher.complete_to.max(revision);
                 }
             }
