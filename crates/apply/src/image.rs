@@ -44,10 +44,10 @@ const KEY_BUCKET: &[u8] = b"key";
 
 limits::limit! {
     /// Bytes of keys and values that the import of a database copies between two log lines with its progress.
-    const IMPORT_REPORT_BYTES: u64 = 256 << 20, least 1;
+    const IMPORT_REPORT_BYTES: u64 = 256 << 20, random_min 1;
     /// Bytes of keys and values that a starting member reads from an imported database before it writes them. Two such
     /// parts are in memory at a time.
-    const IMPORT_PART_BYTES: usize = 8 << 20, least 1;
+    const IMPORT_PART_BYTES: usize = 8 << 20, random_min 1;
 }
 
 /// The reason why a database cannot be imported.

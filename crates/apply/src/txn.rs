@@ -145,7 +145,7 @@ fn counted_bytes(view: &View, request: &TxnRequest, counts_keys: bool) -> u64 {
 limits::limit! {
     /// Maximum number of operations in a branch for which reads of single keys are not counted: the responses are
     /// small, and counting costs a lookup for each key.
-    const UNCOUNTED_READS_MAX: usize = 4, least 1;
+    const UNCOUNTED_READS_MAX: usize = 4, random_min 1;
 }
 
 /// Estimates the size of a range's response in bytes. Returns 0 if the response has no records, or if the query would

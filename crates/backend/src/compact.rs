@@ -58,14 +58,14 @@ type Attempt<T> = std::result::Result<T, Failure>;
 
 limits::limit! {
     /// Bytes of copied records that a rewrite collects before it writes them. A higher limit needs more memory.
-    const COPIED_FRAME_BYTES: usize = 512 << 10, least 1;
+    const COPIED_FRAME_BYTES: usize = 512 << 10, random_min 1;
     /// Steps that the compactor skips after its new file could not be written, which takes a few seconds in a server. A
     /// lower number would retry too often on a full disk.
-    const COMPACTION_REST_STEPS: u32 = 200, least 1;
+    const COMPACTION_REST_STEPS: u32 = 200, random_min 1;
     /// The share of the store that kept deletions must have before all files are rewritten to remove them, in percent.
-    const SWEEP_PERCENT: u64 = 10, least 1;
+    const SWEEP_PERCENT: u64 = 10, random_min 1;
     /// The share of a file that must be unused for a thorough rewrite, such as in a defragmentation, in percent.
-    const THOROUGH_REWRITE_PERCENT: u64 = 5, least 1;
+    const THOROUGH_REWRITE_PERCENT: u64 = 5, random_min 1;
 }
 
 /// Decides whether a revision is still needed. `mvcc::LiveRevisions` implements this.

@@ -23,20 +23,20 @@ use vfs::{File, Fs, OpenMode};
 limits::limit! {
     /// The longest time that a written frame waits for its sync, unless the caller sets another one. With a longer
     /// time, a restart replays more of the log.
-    const STORE_SYNC_PERIOD: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    const STORE_SYNC_PERIOD: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
     /// Number of written records after which the store is synced, unless the caller sets another one. With a higher
     /// limit, a restart replays more of the log.
-    const STORE_SYNC_RECORDS: u64 = 10_000, least 1;
+    const STORE_SYNC_RECORDS: u64 = 10_000, random_min 1;
     /// Number of written bytes after which the store is synced. With a higher limit, a sync would occupy the disk for
     /// so long that it delays the write-ahead log.
-    const STORE_SYNC_BYTES: u64 = 16 << 20, least 1;
+    const STORE_SYNC_BYTES: u64 = 16 << 20, random_min 1;
     /// The longest time that a frame in memory waits for later frames, to be written together with them.
-    const STORE_WRITE_PERIOD: Duration = Duration::from_millis(50), least Duration::from_millis(1);
+    const STORE_WRITE_PERIOD: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
     /// Bytes of unwritten frames at which the store writes them without waiting for more.
-    const STORE_WRITE_BYTES: u64 = 256 << 10, least 1;
+    const STORE_WRITE_BYTES: u64 = 256 << 10, random_min 1;
     /// Size in bytes at which no further frame is added to a single write. Frames leave the overlay only after their
     /// write, so a higher limit would keep them in memory for longer.
-    const STORE_GROUP_BYTES: usize = 1 << 20, least 1;
+    const STORE_GROUP_BYTES: usize = 1 << 20, random_min 1;
 }
 
 /// Writes and syncs the frames of the overlay. It has neither a thread nor a clock: the caller passes the time.

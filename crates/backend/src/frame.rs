@@ -49,7 +49,7 @@ const FRAME_CAPACITY_MAX: usize = 1 << 20;
 
 limits::limit! {
     /// Bytes of a segment that a scan reads at once, unless a frame is larger. A lower limit needs more system calls.
-    const SCAN_READ_BYTES: usize = 1 << 20, least 1;
+    const SCAN_READ_BYTES: usize = 1 << 20, random_min 1;
 }
 
 /// The type of a frame.

@@ -16,13 +16,13 @@ pub struct Options {
 limits::limit! {
     /// Size in bytes at which a segment file of the store is full. With a lower limit, a large store would have too
     /// many open files.
-    pub(crate) const STORE_SEGMENT_BYTES: u32 = 64 << 20, least 256 << 10;
+    pub(crate) const STORE_SEGMENT_BYTES: u32 = 64 << 20, random_min 256 << 10;
     /// Size in bytes above which a commit, such as the deletion of many millions of keys, continues in the next segment
     /// of the store. With a higher limit, the offsets in a segment could exceed 32 bits.
-    pub(crate) const STORE_COMMIT_PART_BYTES: u32 = 512 << 20, least 256 << 10;
+    pub(crate) const STORE_COMMIT_PART_BYTES: u32 = 512 << 20, random_min 256 << 10;
     /// The percentage of a full segment that must be unused before the segment is rewritten. With a lower value,
     /// rewrites copy more data. With a higher value, the store needs more space.
-    pub(crate) const REWRITE_PERCENT: u64 = 50, least 1;
+    pub(crate) const REWRITE_PERCENT: u64 = 50, random_min 1;
 }
 
 impl Default for Options {

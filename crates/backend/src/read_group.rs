@@ -6,9 +6,9 @@ use crate::frame::usize_of;
 limits::limit! {
     /// Maximum gap in bytes between two records that are read together. Reading a larger gap takes longer than another
     /// system call.
-    pub(crate) const READ_GAP_BYTES: u64 = 2048, least 1;
+    pub(crate) const READ_GAP_BYTES: u64 = 2048, random_min 1;
     /// Maximum size in bytes of a group of records, unless one record is larger. It limits the memory of each reader.
-    pub(crate) const READ_RUN_BYTES: u64 = 1 << 20, least 1;
+    pub(crate) const READ_RUN_BYTES: u64 = 1 << 20, random_min 1;
 }
 
 /// Returns the number of records to read together, including the first one, and the size of this read. `records`

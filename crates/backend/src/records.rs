@@ -237,7 +237,7 @@ thread_local! {
 limits::limit! {
     /// Maximum number of bytes of memory that a thread keeps between two reads of records. Each thread that reads keeps
     /// as much.
-    const KEPT_SCRATCH_BYTES_MAX: usize = 512 << 10, least 1;
+    const KEPT_SCRATCH_BYTES_MAX: usize = 512 << 10, random_min 1;
 }
 
 #[cfg(test)]

@@ -18,10 +18,10 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 limits::limit! {
     /// Maximum size in bytes of a record whose value is cached. For a larger record, the system call is only a small
     /// part of the cost of a read, because copying the bytes takes longer.
-    const CACHED_RECORD_BYTES_MAX: usize = 4 << 10, least 1;
+    const CACHED_RECORD_BYTES_MAX: usize = 4 << 10, random_min 1;
     /// Maximum total size in bytes of the cached values. It can be small, because the system's page cache also keeps
     /// the files that are read often.
-    const CACHED_BYTES_MAX: usize = 8 << 20, least 1;
+    const CACHED_BYTES_MAX: usize = 8 << 20, random_min 1;
 }
 
 /// Number of groups of sets. A group is allocated when it is first used, so a member with few reads needs little

@@ -169,7 +169,7 @@ pub(crate) const FIRST_STREAM_TOKEN: u32 = 1 << 31;
 limits::limit! {
     /// Time without any response after which the load generator ends a run, and the time that it then waits for pending
     /// responses. Even the response to a compaction of a large store arrives earlier.
-    const IDLE_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(1);
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(1);
 }
 
 /// The interval at which the server's memory usage is read.

@@ -165,10 +165,10 @@ pub struct Limits {
 limits::limit! {
     /// Default maximum size of a page in bytes, including its overflow. The limit is far above the largest request of
     /// any etcd, and bounds the memory that reading a damaged file needs.
-    const DATABASE_PAGE_BYTES_MAX: u64 = 256 << 20, least 16 << 20;
+    const DATABASE_PAGE_BYTES_MAX: u64 = 256 << 20, random_min 16 << 20;
     /// Maximum number of branches above a leaf. No valid file that fits on a disk has a deeper tree, so a deeper tree
     /// is reported as corrupt.
-    const DATABASE_DEPTH_MAX: usize = 40, least 20;
+    const DATABASE_DEPTH_MAX: usize = 40, random_min 20;
 }
 
 impl Default for Limits {

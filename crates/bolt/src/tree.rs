@@ -31,7 +31,7 @@ const UNUSED_PART_MAX: usize = 8;
 limits::limit! {
     /// Maximum number of pages of a database leaf that contains several large items. bbolt writes all of these pages
     /// when it changes one of the items.
-    pub(crate) const SHARED_PAGES_MAX: usize = 16, least 1;
+    pub(crate) const SHARED_PAGES_MAX: usize = 16, random_min 1;
 }
 
 /// Receives the finished pages. `writer.rs` builds each tree twice: first to compute the layout, and then to write the

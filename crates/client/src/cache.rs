@@ -44,11 +44,11 @@ struct Inner {
 limits::limit! {
     /// Pause before a cache copies all keys again after a failure. A shorter pause would add load to a cluster that is
     /// recovering.
-    const CACHE_RETRY_DELAY: Duration = Duration::from_millis(500), least Duration::from_millis(1);
+    const CACHE_RETRY_DELAY: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
 
     /// Interval at which the cache requests a progress notification while a caller waits for a revision. Usually, an
     /// event with that revision arrives before the first request.
-    const CACHE_PROGRESS_INTERVAL: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    const CACHE_PROGRESS_INTERVAL: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 impl Cache {

@@ -24,15 +24,15 @@ use tokio::time::{sleep, timeout};
 limits::limit! {
     /// Pause before a call is repeated. A unary call only pauses once its failed attempts exceed half the number of
     /// endpoints. Without the pause, a client would send thousands of requests while the members elect a leader.
-    const CALL_RETRY_DELAY: Duration = Duration::from_millis(25), least Duration::from_millis(1);
+    const CALL_RETRY_DELAY: Duration = Duration::from_millis(25), random_min Duration::from_millis(1);
 
     /// Maximum number of attempts of a unary call, as in etcd's clients. The limit also applies to calls without a
     /// timeout. With a lower limit, reads would fail during an election.
-    const CALL_ATTEMPTS_MAX: usize = 100, least 100;
+    const CALL_ATTEMPTS_MAX: usize = 100, random_min 100;
 
     /// Maximum random deviation of a pause, in percent. Without it, clients that lose the same member would all retry
     /// at the same time.
-    pub(crate) const RETRY_JITTER_PERCENT: u64 = 10, least 0;
+    pub(crate) const RETRY_JITTER_PERCENT: u64 = 10, random_min 0;
 }
 
 /// Sends requests. Clones share the connections and the login.

@@ -28,15 +28,15 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 limits::limit! {
     /// Time limit of the first renewal of a lease whose time to live is not known yet, as in etcd's clients.
-    const FIRST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_secs(2);
+    const FIRST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
     /// Pause before renewals continue at the next member after a stream has ended. It is short compared with a time to
     /// live, which is measured in seconds.
-    const RENEWAL_RETRY_DELAY: Duration = Duration::from_millis(50), least Duration::from_millis(1);
+    const RENEWAL_RETRY_DELAY: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 
     /// Shortest time between two renewals of a lease. Without it, the client would repeat an unanswered renewal ever
     /// faster towards the end of the lease.
-    const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 /// The state of a lease.

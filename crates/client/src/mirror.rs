@@ -31,7 +31,7 @@ pub struct Mirror<K> {
 limits::limit! {
     /// Number of keys that a mirror reads with one request. A higher limit needs more memory, and a lower one needs
     /// more round trips.
-    const MIRROR_PAGE_KEYS: i64 = 1000, least 1;
+    const MIRROR_PAGE_KEYS: i64 = 1000, random_min 1;
 }
 
 impl<K: Kv> Mirror<K> {

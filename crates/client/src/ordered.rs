@@ -31,7 +31,7 @@ pub struct Ordered<K> {
 limits::limit! {
     /// Maximum number of attempts of a serializable read. If each returns a lower revision than an earlier response,
     /// the client sends a linearizable read, which takes one more round trip.
-    const STALE_READS_MAX: usize = 3, least 1;
+    const STALE_READS_MAX: usize = 3, random_min 1;
 }
 
 impl<K: Kv> Ordered<K> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 limits::limit! {
     /// Minimum time between two updates of the progress on a terminal. More frequent updates would slow down the
     /// command.
-    const PROGRESS_UPDATE_INTERVAL: Duration = Duration::from_millis(200), least Duration::from_millis(1);
+    const PROGRESS_UPDATE_INTERVAL: Duration = Duration::from_millis(200), random_min Duration::from_millis(1);
 }
 
 /// A line on standard error that is updated in place, and removed when the `Progress` is dropped.

@@ -132,10 +132,10 @@ impl Buffer {
 limits::limit! {
     /// Minimum size in bytes of a piece of a message that is sent without a copy. Copying a shorter piece is faster
     /// than sending it as a separate slice.
-    pub(crate) const SHARED_BYTES_MIN: usize = 4 << 10, least 1;
+    pub(crate) const SHARED_BYTES_MIN: usize = 4 << 10, random_min 1;
 
     /// Maximum capacity in bytes that the tail keeps once the buffer is empty.
-    const IDLE_OUTPUT_BYTES_MAX: usize = 64 << 10, least 1;
+    const IDLE_OUTPUT_BYTES_MAX: usize = 64 << 10, random_min 1;
 }
 
 #[cfg(test)]

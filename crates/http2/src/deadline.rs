@@ -52,7 +52,7 @@ impl Deadlines {
 limits::limit! {
     /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of its open calls with
     /// a deadline. A lower limit would make a connection with few open calls search the whole heap more often.
-    pub(crate) const STALE_DEADLINES_MAX: usize = 64, least 1;
+    pub(crate) const STALE_DEADLINES_MAX: usize = 64, random_min 1;
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ impl Default for Options {
 limits::limit! {
     /// Maximum number of connections that produce parts of large responses at once. A limit of 1 would leave a second
     /// processor idle. A higher limit would delay small calls, which run on the same threads.
-    const LARGE_RESPONSES_MAX: usize = 2, least 1;
+    const LARGE_RESPONSES_MAX: usize = 2, random_min 1;
 }
 
 #[cfg(test)]

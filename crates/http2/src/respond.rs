@@ -147,7 +147,7 @@ pub(crate) fn encode_fields(block: &mut Vec<u8>, headers: &HeaderMap) {
 limits::limit! {
     /// Maximum number of bytes of a response's body that wait for the client. Above this, the service produces no more
     /// of the body.
-    const WAITING_BODY_BYTES_MAX: usize = 64 << 10, least 1;
+    const WAITING_BODY_BYTES_MAX: usize = 64 << 10, random_min 1;
 }
 
 #[cfg(test)]

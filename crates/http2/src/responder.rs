@@ -376,7 +376,7 @@ impl<M> Outbox<M> {
 limits::limit! {
     /// Maximum number of bytes of responses to one call that wait for the client. Above this, the receive window of the
     /// call stays closed, so that a client that does not read its responses cannot send more requests.
-    pub(crate) const UNREAD_RESPONSE_BYTES_MAX: usize = 256 << 10, least 1;
+    pub(crate) const UNREAD_RESPONSE_BYTES_MAX: usize = 256 << 10, random_min 1;
 }
 
 #[cfg(test)]

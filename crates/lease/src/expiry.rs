@@ -129,22 +129,22 @@ pub const CHECKPOINT_BATCH: usize = 1000;
 
 limits::limit! {
     /// Time between two checkpoints of a lease, as in etcd. Only leases that were granted a longer time get them.
-    const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300), least Duration::from_millis(500);
+    const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300), random_min Duration::from_millis(500);
     /// Minimum time before and between term checkpoints of a lease. A shorter time would cause more log entries.
-    const TERM_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500), least Duration::from_millis(1);
+    const TERM_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
     /// Minimum number of leases for which a new leader spreads deadlines that are close together, and delays term
     /// checkpoints. The clients could not renew their leases without a leader, and need time for it.
-    const SPREAD_FROM: usize = 1000, least 1;
+    const SPREAD_FROM: usize = 1000, random_min 1;
     /// Maximum number of leases that a new leader lets expire in the same second, as etcd does.
-    const EXPIRING_PER_SECOND_MAX: u32 = 750, least 1;
+    const EXPIRING_PER_SECOND_MAX: u32 = 750, random_min 1;
     /// Maximum number of renewed leases after which a search for due leases or checkpoints stops. Each needs a new
     /// timer, so a higher limit would block grants and renewals for longer than a few milliseconds.
-    const RENEWED_BATCH: usize = 10_000, least 1;
+    const RENEWED_BATCH: usize = 10_000, random_min 1;
     /// Time after which a failed revocation of a lease, or a failed checkpoint of a long lease, is repeated.
-    const REVOKE_RETRY: Duration = Duration::from_secs(3), least Duration::from_millis(1);
+    const REVOKE_RETRY: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
     /// Number of timers that a heap may have beyond two per lease, before its outdated timers are removed. A lower
     /// limit would cause more clean-ups.
-    const OUTDATED_TIMERS_MAX: usize = 64, least 1;
+    const OUTDATED_TIMERS_MAX: usize = 64, random_min 1;
 }
 
 impl Expiry {

@@ -3,7 +3,7 @@
 //!
 //! Code that runs only when a limit is reached is rarely tested if the limit is 4096 requests or five minutes. So tests
 //! lower the limits: a simulation chooses a random value for each limit from its seed, which is called *drawing* the
-//! limit. A drawn value is never below the `least` value in the limit's declaration.
+//! limit. A drawn value is never below the `random_min` in the limit's declaration.
 //!
 //! In release builds, a limit is a constant. With debug assertions, [`Limit::get`] returns the first of these values
 //! that exists:
@@ -64,22 +64,26 @@ impl<T: Value> Limit<T> {
     }
 }
 
-/// Declares limits. Each one is a constant of type [`Limit`], with its value in release builds and the least value that
-/// may be drawn from a seed. `least` is no minimum for a test that sets the limit itself. The documentation of the
-/// constant gives the reason for the value.
+/// Declares limits. Each one is a constant of type [`Limit`], with its value in release builds. `random_min` is the
+/// lowest value that a simulation may draw from its seed; a test that sets the limit itself may go lower. The
+/// documentation of the constant gives the reason for the value.
 ///
 /// ```
 /// # use quorate_limits as limits;
 /// limits::limit! {
 ///     /// Maximum number of requests that wait for the log's thread. With a higher limit, clients would time out.
-///     pub(crate) const APPENDS_MAX: usize = 4096, least 1;
+///     pub(crate) const APPENDS_MAX: usize = 4096, random_min 1;
 /// }
 /// assert_eq!(APPENDS_MAX.get(), 4096);
 /// ```
 #[macro_export]
 macro_rules! limit {
-    ($($(#[$attribute:meta])* $visible:vis const $name:ident: $type:ty = $value:expr, least $least:expr;)+) => {$(
+    ($($(#[$attribute:meta])* $visible:vis const $name:ident: $type:ty = $value:expr, random_min $least:expr;)+) => {$(
         $(#[$attribute])*
         $visible const $name: $crate::Limit<$type> = $crate::Limit::new(stringify!($name), $value, $least);
     )+};
+    // `least` is the earlier name of `random_min`.
+    ($($(#[$attribute:meta])* $visible:vis const $name:ident: $type:ty = $value:expr, least $least:expr;)+) => {
+        $crate::limit! { $($(#[$attribute])* $visible const $name: $type = $value, random_min $least;)+ }
+    };
 }

@@ -180,8 +180,10 @@ mod tests {
 
     crate::limit! {
         /// An amount.
-        const AMOUNT_MAX: usize = 4096, least 2;
-        /// A time.
+        const AMOUNT_MAX: usize = 4096, random_min 2;
+    }
+    crate::limit! {
+        /// A time, declared with the earlier keyword.
         const TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(5);
     }
 

@@ -4,7 +4,7 @@
 
 quorate_limits::limit! {
     /// An amount.
-    const AMOUNT_MAX: usize = 4096, least 2;
+    const AMOUNT_MAX: usize = 4096, random_min 2;
 }
 
 /// Each process reads the variables once, so the test starts itself again with them.

@@ -27,10 +27,10 @@ pub struct Budget {
 limits::limit! {
     /// Number of revisions that one step of a compaction visits. Writes wait during a step, and a higher limit would
     /// delay them for more than a millisecond.
-    const COMPACTION_STEP_REVISIONS: usize = 1000, least 1;
+    const COMPACTION_STEP_REVISIONS: usize = 1000, random_min 1;
     /// Bytes of records that one step of a compaction hashes. A higher limit would delay writes for more than a
     /// millisecond.
-    const COMPACTION_STEP_BYTES: u64 = 256 << 10, least 1;
+    const COMPACTION_STEP_BYTES: u64 = 256 << 10, random_min 1;
 }
 
 impl Default for Budget {

@@ -51,7 +51,7 @@ pub(crate) struct Parameters {
 
 limits::limit! {
     /// Keys that one step of a hash reads from the index. With more, writes wait for longer than a millisecond.
-    pub(crate) const HASH_STEP_KEYS: usize = 1000, least 1;
+    pub(crate) const HASH_STEP_KEYS: usize = 1000, random_min 1;
 }
 
 /// A hash computation in progress.

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 limits::limit! {
     /// Bytes of records that are read at once for a `Compare` of a transaction. A range can contain the whole store,
     /// which may not fit into memory.
-    const COMPARED_RECORDS_BYTES: u64 = 1 << 20, least 1;
+    const COMPARED_RECORDS_BYTES: u64 = 1 << 20, random_min 1;
 }
 
 /// The data about a live key that the index contains, so that no record must be read for it.

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 limits::limit! {
     /// Maximum size in bytes of a name in the result. A row with a longer name is omitted and only counts in the total,
     /// so that the result needs little memory.
-    const SIZE_NAME_BYTES_MAX: usize = 4 << 10, least 1;
+    const SIZE_NAME_BYTES_MAX: usize = 4 << 10, random_min 1;
 }
 
 /// A request for the sizes of keys.

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 limits::limit! {
     /// Maximum number of hashes of compactions that a member keeps, to compare them with those of other members. It is
     /// etcd's value.
-    const COMPACTION_HASHES_MAX: usize = 10, least 1;
+    const COMPACTION_HASHES_MAX: usize = 10, random_min 1;
 }
 
 /// A published state of the keys. It is unrelated to raft's snapshots.

@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 
 limits::limit! {
     /// Time for the TLS handshake with a server, as in etcd's transport.
-    const DIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
+    const DIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 }
 
 /// Connects to addresses, with TLS if the address requires it. Clones share the settings and the cached host names.

@@ -23,7 +23,7 @@ limits::limit! {
     /// Timeout of one query during a TLS handshake, which looks up the names of the client's address to compare them
     /// with the names in the client's certificate. Two attempts at each of three name servers take less than the
     /// handshake timeout, so that a rejected client can receive the reason.
-    const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), least Duration::from_millis(1);
+    const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), random_min Duration::from_millis(1);
 }
 
 /// A DNS question: a name and a record type.

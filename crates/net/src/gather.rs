@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 limits::limit! {
     /// Maximum number of buffered bytes. A write that does not fit is sent at once, together with the buffer. A larger
     /// buffer would not be faster.
-    const GATHERED_BYTES_MAX: usize = 16 << 10, least 1;
+    const GATHERED_BYTES_MAX: usize = 16 << 10, random_min 1;
 }
 
 /// A connection that keeps small writes until the next flush.

@@ -21,14 +21,14 @@ use tokio::time::timeout;
 limits::limit! {
     /// Time for the TLS handshake of a client (etcd's `tlsHandshakeTimeout`). Also the time for the first byte on a
     /// port that accepts connections both with and without TLS.
-    const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
+    const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
     /// Time in which a rejected client must read the reason and close the connection.
-    const REJECTION_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const REJECTION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 
     /// Maximum number of bytes from a rejected client that are read and discarded while the client gets time to read
     /// the reason. After that, the connection is closed.
-    const REJECTED_BYTES_MAX: u64 = 64 << 10, least 1;
+    const REJECTED_BYTES_MAX: u64 = 64 << 10, random_min 1;
 }
 
 /// Maximum number of connections that wait to be accepted. The system can have a lower limit.

@@ -21,13 +21,13 @@ use tokio::time::timeout;
 limits::limit! {
     /// Maximum number of messages that wait to be posted to one member, as in etcd. Further messages are dropped. Raft
     /// repeats dropped messages, except for proposals.
-    pub(crate) const PIPELINE_MESSAGES_MAX: usize = 64, least 1;
+    pub(crate) const PIPELINE_MESSAGES_MAX: usize = 64, random_min 1;
     /// Maximum number of messages that are posted to one member at the same time, each on its own connection, as in
     /// etcd.
-    const PIPELINE_POSTS_MAX: usize = 4, least 1;
+    const PIPELINE_POSTS_MAX: usize = 4, random_min 1;
     /// Time limit for posting a message. If the machine of the peer fails, TCP can take 15 minutes to report it.
     /// Without this limit, `PIPELINE_POSTS_MAX` such requests would block all later messages for that long.
-    const PIPELINE_POST_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(20);
+    const PIPELINE_POST_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(20);
 }
 
 /// The reason why a POST request failed.

@@ -19,9 +19,9 @@ use std::sync::Mutex;
 limits::limit! {
     /// Maximum number of idle connections to one member that are kept for further requests. More requests than this
     /// seldom run at the same time.
-    const IDLE_PEER_CONNECTIONS_MAX: usize = 8, least 1;
+    const IDLE_PEER_CONNECTIONS_MAX: usize = 8, random_min 1;
     /// Maximum size in bytes of the body of a reply to a posted message or a probe. Such a body is only a short text.
-    const POST_REPLY_BYTES_MAX: usize = 1024, least 128;
+    const POST_REPLY_BYTES_MAX: usize = 1024, random_min 128;
 }
 
 /// The idle connections to one peer.

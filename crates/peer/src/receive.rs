@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 limits::limit! {
     /// Maximum number of messages of one peer that wait for raft, as in etcd; further ones are dropped. The same number
     /// of proposals can wait in addition.
-    const RECEIVED_MESSAGES_MAX: usize = 4096, least 1;
+    const RECEIVED_MESSAGES_MAX: usize = 4096, random_min 1;
 }
 
 /// The queues for the messages of a peer.

@@ -18,12 +18,12 @@ use tokio::time::timeout;
 limits::limit! {
     /// Maximum size in bytes of a raft message in a POST request; longer ones are rejected. etcd has no limit. A posted
     /// message is rarely much larger than one client request, because batches of entries are sent on streams.
-    const POSTED_MESSAGE_BYTES_MAX: usize = 64 << 20, least 4 << 20;
+    const POSTED_MESSAGE_BYTES_MAX: usize = 64 << 20, random_min 4 << 20;
     /// Size in bytes above which a posted message counts towards `LARGE_MESSAGES_MAX`.
-    const LARGE_MESSAGE_BYTES: usize = 1 << 20, least 1;
+    const LARGE_MESSAGE_BYTES: usize = 1 << 20, random_min 1;
     /// Maximum number of large messages that are received at the same time; others wait. They are in memory, and any
     /// program that can connect to the peer port can send them.
-    pub(crate) const LARGE_MESSAGES_MAX: usize = 2, least 1;
+    pub(crate) const LARGE_MESSAGES_MAX: usize = 2, random_min 1;
 }
 
 /// The body of a request.

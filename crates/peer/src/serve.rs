@@ -31,11 +31,11 @@ pub const CONNECTIONS_MAX: usize = 16_384;
 limits::limit! {
     /// Maximum number of connections to the peer port. At the limit, idle ones are closed. A member of etcd opens a
     /// connection for each lease renewal that it forwards, so there can be one for each simultaneous renewal.
-    const PEER_CONNECTIONS_MAX: usize = CONNECTIONS_MAX, least 64;
+    const PEER_CONNECTIONS_MAX: usize = CONNECTIONS_MAX, random_min 64;
     /// Time after which a connection to the peer port is closed if it is idle, or if the header of a request is
     /// incomplete. It is well above the few seconds after which members reuse a connection. etcd waits five
     /// minutes, which lets slow senders occupy connections for that long.
-    const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), least Duration::from_millis(100);
+    const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), random_min Duration::from_millis(100);
 }
 
 /// Time that an idle connection has to send the rest of its last response, after it was selected for closing.

@@ -29,7 +29,7 @@ use tracing::{info, warn};
 limits::limit! {
     /// Time after which a snapshot fails if the peer accepts no data. It must be longer than the pauses that a slow
     /// disk of the peer causes in a transfer.
-    const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(10);
+    const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(10);
 }
 
 /// Sends a snapshot and reports the result.

@@ -73,7 +73,7 @@ limits::limit! {
     /// Maximum number of remotes: members outside of the known cluster to which a member can respond. Further remotes
     /// are ignored. The limit bounds the memory, because every sender that knows the cluster's id becomes a remote. A
     /// joining member adds all existing members as remotes, and may not receive the data if they exceed this limit.
-    const REMOTES_MAX: usize = 256, least 16;
+    const REMOTES_MAX: usize = 256, random_min 16;
 }
 
 impl Transport {

@@ -16,11 +16,11 @@ use tokio::net::lookup_host;
 limits::limit! {
     /// Connect timeout of the gateway for a member. With a longer one, clients would give up before the gateway tries
     /// the next member.
-    const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(100);
+    const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
 
     /// Pause of the gateway after the system fails to accept a connection, as with too many open files. A lower
     /// `--retry-delay`, the time between attempts to reach failed members, is raised to this value.
-    const GATEWAY_RETRY_DELAY: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    const GATEWAY_RETRY_DELAY: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 /// The `Member::share` for weight 0 in an SRV record. Other weights are multiplied by 100, so that a member with weight

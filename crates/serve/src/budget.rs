@@ -27,32 +27,32 @@ use tokio::time::Instant;
 limits::limit! {
     /// Memory for all large responses together, in KiB. A response that does not fit into the remaining budget waits,
     /// so that many large responses cannot exhaust the memory.
-    pub(crate) const RESPONSE_BUDGET_KIB: u64 = 262_144, least 1;
+    pub(crate) const RESPONSE_BUDGET_KIB: u64 = 262_144, random_min 1;
 
     /// Size in bytes up to which a response needs no share of the budget. Most responses are smaller, and should not
     /// wait.
-    pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 << 10, least 1;
+    pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 << 10, random_min 1;
 
     /// Time for which a client may read nothing before its connection is closed, if other responses wait for the
     /// memory.
-    pub(crate) const STALLED_CLIENT_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_secs(2);
+    pub(crate) const STALLED_CLIENT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
     /// Time for which a response waits for memory before the call is rejected.
-    const BUDGET_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_secs(5);
+    const BUDGET_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(5);
 
     /// Length of the list of connections with a share of the budget, at which connections that have released their
     /// shares are removed from it.
-    const BUDGET_HOLDERS_MAX: usize = 256, least 1;
+    const BUDGET_HOLDERS_MAX: usize = 256, random_min 1;
 
     /// Bytes of a large response body that are passed to the transport at once. The server notices that a client reads
     /// only when the transport requests the next piece. So with larger pieces, a slow client would look like one that
     /// reads nothing.
-    const RESPONSE_PIECE_BYTES: usize = 256 << 10, least 1 << 10;
+    const RESPONSE_PIECE_BYTES: usize = 256 << 10, random_min 1 << 10;
 
     /// Maximum size in bytes of a part of a large range response, unless the part is a single larger record. A part of
     /// this size stays in the processor's cache until it is sent. Parts of 64 KiB need more system calls, and a sixth
     /// more of the server's time.
-    pub(crate) const RANGE_PART_BYTES: usize = 256 << 10, least 1;
+    pub(crate) const RANGE_PART_BYTES: usize = 256 << 10, random_min 1;
 }
 
 /// Bytes for each permit of the semaphore.

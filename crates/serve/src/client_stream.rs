@@ -33,15 +33,15 @@ use tokio::time::Sleep;
 
 limits::limit! {
     /// Time limit for receiving the header fields of an HTTP/1 request, from its first byte.
-    const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30), least Duration::from_secs(2);
+    const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30), random_min Duration::from_secs(2);
 
     /// Time limit for sending the response to an HTTP/1 client that has closed its side of the connection. Most such
     /// clients have disconnected completely, and their connections must not stay open for long.
-    pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
+    pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
     /// Maximum number of bytes after an HTTP/1 request that are read while it is processed, to detect that the client
     /// disconnects.
-    const READ_AHEAD_BYTES_MAX: usize = 64 << 10, least 1 << 10;
+    const READ_AHEAD_BYTES_MAX: usize = 64 << 10, random_min 1 << 10;
 }
 
 /// A client's stream.

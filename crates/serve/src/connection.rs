@@ -41,10 +41,10 @@ use usage::Usage;
 limits::limit! {
     /// Time in which a new client must send its first bytes, and acknowledge the settings of HTTP/2, as in Go's
     /// server.
-    const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(2);
+    const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
     /// Time in which the open requests of a connection may finish when the server stops. Then the connection is closed.
-    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    pub(crate) const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The API that a port serves. Clones are cheap.

@@ -10,15 +10,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 limits::limit! {
     /// Open files that a member needs itself (etcd `reservedInternalFDNum`).
-    const RESERVED_FILES: u64 = 150, least 1;
+    const RESERVED_FILES: u64 = 150, random_min 1;
 
     /// Minimum number of client connections that are accepted, even if the system allows few open files.
-    const CLIENT_CONNECTIONS_MIN: u64 = 64, least 16;
+    const CLIENT_CONNECTIONS_MIN: u64 = 64, random_min 16;
 
     /// Maximum number of connections on each port for metrics. They are counted separately from those of clients and of
     /// other ports, so that health checks succeed while no more clients can connect. Otherwise, Kubernetes would
     /// restart the member.
-    pub(crate) const METRICS_CONNECTIONS_MAX: usize = 64, least 16;
+    pub(crate) const METRICS_CONNECTIONS_MAX: usize = 64, random_min 16;
 }
 
 /// Raises the limit of open files to the maximum for this process, as Go programs do.

@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 
 limits::limit! {
     /// Maximum number of bytes that wait in each direction between the server and a client in the same process.
-    const IN_PROCESS_BYTES_MAX: usize = 256 << 10, least 1;
+    const IN_PROCESS_BYTES_MAX: usize = 256 << 10, random_min 1;
 }
 
 /// The reason why a member cannot start.

@@ -18,14 +18,14 @@ use tokio::time::timeout;
 limits::limit! {
     /// Number of unread bytes of an HTTP/1 request after which the server stops receiving the request, and sends the
     /// response.
-    const UNREAD_BODY_BYTES_MAX: usize = 64 << 20, least 1;
+    const UNREAD_BODY_BYTES_MAX: usize = 64 << 20, random_min 1;
 
     /// Maximum time for which the server waits for more data of an incomplete HTTP/1 request before it sends the
     /// response.
-    const UNREAD_BODY_SILENCE_MAX: Duration = Duration::from_secs(3), least Duration::from_millis(1);
+    const UNREAD_BODY_SILENCE_MAX: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 
     /// Maximum total time to receive the unread rest of an HTTP/1 request.
-    const UNREAD_BODY_TIMEOUT: Duration = Duration::from_secs(60), least Duration::from_millis(1);
+    const UNREAD_BODY_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_millis(1);
 }
 
 /// The body of a request. If it is dropped before its end, its [`UnreadBody`] receives the rest.

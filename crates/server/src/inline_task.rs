@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 limits::limit! {
     /// Maximum number of client connections whose responses the driver's thread sends itself in one turn. A higher
     /// limit would delay the messages of raft. Further connections are woken on their own threads.
-    const INLINE_TASKS_MAX: usize = 8, least 0;
+    const INLINE_TASKS_MAX: usize = 8, random_min 0;
 }
 
 thread_local! {

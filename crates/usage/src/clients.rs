@@ -21,7 +21,7 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum number of addresses of clients whose connections are closed. With more, the figures of those with the
     /// least load are merged into one row.
-    pub(crate) const CLOSED_CLIENTS_MAX: usize = 896, least 2;
+    pub(crate) const CLOSED_CLIENTS_MAX: usize = 896, random_min 2;
 }
 
 /// The open connection of a client. It is closed when this is dropped.

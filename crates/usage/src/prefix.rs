@@ -3,7 +3,7 @@
 limits::limit! {
     /// Maximum size in bytes of a prefix. Requests with a longer one count for its part up to an earlier slash.
     /// Otherwise, a few keys of a megabyte would fill the memory of the figures.
-    const PREFIX_BYTES_MAX: usize = 256, least 1;
+    const PREFIX_BYTES_MAX: usize = 256, random_min 1;
 }
 
 /// Returns the prefix of a key: the part up to its last slash, or nothing for a key without a slash.

@@ -7,16 +7,16 @@ use foldhash::fast::RandomState;
 limits::limit! {
     /// Maximum number of prefixes with their own figures, in each of 16 shards. One more would double the size of the
     /// hash tables, and all figures would need more than 16 MiB.
-    const PREFIXES_PER_SHARD_MAX: usize = 1792, least 2;
+    const PREFIXES_PER_SHARD_MAX: usize = 1792, random_min 2;
 
     /// Maximum size in bytes of the names of all prefixes in a shard. A prefix of Kubernetes has about 50 bytes.
-    const PREFIX_BYTES_PER_SHARD_MAX: usize = 160 << 10, least 1;
+    const PREFIX_BYTES_PER_SHARD_MAX: usize = 160 << 10, random_min 1;
 
     /// Maximum number of users with their own figures, in each of 16 shards.
-    pub(crate) const USERS_PER_SHARD_MAX: usize = 56, least 2;
+    pub(crate) const USERS_PER_SHARD_MAX: usize = 56, random_min 2;
 
     /// Maximum size in bytes of the names of all users in a shard.
-    const USER_BYTES_PER_SHARD_MAX: usize = 8 << 10, least 1;
+    const USER_BYTES_PER_SHARD_MAX: usize = 8 << 10, random_min 1;
 }
 
 /// The number of shards of a table. Requests on different processors rarely wait for the same one.

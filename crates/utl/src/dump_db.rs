@@ -81,7 +81,7 @@ limits::limit! {
     /// Bytes of the items that `dump-db iterate-bucket` keeps in memory. The command prints the last item first, but
     /// can only read forwards, so it reads a bucket in parts of this size. A lower limit would be slower for a data
     /// directory of Quorate, where the bucket is read again from its start for each part.
-    const DUMPED_PART_BYTES: usize = 128 << 20, least 1;
+    const DUMPED_PART_BYTES: usize = 128 << 20, random_min 1;
 }
 
 /// Passes the items of a bucket to `take` in descending order, until `take` returns [`ControlFlow::Break`].

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 limits::limit! {
     /// Size in bytes of the parts in which `copy_remains` copies a file. A part with only zeros is not written.
-    const ASIDE_COPY_BYTES: usize = 1 << 20, least 1;
+    const ASIDE_COPY_BYTES: usize = 1 << 20, random_min 1;
 }
 
 /// Copies `file` from offset `from` to its end into the new file `to`. Syncs the content of the copy, but not its

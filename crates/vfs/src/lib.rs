@@ -33,7 +33,7 @@ pub const COPY_SYNC_BYTES: usize = UNSYNCED_COPY_BYTES.in_release();
 limits::limit! {
     /// Bytes that a long copy writes between two syncs. A sync of the log on the same disk waits for these bytes: on
     /// average, it took 0.5 ms without a copy, 1.5 ms with this value, and 4.7 ms with 4 MiB.
-    const UNSYNCED_COPY_BYTES: usize = 512 << 10, least 1;
+    const UNSYNCED_COPY_BYTES: usize = 512 << 10, random_min 1;
 }
 
 /// How a file is opened. New files get mode 0600.

@@ -122,7 +122,7 @@ struct OsFile {
 limits::limit! {
     /// Bytes of free disk space that `allocate` leaves unreserved, so that writes to files without reserved space can
     /// still succeed.
-    const UNRESERVED_DISK_BYTES: u64 = 4 << 20, least 1;
+    const UNRESERVED_DISK_BYTES: u64 = 4 << 20, random_min 1;
 }
 
 /// Returns true if a file may reserve `missing` further bytes on a disk that has `free_bytes` free.

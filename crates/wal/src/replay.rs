@@ -35,11 +35,11 @@ limits::limit! {
     /// Maximum number of bytes of entry data that a starting member keeps in memory, for followers that lack these
     /// entries. Above the limit, the data of the oldest applied entries is dropped, and a follower that needs them
     /// receives a snapshot. Entries that are not applied always keep their data.
-    pub(crate) const REPLAYED_BYTES_MAX: u64 = 64 << 20, least 1;
+    pub(crate) const REPLAYED_BYTES_MAX: u64 = 64 << 20, random_min 1;
     /// Entries with up to this number of bytes keep their data regardless of `REPLAYED_BYTES_MAX`. Membership changes
     /// are smaller, and a starting member needs their data. Entries of a type other than `EntryNormal` keep their data
     /// at any size.
-    pub(crate) const REPLAYED_SMALL_BYTES: usize = 4096, least 2048;
+    pub(crate) const REPLAYED_SMALL_BYTES: usize = 4096, random_min 2048;
 }
 
 /// Collects the contents of a log from a [`Scan`].

@@ -357,7 +357,7 @@ struct ReadBuffer {
 limits::limit! {
     /// Bytes that a scan reads from a segment at once, unless a record is larger or the file ends earlier. A lower
     /// value would need more system calls.
-    pub(crate) const LOG_READ_BYTES: u64 = 256 << 10, least 1;
+    pub(crate) const LOG_READ_BYTES: u64 = 256 << 10, random_min 1;
 }
 
 impl ReadBuffer {

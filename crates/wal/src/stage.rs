@@ -90,10 +90,10 @@ pub const QUEUE_MAX: usize = LOG_QUEUE_MAX.in_release();
 limits::limit! {
     /// Maximum number of requests that wait for the log's thread. Usually, fewer requests than this arrive during one
     /// sync, even of a slow disk. So a full queue means that the disk cannot keep up, and the sender waits.
-    const LOG_QUEUE_MAX: usize = 4096, least 1;
+    const LOG_QUEUE_MAX: usize = 4096, random_min 1;
     /// Maximum number of requests that the log's thread writes and syncs together. A higher limit would delay the
     /// acknowledgement of the first request in a group.
-    const LOG_GROUP_MAX: usize = 4096, least 1;
+    const LOG_GROUP_MAX: usize = 4096, random_min 1;
 }
 
 /// Runs a stage on a thread named `wal`. The thread calls `acked` with the tokens of each finished group. It exits

@@ -49,13 +49,13 @@ pub const SEGMENT_BYTES: u64 = LOG_SEGMENT_BYTES.in_release();
 limits::limit! {
     /// Size of a log segment in bytes, as in etcd. A starting member opens all segments that it needs at once, so
     /// smaller segments would need more file descriptors.
-    const LOG_SEGMENT_BYTES: u64 = 64_000_000, least 64 << 10;
+    const LOG_SEGMENT_BYTES: u64 = 64_000_000, random_min 64 << 10;
     /// After a failure to create the next log segment, the log tries again once it has written the size of a segment
     /// divided by this number. A higher number would mean more attempts, which slow down writes on a full disk.
-    const SEGMENT_RETRY_PARTS: u64 = 16, least 1;
+    const SEGMENT_RETRY_PARTS: u64 = 16, random_min 1;
     /// Number of bytes after the end of the log that are checked when the log is opened. If one is not zero, the
     /// segment is copied to a `.broken` file before these bytes are erased.
-    const LOG_REMAINS_BYTES: usize = 256 << 10, least 1;
+    const LOG_REMAINS_BYTES: usize = 256 << 10, random_min 1;
 }
 
 impl Default for Options {

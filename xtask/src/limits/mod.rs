@@ -225,13 +225,13 @@ mod tests {
         let source = "limits::limit! {
             /// Waiting requests:
             /// their clients [`wait`].
-            pub(crate) const WAITING_MAX: usize = 4_096, least 1;
+            pub(crate) const WAITING_MAX: usize = 4_096, random_min 1;
             /// A batch.
-            const BATCH_BYTES: u64 = 64 << 10, least 512;
-            const PAUSE: Duration = Duration::from_millis(1_500), least Duration::from_millis(1);
-            const BATCH: usize = lease::REVOKE_BATCH, least 1;
+            const BATCH_BYTES: u64 = 64 << 10, random_min 512;
+            const PAUSE: Duration = Duration::from_millis(1_500), random_min Duration::from_millis(1);
+            const BATCH: usize = lease::REVOKE_BATCH, random_min 1;
         }
-        #[cfg(test)] mod tests { limit! { const ONLY_HERE: u8 = 1, least 1; } }";
+        #[cfg(test)] mod tests { limit! { const ONLY_HERE: u8 = 1, random_min 1; } }";
         let mut visitor = LimitVisitor::default();
         visitor.visit_file(&syn::parse_file(source).unwrap());
         let found: Vec<[&str; 4]> = visitor

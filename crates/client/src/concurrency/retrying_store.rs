@@ -14,7 +14,7 @@ use tokio::time::sleep;
 limits::limit! {
     /// Pause before a request is repeated. It can be short, because the transport has its own, longer pauses between
     /// attempts to connect.
-    pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(50), least Duration::from_millis(1);
+    pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 }
 
 /// Repeats requests until their result is known. Otherwise, the client could own a key without knowing it: if the

@@ -35,7 +35,7 @@ const REVOKE: &[u8] = b"REVOKE";
 
 limits::limit! {
     /// Pause before a failed deletion of an owner key is repeated. Other clients wait for the deletion.
-    const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(50), least Duration::from_millis(1);
+    const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 }
 
 /// A view of a store that reads keys from memory until another client changes them. The results are the same as without

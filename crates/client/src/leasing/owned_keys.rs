@@ -19,11 +19,11 @@ use tokio::time::Instant;
 limits::limit! {
     /// Time for which this client does not become the owner of a key again after another client has requested the key.
     /// The value is that of etcd's clients. Without the pause, two clients would keep taking a key from each other.
-    pub(super) const RELEASED_KEY_PAUSE: Duration = Duration::from_secs(2), least Duration::from_millis(1);
+    pub(super) const RELEASED_KEY_PAUSE: Duration = Duration::from_secs(2), random_min Duration::from_millis(1);
 
     /// `OwnedKeys::released` is cleaned up when its length exceeds twice its length after the previous cleanup, plus
     /// this number. So the cleanups cost constant time per release on average.
-    const RELEASED_KEYS_SPARE: usize = 16, least 1;
+    const RELEASED_KEYS_SPARE: usize = 16, random_min 1;
 }
 
 /// A key range as in requests: the first key, and the end. An empty end stands for a single key.

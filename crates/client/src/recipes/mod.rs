@@ -21,7 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 limits::limit! {
     /// Number of items at the front of a queue that a client reads at once. The client tries to remove the first item.
     /// If another client has already removed that item, it tries the next one without another read.
-    const QUEUE_CANDIDATES: i64 = 8, least 1;
+    const QUEUE_CANDIDATES: i64 = 8, random_min 1;
 }
 
 fn revision_of(response: &RangeResponse) -> i64 {

@@ -20,11 +20,11 @@ use std::time::Duration;
 limits::limit! {
     /// HTTP/2 window of a response: the bytes that a server may send before the client has read them. With a smaller
     /// window, large responses would wait for round trips.
-    const CLIENT_STREAM_WINDOW_BYTES: u32 = 4 << 20, least 65_535;
+    const CLIENT_STREAM_WINDOW_BYTES: u32 = 4 << 20, random_min 65_535;
 
     /// HTTP/2 window of all responses of a connection together. It cannot be below 65,535 bytes, the initial window of
     /// HTTP/2, because a client can only raise the window.
-    const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, least 65_535;
+    const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, random_min 65_535;
 }
 
 /// Settings of the pings that detect an unresponsive member.

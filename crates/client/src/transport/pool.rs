@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep_until};
 limits::limit! {
     /// Pause after the first failed attempt to connect to an endpoint; each further failure doubles it. A member that
     /// restarts is back after milliseconds.
-    const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25), least Duration::from_millis(1);
+    const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25), random_min Duration::from_millis(1);
 
     /// Longest pause between two attempts to connect to an endpoint. A client that makes calls notices within about
     /// this time that the endpoint is back.
-    const CONNECT_RETRY_DELAY_MAX: Duration = Duration::from_secs(2), least Duration::from_millis(1);
+    const CONNECT_RETRY_DELAY_MAX: Duration = Duration::from_secs(2), random_min Duration::from_millis(1);
 }
 
 /// A connection pool for the endpoints of a cluster. Clones share it.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum memory that the client allocates when the server announces the length of a message. For a longer
     /// message, the client allocates more as the data arrives.
-    const RESPONSE_RESERVE_BYTES: usize = 64 << 20, least 1;
+    const RESPONSE_RESERVE_BYTES: usize = 64 << 20, random_min 1;
 }
 
 /// Reads the messages of a response.

@@ -37,11 +37,11 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 limits::limit! {
     /// Pause before watches continue at the next member after a stream has ended. Each further failure doubles it.
-    pub(super) const WATCH_RETRY_DELAY: Duration = Duration::from_millis(10), least Duration::from_millis(1);
+    pub(super) const WATCH_RETRY_DELAY: Duration = Duration::from_millis(10), random_min Duration::from_millis(1);
 
     /// Longest pause before watches continue at the next member. Events are late by at most this time once a member
     /// can serve them.
-    pub(super) const WATCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    pub(super) const WATCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The client assigns ids above this number to its watches. A server or proxy can ignore them and assign its own ids.

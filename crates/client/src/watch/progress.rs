@@ -16,7 +16,7 @@ const PENDING_MAX: u32 = 128;
 
 limits::limit! {
     /// Time after its last progress request at which the client assumes that etcd has dropped all missing responses.
-    const PROGRESS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_secs(1);
+    const PROGRESS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(1);
 }
 
 /// The progress requests on a stream that can still get a response.

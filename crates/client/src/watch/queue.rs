@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 limits::limit! {
     /// Maximum bytes of events that are added to the queue of a watch without the queue becoming empty. If this is
     /// exceeded, the hub cancels the watch at the server until the reader has emptied the queue.
-    pub(super) const UNREAD_EVENTS_BYTES: usize = 64 << 20, least 1;
+    pub(super) const UNREAD_EVENTS_BYTES: usize = 64 << 20, random_min 1;
 }
 
 /// A command of a reader. The number identifies the watch.

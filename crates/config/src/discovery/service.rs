@@ -48,14 +48,13 @@ impl fmt::Debug for Service {
     }
 }
 
-// `least` is the lowest value that tests may set.
 limits::limit! {
     /// Pause after the first failed request to the discovery service; each further failure doubles it.
-    const DISCOVERY_RETRY_DELAY: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const DISCOVERY_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 
     /// Longest pause between two requests to the discovery service. After an outage of the service, a new cluster waits
     /// at most this long until it tries again.
-    const DISCOVERY_RETRY_DELAY_MAX: Duration = Duration::from_secs(64), least Duration::from_millis(1);
+    const DISCOVERY_RETRY_DELAY_MAX: Duration = Duration::from_secs(64), random_min Duration::from_millis(1);
 }
 
 impl Service {

@@ -13,10 +13,10 @@ use std::time::Duration;
 limits::limit! {
     /// Maximum number of keys that the completion of a shell suggests, and reads with one request. A longer list would
     /// not be readable.
-    pub(super) const COMPLETION_KEYS_MAX: i64 = 200, least 1;
+    pub(super) const COMPLETION_KEYS_MAX: i64 = 200, random_min 1;
 
     /// Time limit of all requests that read keys for a completion. An unreachable cluster would block the shell.
-    const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(100);
+    const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
 }
 
 /// The script for `bash`, which also splits words at colons and equals signs, and replaces only the text after the last

@@ -18,7 +18,7 @@ use std::process::Stdio;
 limits::limit! {
     /// Maximum number of keys that `export`, `diff` and `tree` read with one request. A higher limit would need more
     /// memory, and a lower limit more round trips.
-    const EXPORT_PAGE_KEYS: i64 = 1000, least 1;
+    const EXPORT_PAGE_KEYS: i64 = 1000, random_min 1;
 }
 
 /// Reads all keys with a prefix in several requests, and passes the keys of each response to `page`. All keys are read

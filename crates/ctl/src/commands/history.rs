@@ -15,7 +15,7 @@ use tokio::time::interval;
 limits::limit! {
     /// Time between two progress requests on the watch that reads a key's history. The server responds to one only
     /// after it has sent all events, so the response shows that the history is complete.
-    const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50), least Duration::from_millis(1);
+    const HISTORY_PROGRESS_INTERVAL: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 }
 
 /// Returns all changes of a key that are not compacted, oldest first, up to the revision in the returned header. If the

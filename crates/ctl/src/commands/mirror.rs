@@ -12,7 +12,7 @@ use tokio::time::{Instant, interval_at};
 
 limits::limit! {
     /// Keys that `make-mirror` reads with one request. A higher limit needs more memory, a lower one more round trips.
-    const COPY_PAGE_KEYS: i64 = 1000, least 1;
+    const COPY_PAGE_KEYS: i64 = 1000, random_min 1;
 }
 
 /// The interval at which the number of copied changes is printed, after the initial copy is complete.

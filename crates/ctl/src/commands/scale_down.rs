@@ -35,11 +35,11 @@ const STOP_TIMEOUT: Duration = Duration::from_mins(2);
 limits::limit! {
     /// Time for which a member must reject connections before `member scale-down` removes it. A pod that restarts
     /// usually accepts connections again sooner.
-    const POD_STOPPED_TIME: Duration = Duration::from_secs(10), least Duration::from_millis(1);
+    const POD_STOPPED_TIME: Duration = Duration::from_secs(10), random_min Duration::from_millis(1);
 
     /// Time for which a member must not respond at all before `member scale-down` removes it. It is longer than
     /// Kubernetes waits for a pod to stop, so either the pod or its node is gone.
-    const POD_LOST_TIME: Duration = Duration::from_secs(45), least Duration::from_millis(1);
+    const POD_LOST_TIME: Duration = Duration::from_secs(45), random_min Duration::from_millis(1);
 }
 
 /// The texts of `getaddrinfo` for a host name that does not exist, or has no address. Rust's error has no code for

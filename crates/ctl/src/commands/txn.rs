@@ -62,7 +62,7 @@ const FAILURE_REQUESTS: &str = "failure requests";
 limits::limit! {
     /// Time that `txn` waits for unexpected input after the last list (see `surplus_line`). If the writer keeps the
     /// pipe open, each transaction is delayed by this time.
-    const SURPLUS_INPUT_WAIT: Duration = Duration::from_millis(50), least Duration::from_millis(50);
+    const SURPLUS_INPUT_WAIT: Duration = Duration::from_millis(50), random_min Duration::from_millis(50);
 }
 
 /// Returns the next line of a list, or `None` at the end of the list. `list` is the name of the list in error messages.

@@ -24,7 +24,7 @@ const BAD_ARGUMENTS: &str = "bad number of arguments";
 limits::limit! {
     /// Maximum number of lines of `watch -i` that are read in advance. Each watch takes a round trip to start, so
     /// lines can arrive faster than they are executed. Further lines stay in the pipe.
-    const WATCH_LINES_MAX: usize = 16, least 1;
+    const WATCH_LINES_MAX: usize = 16, random_min 1;
 }
 
 /// A watch, and the program that runs for each of its events.

@@ -129,12 +129,12 @@ impl<T: StreamData> Connection<T> {
 limits::limit! {
     /// Maximum length of each of the two lists in `ClosingStreams`. It bounds the memory that a client can occupy. If a
     /// list is full, its first stream is reset (`half_closed`) or forgotten (`reset`).
-    pub(super) const CLOSING_STREAMS_MAX: usize = 1000, least 1;
+    pub(super) const CLOSING_STREAMS_MAX: usize = 1000, random_min 1;
 
     /// Maximum number of bytes of a request that are received after its response. If the client sends more, the stream
     /// is reset. The value is enough for any JSON request within the default limits.
-    pub(super) const LATE_BODY_BYTES_MAX: usize = 8 << 20, least 1;
+    pub(super) const LATE_BODY_BYTES_MAX: usize = 8 << 20, random_min 1;
 
     /// Time for which a client may send nothing before its half-closed stream is reset.
-    pub(super) const LATE_BODY_TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(1);
+    pub(super) const LATE_BODY_TIMEOUT: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 }

@@ -102,7 +102,7 @@ impl DecayingCounter {
 limits::limit! {
     /// A request counts as a rapid reset if the client cancels it within this time after its start. A client that
     /// really wants a response waits longer before it cancels.
-    pub(super) const RAPID_RESET_TIME: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    pub(super) const RAPID_RESET_TIME: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 #[cfg(test)]

@@ -194,7 +194,7 @@ fn has_pseudo_header(fields: &Fields) -> bool {
 limits::limit! {
     /// Maximum number of frames of a header block, in addition to one frame for each 4 KiB of the block. Without this
     /// limit, a client could keep the server busy with tiny frames, and never complete a request.
-    pub(super) const HEADER_FRAMES_MAX: usize = 16, least 1;
+    pub(super) const HEADER_FRAMES_MAX: usize = 16, random_min 1;
 }
 
 /// Returns the value of `content-length`, or `None` if there is no such field. Fails if the value is not a number, or

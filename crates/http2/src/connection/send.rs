@@ -273,11 +273,11 @@ impl<T: StreamData> Connection<T> {
 
 limits::limit! {
     /// Maximum number of bytes of output before a connection stops reading requests and queues all responses.
-    pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10, least 1;
+    pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10, random_min 1;
 
     /// Bytes of output up to which queued responses are added. It is less than `OUTPUT_BYTES_MAX`, so that a client
     /// that reads a large response can still send requests and receive small responses.
-    pub(super) const OUTPUT_FILL_BYTES: usize = 128 << 10, least 1;
+    pub(super) const OUTPUT_FILL_BYTES: usize = 128 << 10, random_min 1;
 }
 
 /// Largest initial capacity for a message that is queued.

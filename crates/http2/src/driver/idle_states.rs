@@ -8,7 +8,7 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum number of states of ended calls that a connection keeps for new calls. Few clients have more concurrent
     /// calls, so a higher limit would mostly keep unused memory.
-    pub(super) const IDLE_CALL_STATES_MAX: usize = 64, least 1;
+    pub(super) const IDLE_CALL_STATES_MAX: usize = 64, random_min 1;
 }
 
 /// The states of ended calls of a connection.

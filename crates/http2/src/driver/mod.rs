@@ -327,7 +327,7 @@ impl Timer {
 limits::limit! {
     /// Maximum number of times that a connection's task reads and writes before it lets other tasks run. A higher
     /// limit would delay other clients.
-    const CONNECTION_ROUNDS_MAX: usize = 16, least 1;
+    const CONNECTION_ROUNDS_MAX: usize = 16, random_min 1;
 }
 
 #[cfg(test)]

@@ -225,8 +225,8 @@ fn response_end(trailers: Option<HeaderMap>) -> ResponseEnd {
 limits::limit! {
     /// Minimum number of bytes per second that a client must read of a message in parts. A slower client would keep old
     /// revisions of the store in use for too long.
-    pub(super) const RESPONSE_BYTES_PER_SECOND_MIN: usize = 64 << 10, least 1;
+    pub(super) const RESPONSE_BYTES_PER_SECOND_MIN: usize = 64 << 10, random_min 1;
 
     /// Maximum capacity, in entries, that a connection keeps in its list of outbox entries after a burst.
-    pub(super) const IDLE_OUTBOX_ENTRIES_MAX: usize = 256, least 1;
+    pub(super) const IDLE_OUTBOX_ENTRIES_MAX: usize = 256, random_min 1;
 }

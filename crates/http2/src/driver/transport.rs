@@ -114,19 +114,19 @@ where
 limits::limit! {
     /// Minimum size in bytes of a connection's read buffer. The buffer has this size while the connection is idle. The
     /// size is enough for the requests that usually arrive together.
-    pub(super) const READ_BUFFER_BYTES_MIN: usize = 8 << 10, least 1;
+    pub(super) const READ_BUFFER_BYTES_MIN: usize = 8 << 10, random_min 1;
 
     /// Size in bytes up to which the read buffer of a busy connection grows, unless a single frame needs more. Larger
     /// reads are not faster.
-    pub(super) const READ_BUFFER_BYTES_MAX: usize = 256 << 10, least 1;
+    pub(super) const READ_BUFFER_BYTES_MAX: usize = 256 << 10, random_min 1;
 
     /// If the read buffer has fewer free bytes than this, more space is reserved before a read. A lower limit would
     /// allow short reads, so that requests that arrive together would need more system calls.
-    pub(super) const READ_SPACE_BYTES_MIN: usize = 2 << 10, least 1;
+    pub(super) const READ_SPACE_BYTES_MIN: usize = 2 << 10, random_min 1;
 
     /// Maximum number of slices of the output in one vectored write.
-    pub(super) const WRITE_PIECES_MAX: usize = 64, least 1;
+    pub(super) const WRITE_PIECES_MAX: usize = 64, random_min 1;
 
     /// Time in which a client must read the last output of its connection and close it.
-    pub(super) const HANG_UP_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    pub(super) const HANG_UP_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }

@@ -126,7 +126,7 @@ fn decode_string(block: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Undecodable
 limits::limit! {
     /// Maximum capacity in bytes that the decoder's buffer keeps after a literal field. Usual fields are shorter, so
     /// they need no new allocation.
-    const IDLE_LITERAL_BYTES_MAX: usize = 4 << 10, least 1;
+    const IDLE_LITERAL_BYTES_MAX: usize = 4 << 10, random_min 1;
 }
 
 #[cfg(test)]

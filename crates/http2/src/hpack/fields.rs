@@ -155,7 +155,7 @@ const SIZE_MAX: usize = (NONE as usize - 1) * FIELD_OVERHEAD;
 limits::limit! {
     /// Maximum capacity in bytes that an idle connection keeps in each of the two buffers for header fields. The fields
     /// of a usual request need less.
-    const IDLE_HEADER_BYTES_MAX: usize = 16 << 10, least 1;
+    const IDLE_HEADER_BYTES_MAX: usize = 16 << 10, random_min 1;
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 limits::limit! {
     /// The cost after which a step of a search ends, in bytes of key names. A step then takes about 10 ms, for which
     /// other large reads may have to wait.
-    const SEARCH_STEP_BYTES: usize = 4 << 20, least 1;
+    const SEARCH_STEP_BYTES: usize = 4 << 20, random_min 1;
 }
 
 /// The fixed cost of visiting a key, in addition to the length of its name. The unit is that of `SEARCH_STEP_BYTES`.

@@ -14,13 +14,13 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum number of keys of a leaf of the index. A higher limit makes writes slower, because a write copies the
     /// whole leaf if a reader uses it. A lower limit needs more leaves, and so more memory.
-    pub(crate) const LEAF_KEYS_MAX: usize = 48, least 1;
+    pub(crate) const LEAF_KEYS_MAX: usize = 48, random_min 1;
     /// Maximum size in bytes of the keys of a leaf, unless it has a single key. A write copies the whole leaf if a
     /// reader uses it.
-    pub(crate) const LEAF_KEY_BYTES_MAX: usize = 16 << 10, least 1;
+    pub(crate) const LEAF_KEY_BYTES_MAX: usize = 16 << 10, random_min 1;
     /// Maximum number of revisions of a key in its leaf. When a further revision is added, all previous ones move to
     /// `OlderRevisions` together, which is faster than moving one with each write.
-    const LEAF_REVISIONS_MAX: usize = 4, least 1;
+    const LEAF_REVISIONS_MAX: usize = 4, random_min 1;
 }
 
 #[derive(Debug, Default)]

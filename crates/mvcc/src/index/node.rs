@@ -12,10 +12,10 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum number of children of a node of the index. A write copies the whole node if a reader uses it; a lower
     /// limit would make the tree deeper.
-    pub(crate) const NODE_CHILDREN_MAX: usize = 32, least 3;
+    pub(crate) const NODE_CHILDREN_MAX: usize = 32, random_min 3;
     /// Maximum size in bytes of the keys in a node of the index, unless it has at most three children. A write copies
     /// the whole node if a reader uses it.
-    pub(crate) const NODE_KEY_BYTES_MAX: usize = 64 << 10, least 1;
+    pub(crate) const NODE_KEY_BYTES_MAX: usize = 64 << 10, random_min 1;
 }
 
 #[derive(Clone, Debug)]

@@ -12,10 +12,10 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum number of revisions in the tail. The tail is not shared, so a higher limit would make it more expensive
     /// to copy a leaf. A lower limit would give a long history more chunks.
-    pub(super) const HISTORY_TAIL_MAX: usize = 32, least 1;
+    pub(super) const HISTORY_TAIL_MAX: usize = 32, random_min 1;
     /// Maximum number of revisions in a chunk that results from joining two chunks. A compaction that removes the first
     /// revisions of a chunk copies the remaining ones.
-    pub(super) const HISTORY_CHUNK_MAX: usize = 1024, least 1;
+    pub(super) const HISTORY_CHUNK_MAX: usize = 1024, random_min 1;
 }
 
 /// The revisions of a key except the newest ones, in ascending order. Copies share the chunks.

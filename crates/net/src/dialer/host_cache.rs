@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 limits::limit! {
     /// Time for which the addresses of a host are reused. If a host moves, its new address is found after this time.
-    const HOST_LOOKUP_TTL: Duration = Duration::from_secs(5), least Duration::from_millis(1);
+    const HOST_LOOKUP_TTL: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 
     /// Time for which a failed lookup is reused. It is shorter than `HOST_LOOKUP_TTL`, because clients may be waiting
     /// for the name of a new host to appear in the DNS.
-    const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// A cache of host name lookups. Clones share its entries.

@@ -16,7 +16,7 @@ pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 limits::limit! {
     /// Maximum size in bytes of a message in a stream; a longer one ends the stream, as in etcd. In invalid data, the
     /// announced length can be any number.
-    const STREAM_MESSAGE_BYTES_MAX: u64 = MESSAGE_BYTES_MAX, least 64 << 20;
+    const STREAM_MESSAGE_BYTES_MAX: u64 = MESSAGE_BYTES_MAX, random_min 64 << 20;
 }
 
 /// The bytes are not a stream of messages. The stream must be closed.

@@ -46,7 +46,7 @@ limits::limit! {
     /// Maximum number of messages that wait to be written to one stream, as in etcd. Further messages are dropped; raft
     /// sends them again, except proposals. The limit is high enough for a burst of appends, and bounds the memory usage
     /// if the connection is dead.
-    pub(crate) const STREAM_MESSAGES_MAX: usize = 4096, least 1;
+    pub(crate) const STREAM_MESSAGES_MAX: usize = 4096, random_min 1;
 }
 
 enum Encoder {

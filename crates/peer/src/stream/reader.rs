@@ -22,7 +22,7 @@ use tracing::{debug, info, warn};
 
 limits::limit! {
     /// Time between two attempts to open a stream, as in etcd.
-    const REDIAL_INTERVAL: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    const REDIAL_INTERVAL: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 /// Keeps a stream of `kind` from the peer open until the task is aborted.

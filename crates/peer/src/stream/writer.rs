@@ -21,10 +21,10 @@ type BodySender = mpsc::Sender<Bytes>;
 
 limits::limit! {
     /// Maximum number of messages that are encoded before a stream sends them. Further ones go into the next batch.
-    const STREAM_BATCH_MESSAGES_MAX: usize = 2048, least 1;
+    const STREAM_BATCH_MESSAGES_MAX: usize = 2048, random_min 1;
     /// Number of bytes of encoded messages at which a stream sends them before it encodes further ones. The last
     /// message can exceed the limit. A higher limit would delay heartbeats.
-    const STREAM_BATCH_BYTES_MAX: usize = 4 << 20, least 1;
+    const STREAM_BATCH_BYTES_MAX: usize = 4 << 20, random_min 1;
 }
 
 /// The queue for messages that a stream sends to a peer.

@@ -14,10 +14,10 @@ use tokio::time::{sleep, timeout};
 limits::limit! {
     /// Time that a client has to send its first bytes, which distinguish HTTP/1 from HTTP/2. Without this limit, unused
     /// connections would occupy the proxy's file descriptors.
-    pub(super) const PROXY_OPENING_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(1);
+    pub(super) const PROXY_OPENING_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(1);
 
     /// Pause of the gRPC proxy after the system fails to accept a connection, as with too many open files.
-    pub(super) const PROXY_ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    pub(super) const PROXY_ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 /// Accepts connections and serves them, each in a task of its own.

@@ -17,19 +17,19 @@ use tokio::time::{Instant, sleep_until, timeout};
 limits::limit! {
     /// HTTP/2 window of a call through the gRPC proxy: the bytes that either side may send before the other has read
     /// them.
-    pub(super) const PROXY_STREAM_WINDOW_BYTES: u32 = 1 << 20, least 1_000;
+    pub(super) const PROXY_STREAM_WINDOW_BYTES: u32 = 1 << 20, random_min 1_000;
 
     /// HTTP/2 window of a connection of the gRPC proxy, for all its calls together. HTTP/2 starts with 65,535 bytes,
     /// and this window can only be raised.
-    pub(super) const PROXY_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, least 65_535;
+    pub(super) const PROXY_CONNECTION_WINDOW_BYTES: u32 = 16 << 20, random_min 65_535;
 
     /// Time limit of the gRPC proxy for connecting to a member, and again for the HTTP/2 handshake. If the limit were
     /// higher, clients would give up before the proxy reports an error.
-    const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), least Duration::from_millis(100);
+    const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
 
     /// Time after a failed attempt to connect to a member during which the gRPC proxy skips this member. Without this
     /// delay, each call would start another attempt and wait for it while no member is connected.
-    pub(super) const PROXY_CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    pub(super) const PROXY_CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The members of the cluster, which calls use in turn (round robin).

@@ -11,7 +11,7 @@ use std::future::poll_fn;
 limits::limit! {
     /// Maximum length in bytes of a message that the gRPC proxy parses. The messages that members accept and send are
     /// shorter.
-    pub(super) const PROXY_MESSAGE_BYTES: usize = 512 << 20, least 4 << 20;
+    pub(super) const PROXY_MESSAGE_BYTES: usize = 512 << 20, random_min 4 << 20;
 }
 
 /// A reader for the messages of a request or a response.

@@ -18,10 +18,10 @@ use tokio::time::timeout;
 limits::limit! {
     /// Time limit of the read that checks the health of the cluster for the page `/health`. It is the value of etcd's
     /// proxy.
-    pub(super) const PROXY_HEALTH_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_secs(1);
+    pub(super) const PROXY_HEALTH_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_secs(1);
 
     /// Time limit of the gRPC proxy for fetching the metrics of a member. It is Prometheus's default scrape timeout.
-    pub(super) const PROXY_METRICS_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_secs(1);
+    pub(super) const PROXY_METRICS_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(1);
 }
 
 /// Compat: Go's error text for a timeout.

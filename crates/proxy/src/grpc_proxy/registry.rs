@@ -18,7 +18,7 @@ use tokio::time::sleep;
 limits::limit! {
     /// Pause after a proxy could not register, or could not watch the other proxies. Shorter pauses would load a cluster
     /// that recovers.
-    pub(super) const REGISTRY_RETRY_DELAY: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    pub(super) const REGISTRY_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 limits::limit! {
     /// Default and minimum time between two pings to a member. By default, members accept one ping every five seconds.
-    const PROXY_PING_INTERVAL: Duration = Duration::from_secs(10), least Duration::from_secs(6);
+    const PROXY_PING_INTERVAL: Duration = Duration::from_secs(10), random_min Duration::from_secs(6);
 }
 
 /// Time to live in seconds of the lease with which the proxy owns the keys that it caches

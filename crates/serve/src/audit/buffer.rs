@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 limits::limit! {
     /// Maximum number of bytes of lines that wait to be written. At 100,000 puts per second, these are the lines of
     /// half a second.
-    pub(super) const AUDIT_BUFFER_BYTES_MAX: usize = 16 << 20, least 4096;
+    pub(super) const AUDIT_BUFFER_BYTES_MAX: usize = 16 << 20, random_min 4096;
 
     /// Time for which lines are collected before they are written together. A crash of the process can lose them.
-    pub(super) const AUDIT_WRITE_PERIOD: Duration = Duration::from_millis(100), least Duration::from_millis(1);
+    pub(super) const AUDIT_WRITE_PERIOD: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 /// The waiting lines.

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 limits::limit! {
     /// Number of requests of a stream that can wait without an effect on flow control. Each further request keeps the
     /// window of the stream closed until it leaves the queue.
-    pub(super) const WAITING_REQUESTS_MAX: usize = 1024, least 1;
+    pub(super) const WAITING_REQUESTS_MAX: usize = 1024, random_min 1;
 }
 
 /// The sender of waiting requests. `G` is a guard that keeps the window closed.

@@ -28,7 +28,7 @@ use tokio::task::AbortHandle;
 limits::limit! {
     /// Number of queued bytes at which the outbox of a watch stream rejects further responses. The last accepted
     /// response can exceed this limit.
-    const UNREAD_WATCH_BYTES_MAX: usize = 1 << 20, least 1;
+    const UNREAD_WATCH_BYTES_MAX: usize = 1 << 20, random_min 1;
 }
 
 /// A stream with any number of watchers.

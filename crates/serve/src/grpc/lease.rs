@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 limits::limit! {
     /// Maximum number of leases of a cluster; further grants are rejected. The reason is that each segment file of the
     /// store starts with a copy of all leases, and a segment cannot exceed 4 GiB.
-    const LEASES_MAX: usize = 50_000_000, least 1_000_000;
+    const LEASES_MAX: usize = 50_000_000, random_min 1_000_000;
 }
 
 /// Renews a lease, if the caller may write all keys that are attached to it.

@@ -20,10 +20,10 @@ use std::time::Duration;
 limits::limit! {
     /// The longest measurement period that a client may request. Concurrent requests share a period, so the statistics
     /// that other clients receive can cover this much time too.
-    const ACTIVITY_PERIOD_MAX: Duration = Duration::from_secs(600), least Duration::from_millis(1);
+    const ACTIVITY_PERIOD_MAX: Duration = Duration::from_secs(600), random_min Duration::from_millis(1);
 
     /// Maximum number of rows in a response. More would need too much memory.
-    const USAGE_ROWS_MAX: usize = 10_000, least 1;
+    const USAGE_ROWS_MAX: usize = 10_000, random_min 1;
 }
 
 /// The number of rows if the client does not limit them.

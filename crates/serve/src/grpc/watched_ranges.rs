@@ -37,7 +37,7 @@ impl Ranges {
 
 limits::limit! {
     /// Time between two checks whether the user of a watch may still read its keys.
-    const WATCH_PERMISSION_INTERVAL: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const WATCH_PERMISSION_INTERVAL: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 impl RecheckedRanges {

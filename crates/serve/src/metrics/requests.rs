@@ -51,7 +51,7 @@ const CODES: [(Code, &str); 17] = [
 limits::limit! {
     /// Maximum number of client versions that have their own metrics, including `unknown`, which counts all further
     /// versions. A client can send any text as its version.
-    const CLIENT_VERSIONS_MAX: usize = 64, least 1;
+    const CLIENT_VERSIONS_MAX: usize = 64, random_min 1;
 }
 
 /// The version of clients that send none.

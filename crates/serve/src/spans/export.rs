@@ -16,19 +16,19 @@ use tokio::time::{Instant, sleep, timeout};
 
 limits::limit! {
     /// Maximum number of spans that wait for the collector. Further ones are dropped and counted.
-    const WAITING_SPANS_MAX: usize = 8192, least 1;
+    const WAITING_SPANS_MAX: usize = 8192, random_min 1;
 
     /// Maximum number of spans in one request to the collector.
-    const SPAN_BATCH_MAX: usize = 512, least 1;
+    const SPAN_BATCH_MAX: usize = 512, random_min 1;
 
     /// Maximum time to collect spans for one request. A full batch is sent immediately.
-    const SPAN_INTERVAL: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const SPAN_INTERVAL: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 
     /// Time for a response of the collector.
-    const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_millis(1);
+    const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_millis(1);
 
     /// Time for which a member that stops waits until its last spans are sent.
-    const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The task that sends spans. [`Exporter::end`] stops it.

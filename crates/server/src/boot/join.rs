@@ -27,13 +27,13 @@ use tokio::time::{sleep, timeout};
 
 limits::limit! {
     /// Time that a member which joins a cluster waits for the reply of each other member.
-    const JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(10), least Duration::from_millis(100);
+    const JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_millis(100);
     /// Time that a member of a new cluster waits for the reply of each other initial member. It is short, because most
     /// of them have not started either. A joining member waits equally long for further replies after one has matched.
-    const FOUNDERS_REPLY_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(100);
+    const FOUNDERS_REPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
     /// Time for which a member that joins a cluster repeats its requests if the replies are inconclusive: no reply
     /// matches its flags and some members do not reply, or the replies contain different ids for it.
-    const JOIN_RETRY_TIME: Duration = Duration::from_secs(3), least Duration::from_millis(1);
+    const JOIN_RETRY_TIME: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 }
 
 /// Time before the requests are repeated.
@@ -42,7 +42,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 limits::limit! {
     /// Maximum size in bytes of a reply with the members of a cluster that this member joins. Each member takes a few
     /// hundred bytes.
-    pub(super) const MEMBERS_REPLY_BYTES_MAX: usize = 16 << 20, least 64 << 10;
+    pub(super) const MEMBERS_REPLY_BYTES_MAX: usize = 16 << 20, random_min 64 << 10;
 }
 
 /// Checks that no other initial member reports this member as having been active. An operator may start a member with

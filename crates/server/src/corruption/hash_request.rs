@@ -12,7 +12,7 @@ use peer::{PeerRequest, PeerResponse};
 limits::limit! {
     /// Maximum size in bytes of a member's reply with the hash of its keys. Such a reply contains only a few numbers or
     /// an error text.
-    const HASH_REPLY_BYTES_MAX: usize = 4096, least 256;
+    const HASH_REPLY_BYTES_MAX: usize = 4096, random_min 256;
 }
 
 /// Requests the hashes of all other members at `revision`. All requests are sent at the same time.

@@ -20,15 +20,15 @@ use tokio::time::{sleep, timeout};
 
 limits::limit! {
     /// Time between two comparisons of the members' latest changes. Each costs up to 10,000 reads on every member.
-    const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60), least Duration::from_millis(1);
+    const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60), random_min Duration::from_millis(1);
     /// Time that other members have to apply a revision before the leader requests its hash.
-    const HISTORY_CHECK_DELAY: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const HISTORY_CHECK_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
     /// Maximum number of changes that the members hash in one comparison, because each change costs a read. If there
     /// were more changes since the previous comparison, some of them are not compared.
-    pub(crate) const HISTORY_CHANGES_MAX: usize = 10_000, least 1;
+    pub(crate) const HISTORY_CHANGES_MAX: usize = 10_000, random_min 1;
     /// Maximum size in bytes of a member's reply with the hash of its latest changes. It contains two numbers or an
     /// error text.
-    const HISTORY_REPLY_BYTES_MAX: usize = 4096, least 256;
+    const HISTORY_REPLY_BYTES_MAX: usize = 4096, random_min 256;
 }
 
 /// Compares the latest changes when this member becomes the leader, and then periodically.

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 limits::limit! {
     /// Time between two comparisons of all keys while too few members reply.
-    const UNCHECKED_RETRY_PERIOD: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const UNCHECKED_RETRY_PERIOD: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// Compares this member's keys with those of the others, if its store may contain writes that they rejected. Repeats

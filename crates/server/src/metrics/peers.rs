@@ -12,7 +12,7 @@ use std::time::Duration;
 limits::limit! {
     /// Maximum number of other members with metrics of their own. A request to the peer port can contain any id, and
     /// the metrics of each id take memory.
-    const PEER_METRICS_MAX: usize = 256, least 1;
+    const PEER_METRICS_MAX: usize = 256, random_min 1;
 }
 
 /// The metrics of the other members, by their ids.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 limits::limit! {
     /// Bytes that a defragmentation reads between two reports of its progress.
-    const DEFRAGMENT_STEP_BYTES: u64 = 8 << 20, least 1;
+    const DEFRAGMENT_STEP_BYTES: u64 = 8 << 20, random_min 1;
 }
 
 /// Rewrites the store's files of which at least `THOROUGH_PERCENT` percent is unused. Returns the size of the store in

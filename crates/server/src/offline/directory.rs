@@ -49,9 +49,9 @@ const LOST_AND_FOUND: &str = "lost+found";
 limits::limit! {
     /// Bytes that are written to a new database between two syncs. One sync at the end would take long without a sign
     /// of progress.
-    const DATABASE_SYNC_BYTES: u64 = 32 << 20, least 1;
+    const DATABASE_SYNC_BYTES: u64 = 32 << 20, random_min 1;
     /// Bytes that are read or written between two reports of the progress.
-    const PROGRESS_REPORT_BYTES: u64 = 4 << 20, least 1;
+    const PROGRESS_REPORT_BYTES: u64 = 4 << 20, random_min 1;
 }
 
 impl NewMember<'_> {

@@ -70,7 +70,7 @@ const HASHED_UNIT: u64 = 512;
 
 limits::limit! {
     /// Bytes of a snapshot file that are read and hashed at once, with a report of the progress after each.
-    const HASH_CHUNK_BYTES: usize = 1 << 20, least 1;
+    const HASH_CHUNK_BYTES: usize = 1 << 20, random_min 1;
 }
 
 /// Creates a member's data directory from a snapshot file.

@@ -17,7 +17,7 @@ use prost::Message;
 limits::limit! {
     /// Maximum size in bytes of a request that another member sends to the leader. A batch of renewals needs 8 bytes
     /// per lease.
-    pub(super) const LEADER_REQUEST_BYTES_MAX: usize = 64 << 10, least 64;
+    pub(super) const LEADER_REQUEST_BYTES_MAX: usize = 64 << 10, random_min 64;
 }
 
 const LEASE_NOT_FOUND: &str = "lease not found";

@@ -14,7 +14,7 @@ use peer::{
 
 limits::limit! {
     /// Maximum size in bytes of another member's request for the hash of all keys. It contains one number.
-    const HASH_REQUEST_BYTES_MAX: usize = 64 << 10, least 64;
+    const HASH_REQUEST_BYTES_MAX: usize = 64 << 10, random_min 64;
 }
 
 /// The HTTP API for other members, in addition to the peer protocol. [`Server::serve_peers`] includes it.

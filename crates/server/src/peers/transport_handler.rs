@@ -33,7 +33,7 @@ impl RaftHandler {
 limits::limit! {
     /// Maximum number of parts of a received snapshot that wait to be written. At this limit, the peer that sends the
     /// snapshot must wait. A higher limit would only use more memory.
-    const RECEIVED_PARTS_MAX: usize = 16, least 1;
+    const RECEIVED_PARTS_MAX: usize = 16, random_min 1;
 }
 
 /// A blocking reader for the thread that saves a snapshot. The task that receives the snapshot sends the parts through

@@ -11,11 +11,11 @@ use std::time::Duration;
 limits::limit! {
     /// Number of committed entries that may wait for the apply stage for any length of time, as in etcd. If the backlog
     /// is longer, requests are rejected after `APPLY_DELAY_MAX`, because clients would wait beyond their timeout.
-    pub(super) const APPLY_LAG_MAX: u64 = 5000, least 1;
+    pub(super) const APPLY_LAG_MAX: u64 = 5000, random_min 1;
     /// Time for which requests are still accepted while more than `APPLY_LAG_MAX` entries wait for the apply stage. It
     /// is enough to apply the puts of 50,000 clients. A higher limit lets more requests accumulate on a member whose
     /// apply stage is slow.
-    pub(super) const APPLY_DELAY_MAX: Duration = Duration::from_millis(500), least Duration::from_millis(1);
+    pub(super) const APPLY_DELAY_MAX: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
 }
 
 /// Measures how long the apply stage takes for a backlog of more than `APPLY_LAG_MAX` entries.

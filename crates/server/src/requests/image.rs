@@ -24,9 +24,9 @@ use tokio::sync::{mpsc, oneshot};
 limits::limit! {
     /// Bytes in each part of a backup or snapshot that is sent, as in etcd. Smaller parts cost more time for each byte:
     /// with parts of single bytes, a new member would need minutes to receive a small database.
-    const IMAGE_PART_BYTES: usize = 32 << 10, least 1 << 10;
+    const IMAGE_PART_BYTES: usize = 32 << 10, random_min 1 << 10;
     /// Maximum number of parts of a backup or snapshot that wait to be sent; then its writer waits.
-    const IMAGE_PARTS_MAX: usize = 32, least 1;
+    const IMAGE_PARTS_MAX: usize = 32, random_min 1;
 }
 
 /// An image of the store that a thread writes while its receiver reads the parts.

@@ -31,11 +31,11 @@ use tokio::sync::oneshot;
 limits::limit! {
     /// Maximum time that a request waits until all committed entries are applied, as in etcd. Requests for the times of
     /// a lease always wait for this, and renewals only if the lease is unknown.
-    const LEASE_APPLY_TIMEOUT: Duration = Duration::from_secs(1), least Duration::from_millis(500);
+    const LEASE_APPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(500);
     /// Time after the expiry of a lease during which its renewals wait for its revocation. A revocation that takes
     /// longer has failed, for example because of a CORRUPT alarm. A renewal that continued to wait would delay the
     /// renewals of the client's other leases.
-    const EXPIRED_LEASE_TIMEOUT: Duration = Duration::from_secs(7), least Duration::from_secs(5);
+    const EXPIRED_LEASE_TIMEOUT: Duration = Duration::from_secs(7), random_min Duration::from_secs(5);
 }
 
 /// Time between two checks whether an expired lease has been revoked.

@@ -35,10 +35,10 @@ const DISCONNECT_PERIOD: Duration = Duration::from_millis(10);
 limits::limit! {
     /// Time after which a member that has reconnected counts as healthy again. The value is etcd's. A membership change
     /// also waits at most this long for enough healthy members.
-    const HEALTHY_TIME: Duration = Duration::from_secs(5), least Duration::from_millis(1);
+    const HEALTHY_TIME: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
     /// Maximum time that a promotion waits for the learner to catch up, as the learner may have started just now. A
     /// member that forwards the request to the leader waits longer than this for the reply.
-    const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2), least Duration::from_secs(1);
+    const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2), random_min Duration::from_secs(1);
 }
 
 /// Time between two checks of a change that waits until enough voters count as healthy.

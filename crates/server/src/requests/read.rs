@@ -12,7 +12,7 @@ limits::limit! {
     /// Maximum number of election timeouts without a leader before streams that require a leader are closed, as in
     /// etcd. A lower limit would make their clients connect to another member during a normal election, which costs
     /// more than waiting.
-    const LEADERLESS_TIMEOUTS_MAX: u32 = 3, least 1;
+    const LEADERLESS_TIMEOUTS_MAX: u32 = 3, random_min 1;
 }
 
 impl Server {

@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 limits::limit! {
     /// Maximum number of lease renewals in one request that a member forwards to the leader, and in the queue for the
     /// next request. If the queue is full, further leases are renewed individually.
-    pub(super) const FORWARDED_RENEWALS_MAX: usize = 4096, least 1;
+    pub(super) const FORWARDED_RENEWALS_MAX: usize = 4096, random_min 1;
 }
 
 /// A renewal that waits for the next batch.

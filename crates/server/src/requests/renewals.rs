@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 limits::limit! {
     /// Maximum size of the reply to a batch of renewals, in bytes. Each lease needs 5 bytes at most.
-    const FORWARDED_RENEWALS_REPLY_BYTES_MAX: usize = 64 << 10, least 1;
+    const FORWARDED_RENEWALS_REPLY_BYTES_MAX: usize = 64 << 10, random_min 1;
 }
 
 /// The body of a request with a batch of renewals.

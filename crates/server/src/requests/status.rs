@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 limits::limit! {
     /// Time after which the client gets its response, while the defragmentation continues in the background. It is
     /// shorter than the 5 s for which etcdctl waits by default.
-    const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(1);
+    const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 }
 
 /// The status of a member.

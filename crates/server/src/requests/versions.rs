@@ -11,7 +11,7 @@ use std::time::Duration;
 
 limits::limit! {
     /// Maximum size in bytes of a member's reply with its versions. It contains three short texts.
-    const VERSION_REPLY_BYTES_MAX: usize = 4096, least 256;
+    const VERSION_REPLY_BYTES_MAX: usize = 4096, random_min 256;
 }
 
 /// Returns the version of each member's server; `None` for a member that does not report it. Logs
@@ -81,7 +81,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_size_of_a_reply_with_versions_is_limited() {
-        // `least` only restricts the values that are drawn from a seed, so a test can set a lower one.
+        // `random_min` only restricts the values that are drawn from a seed, so a test can set a lower one.
         let _limit = VERSION_REPLY_BYTES_MAX.set(50);
         let other = MockMember::start(|path, _| match path {
             "/version" => (200, json_of(50, r#"{"etcdserver":"3.5.1"}"#)),

@@ -14,9 +14,9 @@ use tokio::sync::{Notify, mpsc, oneshot};
 limits::limit! {
     /// Maximum number of requests that wait for the apply stage, such as those for the state of a lease, a snapshot or
     /// a backup. Further requests are rejected.
-    pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, least 1;
+    pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, random_min 1;
     /// Maximum number of requests to sync, defragment or replace the store that wait for its thread; further ones fail.
-    pub(crate) const STORE_REQUESTS_MAX: usize = 64, least 2;
+    pub(crate) const STORE_REQUESTS_MAX: usize = 64, random_min 2;
 }
 
 /// The senders that the stages and tasks of a member use.

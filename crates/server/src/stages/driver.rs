@@ -58,16 +58,16 @@ use std::time::Duration;
 limits::limit! {
     /// Maximum number of bytes of entries before a snapshot that stay in memory for followers that lag. Followers that
     /// need older entries receive a snapshot.
-    const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, least 1;
+    const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
     /// The lower limit that replaces `COMPACTED_LOG_BYTES_MAX` for entries that all members have acknowledged. A
     /// follower that is disconnected for a moment needs some of these entries again.
-    const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, least 1;
+    const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, random_min 1;
     /// Maximum number of appends that the log has not completed; further ones wait in the driver. While a slow disk
     /// syncs, each request can cause an append, because the other members continue to commit entries.
-    pub(crate) const APPENDS_MAX: usize = 4096, least 1;
+    pub(crate) const APPENDS_MAX: usize = 4096, random_min 1;
     /// Maximum number of batches of committed entries that wait for the apply stage. Further ones wait in the driver as
     /// a single batch.
-    pub(crate) const APPLIES_MAX: usize = 64, least 1;
+    pub(crate) const APPLIES_MAX: usize = 64, random_min 1;
 }
 
 /// The raft node of a member, and the requests that wait for it.

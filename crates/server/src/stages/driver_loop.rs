@@ -25,10 +25,10 @@ use tokio::time::Instant;
 limits::limit! {
     /// Maximum number of requests and messages that the driver takes from its queue in one turn. A higher limit would
     /// delay ticks, and the results of the log and the apply stage.
-    const DRIVER_BATCH_MAX: usize = 1024, least 1;
+    const DRIVER_BATCH_MAX: usize = 1024, random_min 1;
     /// Maximum number of committed entries that the driver's thread applies itself in one turn. For a larger batch, it
     /// is quicker to wake the thread of the apply stage.
-    const INLINE_ENTRIES_MAX: usize = 8, least 1;
+    const INLINE_ENTRIES_MAX: usize = 8, random_min 1;
 }
 
 /// Receives the driver's output on the driver's thread.

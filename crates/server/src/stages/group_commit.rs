@@ -18,7 +18,7 @@ const DELAY_MIN: Duration = Duration::from_micros(250);
 limits::limit! {
     /// Maximum time that a sync of a slow disk waits for the requests of clients that have just received their
     /// responses. They then need one sync instead of two.
-    pub(crate) const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(20), least Duration::from_millis(1);
+    pub(crate) const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(20), random_min Duration::from_millis(1);
 }
 
 /// The measurements of the last sync, which determine the next delay.

@@ -14,7 +14,7 @@ limits::limit! {
     /// Maximum number of requests and messages that wait for the driver. If the queue is full, requests are rejected,
     /// and messages of other members are dropped. With a higher limit, a client would wait longer than its timeout.
     /// With a limit below the number of members, votes that arrive together would be dropped in each election.
-    const DRIVER_INPUTS_MAX: usize = 16_384, least 8;
+    const DRIVER_INPUTS_MAX: usize = 16_384, random_min 8;
 }
 
 /// The sender of the driver's queue. The channel is unbounded, and `try_send` enforces the limit, because a bounded

@@ -14,10 +14,10 @@ use std::collections::VecDeque;
 limits::limit! {
     /// Maximum number of bytes of entries that the log keeps for followers that receive a snapshot. The entries are in
     /// memory. A lower limit may not suffice while a slow network transfers a large store and clients write a lot.
-    const RETAINED_LOG_BYTES_MAX: u64 = 1 << 30, least 1;
+    const RETAINED_LOG_BYTES_MAX: u64 = 1 << 30, random_min 1;
     /// Number of election timeouts without a message from a follower after which the log keeps no entries for it: 5 s
     /// by default. A follower that is interrupted for a shorter time needs no second snapshot.
-    const SILENT_TIMEOUTS_MAX: u64 = 5, least 1;
+    const SILENT_TIMEOUTS_MAX: u64 = 5, random_min 1;
 }
 
 /// The followers that receive a snapshot, and the size of the log that is retained for them.

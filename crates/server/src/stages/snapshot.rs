@@ -23,7 +23,7 @@ limits::limit! {
     /// A snapshot is due once more than this many bytes of entries were applied since the last snapshot, even if
     /// `--snapshot-count` is not reached. This limits memory, because entries stay in memory until a snapshot. With a
     /// lower limit, a load of large values would cause a sync of the store several times a second.
-    const SNAPSHOT_LOG_BYTES: u64 = 32 << 20, least 1;
+    const SNAPSHOT_LOG_BYTES: u64 = 32 << 20, random_min 1;
 }
 
 /// Creates snapshots in steps that do not wait for other stages. [`SnapshotTask`] and simulations run the steps.

@@ -29,7 +29,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(10);
 limits::limit! {
     /// Bytes of old files that one step of a rewrite reads, every 5 ms: about 50 MB/s. A higher limit would delay the
     /// syncs of the log, which use the same disk.
-    const REWRITE_STEP_BYTES: u64 = 256 << 10, least 1;
+    const REWRITE_STEP_BYTES: u64 = 256 << 10, random_min 1;
 }
 
 /// The store stage, which owns the writing parts of the store.

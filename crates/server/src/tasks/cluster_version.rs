@@ -13,9 +13,9 @@ use std::time::Duration;
 
 limits::limit! {
     /// Time between two decisions about the cluster's version, as in etcd.
-    const VERSION_CHECK_PERIOD: Duration = Duration::from_secs(4), least Duration::from_millis(1);
+    const VERSION_CHECK_PERIOD: Duration = Duration::from_secs(4), random_min Duration::from_millis(1);
     /// Time between two checks whether a downgrade is complete, as in etcd.
-    const DOWNGRADE_CHECK_PERIOD: Duration = Duration::from_secs(5), least Duration::from_millis(1);
+    const DOWNGRADE_CHECK_PERIOD: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 }
 
 /// While this member leads, sets the cluster's version to the lowest version of all members, or to the target of a

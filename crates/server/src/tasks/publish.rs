@@ -15,10 +15,10 @@ use tokio::time::{sleep, timeout};
 limits::limit! {
     /// Time after a failure until a member tries again to publish its name and URLs. The member tries earlier if it
     /// applies an entry.
-    const PUBLISH_RETRY_PERIOD: Duration = Duration::from_secs(1), least Duration::from_millis(1);
+    const PUBLISH_RETRY_PERIOD: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
     /// Time between two checks whether the cluster still has a member of etcd 3.4. The leader checks the cluster's
     /// version at the same interval.
-    const UPGRADE_CHECK_PERIOD: Duration = Duration::from_secs(4), least Duration::from_millis(1);
+    const UPGRADE_CHECK_PERIOD: Duration = Duration::from_secs(4), random_min Duration::from_millis(1);
 }
 
 /// Publishes the member's name and client URLs through the log, and tries again until that succeeds. `joined_version`

@@ -7,7 +7,7 @@ use std::time::Duration;
 limits::limit! {
     /// The shortest time between two checks for requests that have timed out. A request can therefore fail up to this
     /// long after its deadline.
-    pub(super) const TIMEOUT_CHECK_PERIOD: Duration = Duration::from_millis(200), least Duration::from_millis(1);
+    pub(super) const TIMEOUT_CHECK_PERIOD: Duration = Duration::from_millis(200), random_min Duration::from_millis(1);
 }
 
 /// Sends an error to each client whose request has timed out.

@@ -26,7 +26,7 @@ const BASE64: GeneralPurpose =
 limits::limit! {
     /// Maximum number of tokens in `VerifiedTokens::newer`, for each shard of the cache. A shard holds up to twice this
     /// number. Without the cache, each request would verify a signature.
-    const VERIFIED_TOKENS_MAX: usize = 4096, least 1;
+    const VERIFIED_TOKENS_MAX: usize = 4096, random_min 1;
 }
 
 /// The method and the keys for signed tokens.

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 limits::limit! {
     /// Time that the check of a password waits for an idle processor. It must be well below two seconds, after which
     /// `etcdctl` abandons a login by default.
-    pub(super) const IDLE_PROCESSOR_TIMEOUT: Duration = Duration::from_millis(250), least Duration::from_millis(1);
+    pub(super) const IDLE_PROCESSOR_TIMEOUT: Duration = Duration::from_millis(250), random_min Duration::from_millis(1);
 }
 
 /// The priority of a check that found no idle processor. It is slightly below normal. With the default priority of
@@ -33,10 +33,10 @@ const BUSY_PRIORITY: Priority = Priority::Nice(3);
 limits::limit! {
     /// Maximum number of logins and password changes that wait or are checked; further ones are rejected. Each check
     /// takes tens of milliseconds, so clients in a longer queue would time out anyway.
-    const LOGINS_MAX: usize = 4096, least 1;
+    const LOGINS_MAX: usize = 4096, random_min 1;
     /// Maximum number of logins of a single user that wait or are checked; further ones are rejected, so that other
     /// users can still log in.
-    const LOGINS_OF_USER_MAX: usize = 1024, least 1;
+    const LOGINS_OF_USER_MAX: usize = 1024, random_min 1;
 }
 
 /// The queue of password checks, and the passwords that were correct.

@@ -23,7 +23,7 @@ const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWX
 limits::limit! {
     /// Maximum number of tokens that are checked for expiry with each lookup and each new token. It is above 1, so that
     /// expired tokens are removed faster than clients create new ones.
-    const EXPIRED_TOKENS_BATCH: usize = 4, least 2;
+    const EXPIRED_TOKENS_BATCH: usize = 4, random_min 2;
 }
 
 /// The valid tokens on this member.

@@ -13,7 +13,7 @@ limits::limit! {
     /// Maximum number of requests and changes that wait for the watch thread. If the queue is full, a sender blocks its
     /// thread, but only for a short time: the watch thread never waits for a client. The watch thread also processes up
     /// to this number of inputs in a row before it sends past events to watchers that lag.
-    pub(crate) const WATCH_INPUTS_MAX: usize = 4096, least 1;
+    pub(crate) const WATCH_INPUTS_MAX: usize = 4096, random_min 1;
 }
 
 /// Creates the queue. The senders wake the watch thread through `parker`.

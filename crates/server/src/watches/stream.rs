@@ -10,10 +10,10 @@ use tokio::sync::mpsc;
 limits::limit! {
     /// Maximum number of responses that wait for the client of a watch stream. While the queue is full, the watchers of
     /// the stream lag: they receive no new events, and read them from the store later.
-    const WATCH_ITEMS_MAX: usize = 128, least 1;
+    const WATCH_ITEMS_MAX: usize = 128, random_min 1;
     /// Bytes of waiting events at which the queue of a watch stream is full, so that its watchers lag. The last
     /// accepted response can exceed this limit.
-    const WATCH_BYTES_MAX: usize = 1 << 20, least 1;
+    const WATCH_BYTES_MAX: usize = 1 << 20, random_min 1;
 }
 
 /// A watch stream whose responses wait in a queue until the owner calls [`WatchStream::next`].

@@ -21,9 +21,9 @@ use std::time::Instant;
 
 limits::limit! {
     /// Bytes of a removed file that are freed in one step. A higher limit would delay the syncs of other files longer.
-    const FREED_BYTES: u64 = 8 << 20, least 1;
+    const FREED_BYTES: u64 = 8 << 20, random_min 1;
     /// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
-    const SHORT_DISK_BYTES: u64 = 1 << 30, least 1;
+    const SHORT_DISK_BYTES: u64 = 1 << 30, random_min 1;
 }
 
 /// The files that the thread must still free, or `None` if the thread is not running.

@@ -106,7 +106,7 @@ impl Snapshotter {
 
 limits::limit! {
     /// Bytes of a received database that are written at once. A higher limit would only use more memory.
-    const DATABASE_COPY_BYTES: usize = 256 << 10, least 1;
+    const DATABASE_COPY_BYTES: usize = 256 << 10, random_min 1;
 }
 
 fn name(index: u64) -> String {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, interval, sleep_until};
 
 limits::limit! {
     /// Time between two updates of the progress of `check`.
-    const CHECK_UPDATE_INTERVAL: Duration = Duration::from_millis(500), least Duration::from_millis(1);
+    const CHECK_UPDATE_INTERVAL: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
 }
 
 /// The keys to write.

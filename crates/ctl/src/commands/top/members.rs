@@ -13,11 +13,11 @@ use tokio::time::sleep;
 limits::limit! {
     /// Maximum number of rows that `top` requests from each member. Further rows would lengthen the responses, and
     /// describe only a small part of the load.
-    pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000, least 1;
+    pub(super) const ACTIVITY_ROWS_MAX: i64 = 1000, random_min 1;
 
     /// Maximum time to wait for the response of a member, in addition to the measured period. A longer time would delay
     /// the output of `top --once` if a member has failed.
-    pub(super) const ACTIVITY_DELAY_MAX: Duration = Duration::from_secs(2), least Duration::from_millis(1);
+    pub(super) const ACTIVITY_DELAY_MAX: Duration = Duration::from_secs(2), random_min Duration::from_millis(1);
 }
 
 /// The response of the member at an endpoint, or the reason why there is none.

@@ -25,11 +25,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 limits::limit! {
     /// Number of the latest responses of a shared watch that the proxy keeps for clients that start at an earlier
     /// revision. A client that needs older events gets them from a separate watch first.
-    pub(super) const SHARED_WATCH_HISTORY: usize = 256, least 1;
+    pub(super) const SHARED_WATCH_HISTORY: usize = 256, random_min 1;
 
     /// Time between two progress requests to a member while a client waits for a progress response. The request must be
     /// repeated, because a member does not respond while a watch lags behind.
-    pub(super) const SHARED_PROGRESS_INTERVAL: Duration = Duration::from_millis(200), least Duration::from_millis(1);
+    pub(super) const SHARED_PROGRESS_INTERVAL: Duration = Duration::from_millis(200), random_min Duration::from_millis(1);
 }
 
 /// Maximum number of pending progress requests that a group keeps for one client. It is the length of etcd's queue of

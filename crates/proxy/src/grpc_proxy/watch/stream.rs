@@ -21,7 +21,7 @@ limits::limit! {
     /// Maximum number of messages that may wait for a client of the gRPC proxy. If the queue is full, the client's
     /// watch leaves its group, and gets its own watch on the cluster. That is additional work for the members, but the
     /// proxy needs no memory for further events that the client has not read.
-    pub(super) const PROXY_WATCH_QUEUE_MAX: usize = 1024, least 1;
+    pub(super) const PROXY_WATCH_QUEUE_MAX: usize = 1024, random_min 1;
 }
 
 /// The next `ClientWatch::number`. A number is unique in the proxy, while a watch id is unique only in its stream.

@@ -14,7 +14,7 @@ use prost::Message as _;
 limits::limit! {
     /// Maximum size in bytes of a page of a history. A single larger revision gets a page of its own. Most clients show
     /// a few values at once, and would wait long for a page with many large ones.
-    pub(super) const HISTORY_PAGE_BYTES: u64 = 1 << 20, least 1;
+    pub(super) const HISTORY_PAGE_BYTES: u64 = 1 << 20, random_min 1;
 }
 
 /// Maximum number of revisions on a page, if the request has no limit.

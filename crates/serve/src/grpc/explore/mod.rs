@@ -29,7 +29,7 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum bytes of a page of a list or search, so that no response is large. If the keys are long, a page
     /// therefore has fewer entries than the client has requested.
-    const KEYS_PAGE_BYTES: u64 = 256 << 10, least 1;
+    const KEYS_PAGE_BYTES: u64 = 256 << 10, random_min 1;
 }
 
 /// Maximum number of entries of a page, if the client sets no limit.

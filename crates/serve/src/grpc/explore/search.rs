@@ -17,7 +17,7 @@ use std::sync::Arc;
 limits::limit! {
     /// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so a search with
     /// thousands of words would delay other large reads for a long time.
-    pub(super) const SEARCH_TEXT_BYTES_MAX: usize = 1 << 10, least 256;
+    pub(super) const SEARCH_TEXT_BYTES_MAX: usize = 1 << 10, random_min 256;
 }
 
 pub(crate) async fn search(

@@ -25,7 +25,7 @@ use std::collections::HashSet;
 limits::limit! {
     /// Bytes that an undo reserves from the memory budget for responses: for the locations of a million old values, and
     /// for the values that are being written. The reservation also limits how many undos run at the same time.
-    const UNDO_BYTES: u64 = 16 << 20, least 1;
+    const UNDO_BYTES: u64 = 16 << 20, random_min 1;
 }
 
 /// Bytes of a transaction that are reserved for its header.

@@ -32,7 +32,7 @@ const JSON_FACTOR: usize = 2;
 
 limits::limit! {
     /// Bytes of JSON that a request may have beyond twice the size of the largest request, for field names and spaces.
-    const JSON_EXTRA_BYTES: usize = 1 << 20, least 1;
+    const JSON_EXTRA_BYTES: usize = 1 << 20, random_min 1;
 }
 
 /// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, a message may have `max` bytes plus

@@ -25,7 +25,7 @@ use tokio_websockets::{Config, Limits, Message, ServerBuilder, WebSocketStream};
 limits::limit! {
     /// Maximum number of received messages of a WebSocket that wait for the call to read them. If a further message
     /// arrives, the server stops reading from the socket until the queue has space.
-    const WEB_SOCKET_MESSAGES_MAX: usize = 2, least 1;
+    const WEB_SOCKET_MESSAGES_MAX: usize = 2, random_min 1;
 }
 
 /// The name of the cookie with a token.

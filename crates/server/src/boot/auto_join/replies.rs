@@ -12,7 +12,7 @@ use std::time::Duration;
 limits::limit! {
     /// Time limit for each request of a member without data to another initial member. A URL that does not reply in
     /// time is tried again in the next round.
-    pub(super) const AUTO_JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(500);
+    pub(super) const AUTO_JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(3), random_min Duration::from_millis(500);
 }
 
 /// Maximum size in bytes of a reply with the id of a cluster.

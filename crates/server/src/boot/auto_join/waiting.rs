@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 limits::limit! {
     /// Time after which a member without data repeats its log line, if the reason for waiting is still the same.
-    const WAITING_LOG_PERIOD: Duration = Duration::from_secs(30), least Duration::from_secs(1);
+    const WAITING_LOG_PERIOD: Duration = Duration::from_secs(30), random_min Duration::from_secs(1);
     /// Time without a leader after which a member without data logs an error that asks the operator to act. Nothing is
     /// logged earlier, because a normal election takes a few seconds.
-    const NO_LEADER_TIME: Duration = Duration::from_secs(5), least Duration::from_millis(500);
+    const NO_LEADER_TIME: Duration = Duration::from_secs(5), random_min Duration::from_millis(500);
 }
 
 /// Logs the reason for waiting when it changes, and from time to time.

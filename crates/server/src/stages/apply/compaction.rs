@@ -12,10 +12,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 limits::limit! {
     /// Maximum number of compaction steps that run in a row before entries are applied again. Together they take about
     /// a millisecond, during which requests wait. They are enough to compact a small store.
-    pub(super) const COMPACTION_STEPS_MAX: usize = 4, least 1;
+    pub(super) const COMPACTION_STEPS_MAX: usize = 4, random_min 1;
     /// Minimum number of unused bytes in the store's current file (segment) for which a compaction ends this file
     /// early. Space is only reclaimed in files that have ended. Most files end when they are full.
-    pub(super) const UNUSED_BYTES_MIN: u64 = 1 << 20, least 1;
+    pub(super) const UNUSED_BYTES_MIN: u64 = 1 << 20, random_min 1;
 }
 
 /// Minimum unused part of the current segment, in percent, for which a compaction ends the segment early.

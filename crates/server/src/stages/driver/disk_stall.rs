@@ -24,7 +24,7 @@ const NORMAL_TICK: Duration = Duration::from_millis(100);
 limits::limit! {
     /// Number of ticks without a completed append after which a leader tries to transfer the leadership. It retries at
     /// the same interval. The value equals the default election timeout.
-    pub(super) const DISK_STALL_TICKS: u32 = 10, least 1;
+    pub(super) const DISK_STALL_TICKS: u32 = 10, random_min 1;
 }
 
 impl DiskStall {

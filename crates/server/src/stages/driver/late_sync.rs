@@ -28,25 +28,25 @@ use std::time::Duration;
 limits::limit! {
     /// The longest time that a follower delays the write of entries whose acknowledgement is not needed. A higher limit
     /// would slow down a leadership transfer to this follower.
-    const LATE_SYNC_PERIOD: Duration = Duration::from_millis(50), least Duration::from_millis(1);
+    const LATE_SYNC_PERIOD: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
     /// Maximum number of appends that a follower delays. At a high rate, each sync covers many entries even without a
     /// delay. A higher limit could also stall replication: the leader stops sending if too many entries are not
     /// acknowledged.
-    const LATE_APPENDS_MAX: usize = 64, least 1;
+    const LATE_APPENDS_MAX: usize = 64, random_min 1;
     /// Lower bound of the time that a follower waits for delayed entries to be committed, before it assumes that the
     /// other members need its acknowledgement. A higher value would delay requests for longer when a member fails. With
     /// a lower value, a slow network would start prompt periods.
-    const COMMIT_WAIT: Duration = Duration::from_millis(4), least Duration::from_millis(1);
+    const COMMIT_WAIT: Duration = Duration::from_millis(4), random_min Duration::from_millis(1);
     /// Upper bound of the time that a follower waits for delayed entries to be committed. The time grows towards this
     /// bound if disks or networks are slow.
-    const COMMIT_WAIT_MAX: Duration = Duration::from_millis(40), least Duration::from_millis(1);
+    const COMMIT_WAIT_MAX: Duration = Duration::from_millis(40), random_min Duration::from_millis(1);
     /// Maximum length of a prompt period. While a member is down, a request waits at the end of each period, so a lower
     /// limit would delay requests more often.
-    const PROMPT_SYNC_PERIOD: Duration = Duration::from_secs(10), least Duration::from_millis(1);
+    const PROMPT_SYNC_PERIOD: Duration = Duration::from_secs(10), random_min Duration::from_millis(1);
     /// Length of the first prompt period. It is short, so that a brief pause of a busy machine does not disable delayed
     /// writes for long. The periods grow up to `PROMPT_SYNC_PERIOD` while the other members continue to need this
     /// follower.
-    const FIRST_PROMPT_SYNC_PERIOD: Duration = Duration::from_millis(20), least Duration::from_millis(1);
+    const FIRST_PROMPT_SYNC_PERIOD: Duration = Duration::from_millis(20), random_min Duration::from_millis(1);
 }
 
 /// The time that a follower waits for the commit index, as a multiple of the usual time until it arrives.

@@ -11,7 +11,7 @@
 limits::limit! {
     /// Ticks in which a deposed leader may forward its proposals to the next one, before their clients get an error. A
     /// message takes less than one tick.
-    pub(super) const FORWARDING_TICKS: u64 = 3, least 1;
+    pub(super) const FORWARDING_TICKS: u64 = 3, random_min 1;
 }
 
 /// The ids of the proposals that may be lost with a leader.

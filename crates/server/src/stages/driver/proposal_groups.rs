@@ -14,15 +14,15 @@ use std::time::Duration;
 limits::limit! {
     /// The longest time for which a leader delays proposals while earlier entries are not committed. A higher limit
     /// would let a slow disk or a failed member delay proposals for longer.
-    pub(super) const PROPOSAL_DELAY_MAX: Duration = Duration::from_millis(2), least Duration::from_micros(1);
+    pub(super) const PROPOSAL_DELAY_MAX: Duration = Duration::from_millis(2), random_min Duration::from_micros(1);
     /// Maximum number of waiting proposals that are delayed. If more proposals wait, they become a group at once,
     /// because so many share its messages and syncs that the cost for each is small. 0 disables all delays.
-    pub(super) const DELAYED_PROPOSALS_MAX: usize = 64, least 0;
+    pub(super) const DELAYED_PROPOSALS_MAX: usize = 64, random_min 0;
     /// Time between the starts of two groups at a high rate. A longer interval would save little.
-    pub(super) const GROUP_INTERVAL: Duration = Duration::from_millis(2), least Duration::from_micros(1);
+    pub(super) const GROUP_INTERVAL: Duration = Duration::from_millis(2), random_min Duration::from_micros(1);
     /// The rate is high if the previous [`Window`] had on average at least this number of proposals per
     /// [`GROUP_INTERVAL`]. At a lower rate, the delay would cost more than the larger groups save.
-    pub(super) const EXPECTED_PROPOSALS_MIN: u32 = 4, least 1;
+    pub(super) const EXPECTED_PROPOSALS_MIN: u32 = 4, random_min 1;
 }
 
 /// Length of the window in which the rate of proposals is measured, as a number of [`GROUP_INTERVAL`]s.

@@ -14,13 +14,13 @@ use raftpb::Message;
 limits::limit! {
     /// Maximum number of proposals of this member's clients that wait for a leader; further ones are rejected. An
     /// election takes a second, and the new leader can accept this number of proposals at once.
-    pub(super) const LEADERLESS_PROPOSALS_MAX: usize = 4096, least 1;
+    pub(super) const LEADERLESS_PROPOSALS_MAX: usize = 4096, random_min 1;
     /// Maximum number of messages with forwarded proposals that wait for a leader; further ones are dropped. Dropping
     /// is safe: etcd drops every such message.
-    pub(super) const LEADERLESS_FORWARDS_MAX: usize = 4096, least 1;
+    pub(super) const LEADERLESS_FORWARDS_MAX: usize = 4096, random_min 1;
     /// Maximum number of membership changes that wait for a leader; further ones are rejected. Operators make one at a
     /// time.
-    pub(super) const LEADERLESS_CHANGES_MAX: usize = 64, least 1;
+    pub(super) const LEADERLESS_CHANGES_MAX: usize = 64, random_min 1;
 }
 
 impl Driver {

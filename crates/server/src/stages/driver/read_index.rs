@@ -8,7 +8,7 @@ use std::time::Duration;
 
 limits::limit! {
     /// Time without a reply after which a request for the read index is repeated, as in etcd (`readIndexRetryTime`).
-    pub(super) const READ_RETRY: Duration = Duration::from_millis(500), least Duration::from_millis(1);
+    pub(super) const READ_RETRY: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
 }
 
 /// The waiting reads, and the request for the read index that is in progress.

@@ -320,7 +320,7 @@ fn local_and_forwarded_proposals_wait_for_the_commit_of_earlier_entries() {
     assert_eq!(appended_entries(&step(&mut driver, put(1))), [1]);
     assert_eq!(appended_entries(&step(&mut driver, put(2))), [0; 0]);
     let (kind, from) = (Some(MessageType::MsgProp.into()), Some(3));
-    let entries = vec![Entry { data: Some(self::limits::request("a")), ..Entry::default() }];
+    let entries = vec![Entry { data: Some(limits::request("a")), ..Entry::default() }];
     let forwarded = Message { r#type: kind, from, to: Some(1), entries, ..Message::default() };
     assert_eq!(appended_entries(&step(&mut driver, Input::Step(Box::new(forwarded)))), [0; 0]);
     step(&mut driver, response_from(3, MessageType::MsgAppResp, 3));

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 limits::limit! {
     /// Maximum number of changes that a lagging watcher receives in one turn. A transaction is never divided.
-    pub(super) const WATCH_CATCH_UP_CHANGES: usize = 1000, least 1;
+    pub(super) const WATCH_CATCH_UP_CHANGES: usize = 1000, random_min 1;
     /// Bytes of changes after which a lagging watcher receives no further transaction in the same turn.
-    pub(super) const WATCH_CATCH_UP_BYTES: u64 = 1 << 20, least 1;
+    pub(super) const WATCH_CATCH_UP_BYTES: u64 = 1 << 20, random_min 1;
 }
 
 /// A batch of the events that a watcher has missed. The hub caches the last batch. Other watchers often need the same

@@ -87,7 +87,7 @@ fn a_prefix_is_shown_with_the_client_that_causes_most_of_its_load() {
 fn a_user_is_shown_with_its_main_prefix() {
     let with_user = |user: &str, prefix, load| {
         let client = "10.0.0.7:1";
-        Activity { user: user.to_owned(), ..row(client, prefix, load) }
+        Activity { user: user.to_owned(), ..activity(client, prefix, load) }
     };
     let load = vec![with_user("ann", "/a/", 1.0), with_user("ann", "/b/", 3.0)];
     let rows = Snapshot::new(Group::User, SortColumn(LOAD), &[reply(1, load, 4.0)]).rows;
