@@ -9,7 +9,7 @@ use crate::transport::Transport;
 use crate::url::PeerUrl;
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response};
 
 /// A request to a peer.
@@ -97,10 +97,24 @@ impl Transport {
         to: u64,
         request: &PeerRequest,
     ) -> Result<PeerResponse, RequestError> {
+        self.request_with_token(to, request, None).await
+    }
+
+    /// Like [`Self::request`], but sends the token of a client in the `Authorization` header. Compat: as in etcd, the
+    /// header contains only the token, without a scheme.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn request_with_token(
+        &self,
+        to: u64,
+        request: &PeerRequest,
+        token: Option<&str>,
+    ) -> Result<PeerResponse, RequestError> {
         let peer = self.shared.peer_state(to).ok_or(RequestError::Unknown(to))?;
         let mut failed = RequestError::Failed("it has no URLs".to_owned());
         for url in peer.urls() {
-            match send(&peer, &url, request).await {
+            match send(&peer, &url, request, token).await {
                 Ok(response) => return Ok(response),
                 Err(error) => failed = RequestError::Failed(format!("{url}: {error}")),
             }
@@ -113,9 +127,16 @@ async fn send(
     peer: &PeerState,
     url: &PeerUrl,
     request: &PeerRequest,
+    token: Option<&str>,
 ) -> Result<PeerResponse, String> {
-    let (bytes_max, request) =
-        (request.answer_bytes_max, request.to_http(peer.local.request_headers())?);
+    let mut headers = peer.local.request_headers();
+    // A text that is not valid in a header is no valid token either. It is omitted, because the peer ignores tokens
+    // while authentication is disabled.
+    if let Some(mut value) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
+        value.set_sensitive(true);
+        headers.insert(AUTHORIZATION, value);
+    }
+    let (bytes_max, request) = (request.answer_bytes_max, request.to_http(headers)?);
     Ok(PeerResponse::of(
         peer.pool.request_with_limit(&peer.settings, url, request, bytes_max).await?,
     ))

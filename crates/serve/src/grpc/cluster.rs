@@ -65,7 +65,8 @@ pub(crate) async fn member_promote(
     call: Call<'_>,
     MemberPromoteRequest { id }: MemberPromoteRequest,
 ) -> Result<MemberPromoteResponse, Status> {
-    let promoted = call.server().promote_member(id).await;
+    let token = call.caller().credentials.token.as_deref();
+    let promoted = call.server().promote_member_with_token(id, token).await;
     let members = promoted.map_err(status)?.iter().map(to_message).collect();
     Ok(MemberPromoteResponse { header: header(call), members })
 }

@@ -33,6 +33,16 @@ limits::limit! {
     const LEADER_REPLY_BYTES_MAX: usize = 100 << 20, random_min 1 << 20;
 }
 
+/// The kind of a forwarded request.
+#[derive(Clone, Copy)]
+enum Kind<'a> {
+    Lease,
+    /// Compat: a leader that runs etcd checks the client's token again.
+    Promotion {
+        token: Option<&'a str>,
+    },
+}
+
 impl Server {
     /// Renews a lease at the leader. Returns the new time to live in seconds, or `None` if this member is the leader.
     pub(crate) async fn renew_at_leader(
@@ -50,7 +60,7 @@ impl Server {
             body,
             RENEWAL_REPLY_BYTES_MAX.get(),
         );
-        self.send_to_leader(&request, deadline, |reply| match reply.status {
+        self.send_to_leader(&request, Kind::Lease, deadline, |reply| match reply.status {
             200 => {
                 let renewed = LeaseKeepAliveResponse::decode(reply.body.clone()).ok()?;
                 (renewed.id == id).then_some(Ok(renewed.ttl))
@@ -77,7 +87,7 @@ impl Server {
             body,
             LEADER_REPLY_BYTES_MAX.get(),
         );
-        self.send_to_leader(&request, deadline, |reply| match reply.status {
+        self.send_to_leader(&request, Kind::Lease, deadline, |reply| match reply.status {
             200 => {
                 let response = LeaseInternalResponse::decode(reply.body.clone()).ok()?;
                 let times = response.lease_time_to_live_response.filter(|times| times.id == id)?;
@@ -94,6 +104,7 @@ impl Server {
     pub(crate) async fn promote_at_leader(
         &self,
         id: u64,
+        token: Option<&str>,
         deadline: Instant,
     ) -> Result<Option<Vec<Member>>, Error> {
         let request = PeerRequest {
@@ -104,7 +115,8 @@ impl Server {
                 LEADER_REPLY_BYTES_MAX.get(),
             )
         };
-        self.send_to_leader(&request, deadline, |reply| match reply.status {
+        let kind = Kind::Promotion { token };
+        self.send_to_leader(&request, kind, deadline, |reply| match reply.status {
             200 => member::parse_members(&reply.body).ok().map(Ok),
             404 => Some(Err(api::Error::MemberNotFound.into())),
             412 => {
@@ -133,9 +145,14 @@ impl Server {
     async fn send_to_leader<T>(
         &self,
         request: &PeerRequest,
+        kind: Kind<'_>,
         deadline: Instant,
         parse: impl Fn(&PeerResponse) -> Option<Result<T, Error>>,
     ) -> Result<Option<T>, Error> {
+        let token = match kind {
+            Kind::Lease => None,
+            Kind::Promotion { token } => token,
+        };
         let mut stopping = self.shared.stopping.subscribe();
         let attempts = async {
             loop {
@@ -151,7 +168,8 @@ impl Server {
                 let reply_timeout =
                     reply_timeout.min(deadline.saturating_duration_since(Instant::now()));
                 let leader_id = peer::identity::format_id(leader);
-                match timeout(reply_timeout, self.transport.request(leader, request)).await {
+                let attempt = self.transport.request_with_token(leader, request, token);
+                match timeout(reply_timeout, attempt).await {
                     Ok(Ok(reply)) => {
                         // `reply.quorate` is true if the leader runs Quorate, not etcd, and so accepts batches.
                         self.renewals.record_leader(leader, reply.quorate);
@@ -237,7 +255,7 @@ mod tests {
         let (_dir, server) = leader.start_follower().await;
         let deadline = Instant::now() + Duration::from_secs(20);
         let elect = async { server.shared.lead.send_replace(server.id()) };
-        let (reply, _) = tokio::join!(server.promote_at_leader(9, deadline), elect);
+        let (reply, _) = tokio::join!(server.promote_at_leader(9, None, deadline), elect);
         assert_eq!(reply, Ok(None));
         server.stop().await;
     }
@@ -302,13 +320,13 @@ mod tests {
         let leader = MockMember::start(|_, _| (500, Vec::new()));
         let (_dir, server) = leader.start_follower().await;
         // There is no time for another attempt.
-        assert_eq!(server.promote_at_leader(9, Instant::now() + PAUSE).await, timeout);
+        assert_eq!(server.promote_at_leader(9, None, Instant::now() + PAUSE).await, timeout);
         let times = server.times_at_leader(7, false, Instant::now() + PAUSE).await;
         assert_eq!(times, Err(api::Error::Timeout.into()));
         server.shared.lead.send_replace(server.id());
-        assert_eq!(server.promote_at_leader(9, Instant::now()).await, timeout);
+        assert_eq!(server.promote_at_leader(9, None, Instant::now()).await, timeout);
         server.shared.lead.send_replace(0);
-        let without_leader = server.promote_at_leader(9, Instant::now()).await;
+        let without_leader = server.promote_at_leader(9, None, Instant::now()).await;
         assert_eq!(without_leader, Err(api::Error::NoLeader.into()));
         server.stop().await;
     }
@@ -329,10 +347,11 @@ mod tests {
     async fn a_request_to_a_silent_leader_ends_at_its_deadline_or_when_the_member_stops() {
         let (leader, _release) = silent_leader();
         let (_dir, server) = leader.start_follower().await;
-        let late = server.promote_at_leader(9, Instant::now() + PAUSE).await;
+        let late = server.promote_at_leader(9, None, Instant::now() + PAUSE).await;
         assert_eq!(late, Err(api::Error::Timeout.into()));
         let deadline = server.request_deadline();
-        let (stopped, ()) = tokio::join!(server.promote_at_leader(9, deadline), server.stop());
+        let (stopped, ()) =
+            tokio::join!(server.promote_at_leader(9, None, deadline), server.stop());
         assert_eq!(stopped, Err(api::Error::Stopped.into()));
     }
 
@@ -345,7 +364,8 @@ mod tests {
         let times = server.lease_times(7, false).await.expect("the leader replies");
         assert_eq!(times.map(|times| times.ttl), Some(2));
         let deadline = server.request_deadline();
-        let members = server.promote_at_leader(9, deadline).await.expect("the leader replies");
+        let members =
+            server.promote_at_leader(9, None, deadline).await.expect("the leader replies");
         assert_eq!(members.map(|members| members[0].id), Some(2));
         server.stop().await;
     }
@@ -359,7 +379,7 @@ mod tests {
         let reply_timeout = server.shared.config.election_timeout() + Duration::from_millis(300);
         // There is no time for another attempt.
         let deadline = Instant::now() + reply_timeout + PAUSE;
-        assert_takes(reply_timeout, server.promote_at_leader(9, deadline)).await;
+        assert_takes(reply_timeout, server.promote_at_leader(9, None, deadline)).await;
         tokio::time::resume();
         server.stop().await;
     }

@@ -97,13 +97,26 @@ impl Server {
     /// [`api::Error::MemberNotFound`], `MemberNotLearner`, `LearnerNotReady`,
     /// `MemberNotEnoughStarted`, `NoLeader`, and those of [`Server::propose`].
     pub async fn promote_member(&self, id: u64) -> Result<Vec<Member>, Error> {
+        self.promote_member_with_token(id, None).await
+    }
+
+    /// Like [`Server::promote_member`], but forwards the client's token with the request. A leader that runs etcd
+    /// requires the token if authentication is enabled. This member does not check the token here.
+    ///
+    /// # Errors
+    /// Those of [`Server::promote_member`].
+    pub async fn promote_member_with_token(
+        &self,
+        id: u64,
+        token: Option<&str>,
+    ) -> Result<Vec<Member>, Error> {
         let deadline = self.request_deadline();
         loop {
             match self.promote_here(id).await {
                 Err(Error::Api(api::Error::NotLeader)) => {}
                 promoted => return Ok(promoted?.members().cloned().collect()),
             }
-            if let Some(members) = self.promote_at_leader(id, deadline).await? {
+            if let Some(members) = self.promote_at_leader(id, token, deadline).await? {
                 return Ok(members);
             }
         }

@@ -4,7 +4,9 @@
 use crate::installed_etcd;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
+use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::version::VERSION;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -48,6 +50,26 @@ async fn wait_for_authentication(cluster: &Cluster) {
         // A login waits until the member has applied all earlier requests.
         log_in(member, "root", ROOT_PASSWORD).await.unwrap();
     }
+}
+
+/// etcd checks the token of a forwarded promotion before it looks for the member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_forwards_the_token_of_a_promotion_to_an_etcd_leader() {
+    let Some(cluster) = start("--auth-token=simple") else { return };
+    let (quorate, etcd) = (&cluster.members[0], &cluster.members[1]);
+    let status = MaintenanceClient::new(etcd.channel()).status(pb::StatusRequest {}).await;
+    let status = status.unwrap().into_inner();
+    let target_id = status.header.unwrap().member_id;
+    if status.leader != target_id {
+        let request = pb::MoveLeaderRequest { target_id };
+        MaintenanceClient::new(quorate.channel()).move_leader(request).await.unwrap();
+    }
+    enable(etcd).await;
+    wait_for_authentication(&cluster).await;
+    let token = log_in(quorate, "root", ROOT_PASSWORD).await.unwrap();
+    let request = with_token(&token, pb::MemberPromoteRequest { id: 9 });
+    let promoted = ClusterClient::new(quorate.channel()).member_promote(request).await;
+    assert_eq!(outcome(promoted), "NotFound etcdserver: member not found");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
