@@ -155,8 +155,13 @@ impl Server {
         };
         let mut stopping = self.shared.stopping.subscribe();
         let attempts = async {
+            let mut may_commit = false;
             loop {
-                let leader = self.wait_for_leader(deadline).await?;
+                let leader = match self.wait_for_leader(deadline).await {
+                    // `NoLeader` would report that the request has no effect.
+                    Err(_) if may_commit => return Err(timed_out()),
+                    leader => leader?,
+                };
                 if leader == self.shared.id {
                     // This member is now the leader, so the caller retries the request locally. That fails until this
                     // member has applied all entries of earlier terms, so pause to avoid a busy loop.
@@ -168,6 +173,7 @@ impl Server {
                 let reply_timeout =
                     reply_timeout.min(deadline.saturating_duration_since(Instant::now()));
                 let leader_id = peer::identity::format_id(leader);
+                may_commit = matches!(kind, Kind::Promotion { .. });
                 let attempt = self.transport.request_with_token(leader, request, token);
                 match timeout(reply_timeout, attempt).await {
                     Ok(Ok(reply)) => {
@@ -328,6 +334,30 @@ mod tests {
         server.shared.lead.send_replace(0);
         let without_leader = server.promote_at_leader(9, None, Instant::now()).await;
         assert_eq!(without_leader, Err(api::Error::NoLeader.into()));
+        server.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_promotion_that_was_sent_times_out_if_the_leader_is_lost() {
+        let received = Arc::new(tokio::sync::Notify::new());
+        let (notify, (release, released)) =
+            (Arc::clone(&received), std::sync::mpsc::sync_channel::<()>(1));
+        let leader = MockMember::start(move |path, _| {
+            if path == "/members/promote/9" {
+                notify.notify_one();
+                let _ = released.recv();
+            }
+            (500, Vec::new())
+        });
+        let (_dir, server) = leader.start_follower().await;
+        let lose_leader = async {
+            received.notified().await;
+            server.shared.lead.send_replace(0);
+            drop(release);
+        };
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let (result, ()) = tokio::join!(server.promote_at_leader(9, None, deadline), lose_leader);
+        assert_eq!(result, Err(api::Error::Timeout.into()));
         server.stop().await;
     }
 
