@@ -7,8 +7,8 @@ use crate::status;
 use ctl::{Call, Exit, path, size};
 use raftpb::Entry;
 use raftpb::wal::Snapshot;
-use server::offline::{has_hash, hash_error};
-use std::path::Path;
+use server::offline::{has_hash, hash_error, not_a_database};
+use std::path::{Path, PathBuf};
 use vfs::OsFs;
 
 pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
@@ -16,7 +16,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     check_exists(&path)?;
     // The remedy tells the user how to replace the damaged files.
     let (mut damaged, advice) = (Vec::new(), remedy(&path));
-    // Prints the result for one part, the database or the log. After damage, the check continues with the next part.
+    // Prints the result for one part, a database or the log. After damage, the check continues with the next part.
     let mut report = |call: &mut Call, what: &str, result: Result<String, FileError>| {
         let line = match result {
             Ok(summary) => format!("{what}: intact: {summary}\n"),
@@ -38,18 +38,17 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     });
     let summary = read.map(|status| {
         index = Some(status.index);
-        format!(
-            "revision {}, {} keys, {}",
-            status.revision,
-            status.keys,
-            size(i64::try_from(status.bytes).unwrap_or(i64::MAX))
-        )
+        summarize(&status)
     });
     report(call, "database", summary)?;
     if path.is_dir() {
         let dir = path.join("member").join("wal");
         if dir.is_dir() {
             report(call, "log", check_log(&dir, index))?;
+            if let Some(file) = pending_database(&dir, index) {
+                let result = check_received(call, &file);
+                report(call, "received database", result)?;
+            }
         } else {
             let text =
                 "log: not checked: it is not in the data directory (see --wal-dir of the server)\n";
@@ -61,6 +60,35 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     } else {
         Err(Exit::error(format!("damaged: {}", damaged.join(" and "))))
     }
+}
+
+fn summarize(status: &status::Status) -> String {
+    let bytes = size(i64::try_from(status.bytes).unwrap_or(i64::MAX));
+    format!("revision {}, {} keys, {bytes}", status.revision, status.keys)
+}
+
+/// Returns the path at which a member saves the database that a leader sends with `snapshot`. `dir` contains the log.
+fn received_path(dir: &Path, snapshot: &Snapshot) -> PathBuf {
+    dir.with_file_name("snap").join(format!("{:016x}.snap.db", snapshot.index()))
+}
+
+/// Returns the received database that the next start imports, if there is one. `dir` contains the log, and `index` is
+/// the index of the last entry that the member's database includes, if it is known.
+fn pending_database(dir: &Path, index: Option<u64>) -> Option<PathBuf> {
+    // `check_log` reports a log that cannot be read.
+    let newest = wal::valid_snapshot_entries(&OsFs, dir).ok()?.pop()?;
+    let file = received_path(dir, &newest);
+    (index.is_none_or(|index| index < newest.index()) && file.exists()).then_some(file)
+}
+
+/// Reads a database that a leader has sent. Returns a summary.
+fn check_received(call: &Call, file: &Path) -> Result<String, FileError> {
+    // The user has not chosen this file, so content that is no database is damage, and not a wrong argument.
+    if let Ok(Some(why)) = not_a_database(file) {
+        return Err(damage(&why));
+    }
+    let mut database = Database::open_plain(call, file)?;
+    status::read(&mut database).map(|status| summarize(&status))
 }
 
 /// Checks a snapshot file against the SHA-256 hash at its end. A data directory, or a file without a hash, passes.
@@ -82,8 +110,7 @@ fn check_log(dir: &Path, index: Option<u64>) -> Result<String, FileError> {
         wal::valid_snapshot_entries(&OsFs, dir).map_err(|error| log_read_error(&error))?;
     let index = index.unwrap_or(snapshots.last().map_or(0, Snapshot::index));
     let newest = snapshots.last().cloned().unwrap_or_default();
-    let received_db = dir.with_file_name("snap").join(format!("{:016x}.snap.db", newest.index()));
-    let start = if received_db.exists() {
+    let start = if received_path(dir, &newest).exists() {
         // A leader has sent the database of the newest snapshot. The next start imports that file, and reads the log
         // from this snapshot on.
         newest

@@ -366,7 +366,8 @@ fn write(folder: &Path) {
     let snapshot = "damaged-snapshot/member/snap/0000000000000002-0000000000000006.snap";
     fs::write(folder.join(snapshot), "x").unwrap();
     // A leader has sent the database of the last snapshot.
-    fs::write(folder.join("received/member/snap/0000000000000006.snap.db"), "").unwrap();
+    let received = folder.join("received/member/snap/0000000000000006.snap.db");
+    fs::write(received, image(database_at(6))).unwrap();
     // This one was replaced by a later snapshot.
     fs::write(folder.join("behind/member/snap/0000000000000003.snap.db"), "").unwrap();
     write_database(&folder.join("without-log"), database());
@@ -504,6 +505,24 @@ fn commands_that_read_change_no_file() {
     let after = files(folder.path());
     assert!(before.keys().eq(after.keys()), "{:?}", after.keys());
     assert!(before == after, "the content of a file differs");
+}
+
+#[test]
+fn verify_checks_a_received_database_only_if_the_next_start_imports_it() {
+    let folder = tempfile::tempdir().unwrap();
+    write(folder.path());
+    for content in [Vec::new(), vec![7; 9000]] {
+        for (name, is_imported) in [("received", true), ("at-snapshot", false)] {
+            let file = folder.path().join(name).join("member/snap/0000000000000006.snap.db");
+            fs::write(file, &content).unwrap();
+            let output = run(folder.path(), &format!("verify {name}"));
+            assert_eq!(
+                output.contains("Error: damaged: received database"),
+                is_imported,
+                "{output}"
+            );
+        }
+    }
 }
 
 #[test]
