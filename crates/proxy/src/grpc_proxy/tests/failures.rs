@@ -397,18 +397,30 @@ async fn http1_requests_get_status_502_while_no_member_is_reachable() {
 /// the member, and not forward data in both directions.
 #[tokio::test(start_paused = true)]
 async fn a_member_can_only_change_the_protocol_if_the_client_has_requested_it() {
-    let dial = || {
+    let (spawned, mut tasks) = mpsc::channel(8);
+    let switches = move || {
         let (near, mut far) = duplex(1 << 16);
-        tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             read_head(&mut far).await.expect("the proxy sends a request");
             let head = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n";
             far.write_all(head).await.expect("the proxy reads the response");
             assert_eq!(far.read(&mut [0; 8]).await.expect("the connection ends"), 0);
         });
+        spawned.try_send(task).expect("the proxy opens few connections");
         near
     };
-    let proxy = proxy(dial, |_| {});
+    // Only HTTP/1 connections reach `switches`, so its first task is the one that receives the request.
+    let server = FakeServer::default();
+    let proxy = proxy(dial(&server), |proxy| {
+        let address = Address::parse("http://member.test:1").expect("the URL is valid");
+        let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
+        let dialers = (Dialer::in_process(dial(&server)), Dialer::in_process(switches));
+        proxy.members = Members::new(vec![address], dialers.0, dialers.1, keep_alive);
+    });
     http1(&proxy, "GET /v3/page").await;
+    let member = tasks.try_recv().expect("the proxy connects to the member");
+    let joined = timeout(100 * SECOND, member).await.expect("the proxy closes the connection");
+    joined.expect("the member receives no further data");
     sleep(SECOND).await;
     assert_eq!(Arc::strong_count(&proxy), 1, "a task of the connection still runs");
 }
