@@ -188,6 +188,12 @@ impl Compactor {
         self.thorough = thorough;
     }
 
+    /// Announces that the caller will remove all files of the store. Their disk space is then freed in small steps
+    /// after their last reader is dropped, so that the syncs of other files are not delayed.
+    pub fn discard_files(&self) {
+        self.shared.snapshot().files().for_each(|file| file.discard());
+    }
+
     /// Returns the percentage of a file that must be unused for a rewrite.
     fn rewrite_percent(&self) -> u64 {
         let usual = self.options.rewrite_percent;
@@ -374,6 +380,7 @@ impl Compactor {
         );
         for input in &rewrite.inputs {
             self.fs.remove(&input.path)?;
+            input.discard();
         }
         self.fs.sync_dir(&self.dir)?;
         let before = rewrite.inputs.iter().map(|input| input.frames_end()).sum();

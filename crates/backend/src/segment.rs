@@ -13,7 +13,7 @@ use crate::record::{self, RecordRef};
 use crate::{Error, Result};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use vfs::{File, Fs, OpenMode};
 
 pub(crate) const HEAD_BYTES: usize = 32;
@@ -125,6 +125,8 @@ pub(crate) struct Segment {
     /// to this revision made unused, except the tombstones in `kept_tombstone_bytes`. `i64::MIN` if no such rewrite is
     /// known.
     cleaned_to: AtomicI64,
+    /// Set by [`Segment::discard`].
+    is_discarded: AtomicBool,
 }
 
 impl Segment {
@@ -144,7 +146,13 @@ impl Segment {
             unused_bytes: AtomicU64::new(0),
             kept_tombstone_bytes: AtomicU64::new(0),
             cleaned_to: AtomicI64::new(i64::MIN),
+            is_discarded: AtomicBool::new(false),
         }
+    }
+
+    /// Records that this store removes the file, so that the last reader frees its disk space.
+    pub(crate) fn discard(&self) {
+        self.is_discarded.store(true, Ordering::Relaxed);
     }
 
     /// Compares the head of the file with its name.
@@ -259,9 +267,13 @@ impl Segment {
 }
 
 impl Drop for Segment {
-    /// Frees the disk space if a rewrite has replaced the file. No reader uses it any more.
+    /// Frees the disk space of a discarded file, which truncates it. A file that was removed without
+    /// [`Segment::discard`] must stay readable: this is then a reader of a closed store, and the store that was opened
+    /// next may have removed the file while its own readers still use it.
     fn drop(&mut self) {
-        self.file.free();
+        if *self.is_discarded.get_mut() {
+            self.file.free();
+        }
     }
 }
 

@@ -52,6 +52,55 @@ fn a_segment_is_rewritten_if_enough_of_it_is_unused() {
     assert!(is_rewritten(Options { rewrite_percent: 3, ..options }, true, 3));
 }
 
+/// A program can restart its embedded member while it still has a view or a watch of the stopped one.
+#[test]
+fn a_reader_of_a_closed_store_does_not_free_files_that_the_next_store_reads() {
+    let mut store = TestStore::new(OPTIONS);
+    let locations = vec![store.put(900), store.put(100)];
+    store.flush();
+    let (fs, old_reader) = (Arc::clone(&store.fs), store.opened.reader.clone());
+    drop(store);
+    let mut store = TestStore { locations, ..TestStore::reopen(fs, OPTIONS) };
+    store.put(1000);
+    store.put(100);
+    store.flush();
+    let pin = store.opened.reader.pin();
+    store.mark_unused(1);
+    assert!(matches!(step(&mut store, u64::MAX), Step::Done { .. }));
+    drop(old_reader);
+    let mut records = 0;
+    let count = |_: &[u8], _: &[u8]| {
+        records += 1;
+        Ok::<_, Error>(())
+    };
+    pin.for_each(count).unwrap();
+    assert_eq!(records, 4);
+}
+
+#[test]
+fn rewritten_and_discarded_files_are_freed_after_their_last_reader() {
+    for is_rewritten in [true, false] {
+        let mut store = TestStore::new(OPTIONS);
+        store.put(900);
+        store.put(100);
+        store.flush();
+        let path = Name::new(0).path(Path::new("/store"));
+        let file = store.fs.open(&path, OpenMode::Read).unwrap();
+        let pin = store.opened.reader.pin();
+        if is_rewritten {
+            store.mark_unused(1);
+            assert!(matches!(step(&mut store, u64::MAX), Step::Done { .. }));
+        } else {
+            store.opened.compactor.discard_files();
+            store.fs.remove(&path).unwrap();
+        }
+        drop(store);
+        assert!(file.len().unwrap() > 900);
+        drop(pin);
+        assert_eq!(file.len().unwrap(), 0, "rewritten: {is_rewritten}");
+    }
+}
+
 #[test]
 fn the_compactor_backs_off_after_a_failed_rewrite() {
     let _limit = COMPACTION_REST_STEPS.set(3);

@@ -88,6 +88,7 @@ impl StoreStage {
     /// Closes the store. The store that replaces it has no unused space, so pending defragmentations are reported as
     /// complete.
     pub(crate) fn close(self) -> ClosedStoreStage {
+        self.compactor.discard_files();
         for (_, reply) in self.defragmenting {
             // The receiver may have been dropped.
             let _ = reply.send(());
