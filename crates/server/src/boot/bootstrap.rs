@@ -25,7 +25,7 @@ use crate::boot::removed_data;
 use crate::{Config, Fatal};
 use apply::{RestoredMachine, Settings, StateMachine};
 use bytes::Bytes;
-use member::{Cluster, Member};
+use member::Member;
 use prost::Message as _;
 use raft::{MemoryStorage, RawNode};
 use raftpb::Entry;
@@ -284,12 +284,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     // To save memory, `read_log` omits the data of the entries up to `emptied_to`, which the store has applied. Raft
     // must not send such emptied entries to a follower, so its log starts after them.
     let raft_applied = if has_hard_state { emptied_to.min(log_end) } else { start.index() };
-    fill_storage(
-        &mut storage,
-        &contents,
-        restored.machine.cluster(),
-        (start.index(), raft_applied),
-    );
+    fill_storage(&mut storage, &contents, &restored.machine, (start.index(), raft_applied));
     etcd_directory::rename_imported(&disk.dirs, log_end);
     let mut raw = RawNode::new(raft_config(config, id, raft_applied), storage)?;
     if !has_hard_state {
@@ -401,15 +396,20 @@ fn open_log_and_store(
 fn fill_storage(
     storage: &mut MemoryStorage,
     contents: &wal::Contents,
-    cluster: &Cluster,
+    machine: &StateMachine,
     (start, applied): (u64, u64),
 ) {
+    let cluster = machine.cluster();
     // The store can have a newer membership than raft's applied index. This is safe, because raft applies these entries
     // again, and repeated changes have no effect.
     storage.set_conf_state(cluster.conf_state());
     let mut hard_state = contents.hard_state;
     if hard_state.term() > 0 {
         storage.append(&contents.entries);
+        // The store contains only committed entries, but the log records the commit index late. The commit index must
+        // include the change that has led to the store's membership. Otherwise, a new member would receive this change
+        // as uncommitted and never campaign, although its log can become the only one that wins an election.
+        hard_state.commit = Some(hard_state.commit().max(machine.consistent_index()));
     }
     if applied > start {
         // The same as after a snapshot at this index: a follower that needs earlier entries receives the store.
@@ -417,8 +417,6 @@ fn fill_storage(
         let conf_state = Some(cluster.conf_state());
         storage.create_snapshot(applied, conf_state, data).expect("it is newer than the log's");
         storage.compact(applied).expect("the log contains the entry `applied`");
-        // The store contains only committed entries.
-        hard_state.commit = Some(hard_state.commit().max(applied));
     }
     storage.set_hard_state(hard_state);
 }

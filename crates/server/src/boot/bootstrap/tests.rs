@@ -211,6 +211,14 @@ fn with_snapshots() -> Config {
 
 /// Removes each combination of the parts of a directory. If any data remains, the member must start with all keys or
 /// fail.
+/// The log records a commit only with the next entry, so it lacks the commit of the last put.
+#[test]
+fn all_entries_in_the_store_are_committed_after_a_restart() {
+    let member = Directory::filled(Config::default()).start().expect("the directory is complete");
+    let stored = member.with_machine(apply::StateMachine::consistent_index);
+    assert_eq!((member.raft().committed, member.raft().last_index), (stored, stored));
+}
+
 #[test]
 fn a_member_with_partial_data_never_starts_empty() {
     let native = ["wal", "snap", "store"];
