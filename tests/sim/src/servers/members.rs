@@ -177,7 +177,8 @@ impl World {
             let mut considering = members
                 .iter()
                 .filter_map(process)
-                .filter(|member| member.cluster().member(id).is_some())
+                // A learner cannot campaign, even if its log is long enough.
+                .filter(|member| !member.is_learner() && member.cluster().member(id).is_some())
                 .peekable();
             considering.peek().is_some()
                 && considering.all(|member| member.raft().last_index < host.log_end)
