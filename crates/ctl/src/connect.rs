@@ -1,5 +1,6 @@
-//! Creates the client of a command from its flags and environment variables. Most commands call [`Call::connect`].
-//! Those that use a second cluster too, such as `make-mirror`, call [`Call::cluster_config`] for it.
+//! Creates the client for a [`Call`], one invocation of a command, from its flags and environment variables. Most
+//! commands call [`Call::connect`]. Those that use a second cluster too, such as `make-mirror`, call
+//! [`Call::cluster_config`] for it.
 
 use crate::command::{Call, is_etcd_program};
 use crate::exit::Exit;
@@ -22,22 +23,21 @@ const OTHER_VARIABLES: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL
 const SECRETS: [&str; 3] = ["auth-jwt-token", "password", "user"];
 
 impl Call {
-    /// Returns the flags that a variable can set: those that the command inherits from its parent commands, such as
-    /// `--endpoints`.
+    /// Returns the flags that an environment variable can set: those that the command inherits from its parent
+    /// commands, such as `--endpoints`. `self.path` is the chain of commands from the program to this command.
     fn shared_flags(&self) -> Vec<&'static Flag> {
-        let groups = self.path.iter().take(self.path.len() - 1);
+        let parents = self.path.iter().take(self.path.len() - 1);
         let mut shared: Vec<_> =
-            groups.flat_map(|group| group.flags).filter(|flag| flag.is_shared).collect();
+            parents.flat_map(|parent| parent.flags).filter(|flag| flag.is_shared).collect();
         shared.sort_by_key(|flag| flag.name);
         shared
     }
 
     /// Returns the flags whose variables are ignored, because the command line sets the same flag or one that replaces
-    /// it. Compat: this does not apply if the program runs under the name `etcdctl`. Like etcdctl, it then rejects a
-    /// flag together with its own variable, and reads the variables of all other flags.
+    /// it.
     fn overridden(&self, shared: &[&'static Flag]) -> Vec<&'static str> {
         let names = shared.iter().map(|flag| flag.name);
-        let mut overridden: Vec<&str> = names.filter(|name| self.flags.is_set(name)).collect();
+        let mut overridden: Vec<&str> = names.filter(|name| self.is_set(name)).collect();
         if self.is_set("endpoints") {
             overridden.push("discovery-srv");
         }
@@ -50,12 +50,15 @@ impl Call {
         overridden
     }
 
-    /// Sets flags from their environment variables, for example `--endpoints` from `ETCDCTL_ENDPOINTS`.
+    /// Sets flags from their environment variables, for example `--endpoints` from `ETCDCTL_ENDPOINTS`. Call it only
+    /// once: a second call would treat the flags that the first one has set as part of the command line.
     fn read_variables(&mut self) -> Result<(), Exit> {
         if let Some(variable) = self.non_utf8_variables.first() {
             return Err(Exit::bad_args(format!("the variable {variable} is not valid UTF-8")));
         }
         let shared = self.shared_flags();
+        // Compat: under the name `etcdctl`, no variable is overridden. As in etcdctl, it is then an error to set both a
+        // flag and its own variable, and other variables apply even if they replace a flag on the command line.
         let overridden =
             if is_etcd_program(self.program) { Vec::new() } else { self.overridden(&shared) };
         for (variable, value) in std::mem::take(&mut self.env) {
@@ -139,7 +142,8 @@ impl Call {
         if endpoints.is_empty() {
             return Err(Exit::bad_connection("etcdclient: no available endpoints"));
         }
-        let limit = |flag, default| match usize::try_from(self.number(flag)) {
+        // Zero and negative values select the default.
+        let bytes_or = |flag, default| match usize::try_from(self.number(flag)) {
             Ok(0) | Err(_) => default,
             Ok(bytes) => bytes,
         };
@@ -150,7 +154,10 @@ impl Call {
                 self.duration("keepalive-time").max(KEEP_ALIVE_MIN),
                 self.duration("keepalive-timeout"),
             )
-            .limits(limit("max-request-bytes", REQUEST_MAX), limit("max-recv-bytes", usize::MAX));
+            .limits(
+                bytes_or("max-request-bytes", REQUEST_MAX),
+                bytes_or("max-recv-bytes", usize::MAX),
+            );
         if let Some(tls) = tls {
             config = config.tls(tls);
         }
@@ -185,26 +192,26 @@ impl Call {
         password_flag: &str,
         prompt: &str,
     ) -> Result<Option<(String, String)>, Exit> {
-        let (user, password) =
+        let (user, flag_password) =
             (self.text(user_flag).to_owned(), self.text(password_flag).to_owned());
-        let user = match (user.split_once(':'), password) {
+        let (name, password) = match (user.split_once(':'), flag_password) {
             _ if user.is_empty() => return Ok(None),
-            (Some((name, password)), given) if given.is_empty() => {
-                (name.to_owned(), password.to_owned())
+            (Some((name, inline_password)), flag_password) if flag_password.is_empty() => {
+                (name.to_owned(), inline_password.to_owned())
             }
-            (None, given) if given.is_empty() && !self.can_prompt => {
+            (None, flag_password) if flag_password.is_empty() && !self.can_prompt => {
                 return Err(Exit::bad_args("the password is missing"));
             }
-            (None, given) if given.is_empty() => {
+            (None, flag_password) if flag_password.is_empty() => {
                 let typed = self.io.prompt_password(prompt)?;
-                // A command that connects to a second cluster calls this function again. With the
-                // password in the flag, that call does not prompt.
+                // Store the password, so that a second call with the same flags does not prompt again. `auth init`
+                // makes such a call, and so does `diff --with`, which logs in to both clusters as the same user.
                 self.flags.set(password_flag, &typed).map_err(Exit::error)?;
                 (user, typed)
             }
-            (_, password) => (user, password),
+            (_, flag_password) => (user, flag_password),
         };
-        Ok((!user.0.is_empty() && !user.1.is_empty()).then_some(user))
+        Ok((!name.is_empty() && !password.is_empty()).then_some((name, password)))
     }
 
     /// Connects with the configuration from the flags.

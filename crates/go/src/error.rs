@@ -1,4 +1,5 @@
-//! Formats errors as Go does: in one line, with Go's texts for system errors.
+//! Formats errors in the style of Go. [`io_error_text`] and [`path_error_text`] return Go's texts for system errors,
+//! which start in lower case. [`error_text`] joins the causes of any error as Go does, but keeps Rust's capitals.
 //!
 //! Source: Go's `syscall.Errno` and `os.PathError`.
 
@@ -27,23 +28,23 @@ pub fn path_error_text(operation: &str, path: &Path, error: &io::Error) -> Strin
     format!("{operation} {}: {}", path.display(), io_error_text(error))
 }
 
-/// Returns the message of a system error as in Go: it starts in lower case, and has no error
-/// number.
+/// Returns the message of a system error as in Go: without the error number, and with the first letter in lower case.
+/// The words themselves are those of the C library.
 #[must_use]
 pub fn io_error_text(error: &io::Error) -> String {
-    let text = without_system_numbers(error);
+    let text = without_errno_suffixes(error);
     let (first, rest) = text.split_at(text.chars().next().map_or(0, char::len_utf8));
     first.to_lowercase() + rest
 }
 
 /// Returns the messages of an error and its causes, joined with `: `. Omits a cause that the text already contains, and
-/// suffixes such as `(os error 2)`.
+/// suffixes such as `(os error 2)`. Unlike [`io_error_text`], keeps the case: `No such file or directory`.
 #[must_use]
 pub fn error_text(error: &dyn Error) -> String {
-    let mut text = without_system_numbers(error);
+    let mut text = without_errno_suffixes(error);
     let mut cause = error.source();
     while let Some(error) = cause {
-        let reason = without_system_numbers(error);
+        let reason = without_errno_suffixes(error);
         if !text.contains(&reason) {
             text = format!("{text}: {reason}");
         }
@@ -53,7 +54,7 @@ pub fn error_text(error: &dyn Error) -> String {
 }
 
 /// Returns the message without `(os error 2)`, which Rust appends to system errors.
-fn without_system_numbers(error: &dyn Error) -> String {
+fn without_errno_suffixes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     while let Some(start) = text.find(" (os error ")
         && let Some(len) = text[start..].find(')')

@@ -1,7 +1,7 @@
 //! Listeners for TCP and unix sockets, with TLS, without TLS, or with both on one port.
 //!
-//! An accepted connection is an [`Incoming`] first. Opening it can require a TLS handshake, which should run in a task
-//! of its own, so that a slow client does not delay others.
+//! [`Listener::accept`] returns an [`Incoming`], and [`Incoming::open`] converts it to a stream. That can require a TLS
+//! handshake, which should run in a task of its own, so that a slow client does not delay others.
 
 use crate::acceptor::{Acceptor, Rejected};
 use crate::stream::{Socket, set_tcp_options};
@@ -23,11 +23,11 @@ limits::limit! {
     /// port that accepts connections both with and without TLS.
     const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
-    /// Time in which a rejected client must read the reason and close the connection.
+    /// Time in which a client whose TLS handshake was rejected must read the error response and close the connection.
     const REJECTION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 
-    /// Maximum number of bytes from a rejected client that are read and discarded while the client gets time to read
-    /// the reason. After that, the connection is closed.
+    /// Maximum number of bytes that the server discards from a rejected client during `REJECTION_TIMEOUT`. After that,
+    /// the server closes the connection.
     const REJECTED_BYTES_MAX: u64 = 64 << 10, random_min 1;
 }
 
@@ -78,8 +78,8 @@ pub struct Incoming {
     security: Security,
 }
 
-/// Pause before a server accepts connections again after an error of [`Listener::accept`]. The most frequent reason is a
-/// lack of file descriptors, and other connections may release some during the pause.
+/// Pause before a server accepts connections again after an error of [`Listener::accept`]. The most frequent reason is
+/// a lack of file descriptors, and other connections may release some during the pause.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Listener {
@@ -233,14 +233,16 @@ impl Socket {
                 let peek = || Ok(recv(stream.as_raw_fd(), &mut byte, MsgFlags::MSG_PEEK)?);
                 stream.async_io(Interest::READABLE, peek).await?
             }
+            // In-memory connections do not come from a listener.
             Socket::Memory(_) => unreachable!("a listener has no such connections"),
         };
         Ok((read == 1).then_some(byte[0]))
     }
 }
 
-/// Listens on `host:port`. Without a host, or with `0.0.0.0`, listens on all addresses of the machine, including IPv6.
-/// If a host name has several addresses, listens on only one of them. Compat: Go does both in the same way.
+/// Listens on `host:port`. Compat: as in Go, an empty host or `0.0.0.0` means all addresses of the machine, including
+/// IPv6, and only one address of a host name is used. Unlike etcd, this falls back to IPv4 if the port is in use for
+/// IPv6.
 async fn bind_tcp(authority: &str, options: SocketOptions) -> io::Result<TcpListener> {
     let address = match authority.strip_prefix(':').map(str::parse) {
         Some(Ok(port)) => SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port),
@@ -249,6 +251,7 @@ async fn bind_tcp(authority: &str, options: SocketOptions) -> io::Result<TcpList
     };
     if address.ip() == Ipv4Addr::UNSPECIFIED {
         let any = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
+        // The two empty arms continue with IPv4 only, at the end of the function.
         match bind_address(any, options) {
             // The kernel does not support IPv6.
             Err(error) if NO_IPV6.map(Some).contains(&error.raw_os_error()) => {}
@@ -276,9 +279,9 @@ fn bind_address(address: SocketAddr, options: SocketOptions) -> io::Result<TcpLi
         IpAddr::V6(_) => {
             let socket = TcpSocket::new_v6()?;
             // `[::]` must also accept IPv4 clients, and an IPv4-mapped address needs a dual-stack socket.
-            let both =
+            let is_dual_stack =
                 address.ip() == Ipv6Addr::UNSPECIFIED || address.ip().to_canonical().is_ipv4();
-            SockRef::from(&socket).set_only_v6(!both)?;
+            SockRef::from(&socket).set_only_v6(!is_dual_stack)?;
             socket
         }
     };
@@ -347,8 +350,8 @@ mod tests {
             TlsOptions { cert_file: Some(cert), key_file: Some(key), ..TlsOptions::default() };
         let acceptor = Acceptor::new(&options, PortKind::Client).expect("a valid certificate");
         let security = Security::Tls(Arc::new(acceptor));
-        let (near, far) = duplex(1 << 16);
-        (near, Incoming { socket: Socket::Memory(far), remote_address: None, security })
+        let (client, server) = duplex(1 << 16);
+        (client, Incoming { socket: Socket::Memory(server), remote_address: None, security })
     }
 
     #[tokio::test(start_paused = true)]
@@ -376,9 +379,9 @@ mod tests {
     async fn a_rejected_connection_is_closed_when_its_input_reaches_the_byte_limit() {
         let _limit = REJECTED_BYTES_MAX.set(5);
         for (len, is_closed) in [(4, false), (5, true)] {
-            let (mut client, far) = duplex(100);
+            let (mut client, server) = duplex(100);
             client.write_all(&vec![0; len]).await.expect("the pipe has space");
-            let closing = timeout(Duration::from_secs(1), linger(Socket::Memory(far)));
+            let closing = timeout(Duration::from_secs(1), linger(Socket::Memory(server)));
             assert_eq!(closing.await.is_ok(), is_closed, "after {len} bytes");
         }
     }

@@ -1,5 +1,6 @@
-//! The sub-commands of the benchmark. Each generates a load: it sends requests, checks the responses, and prints the
-//! results. `main.rs` calls their `run` functions.
+//! Sub-commands of the benchmark. Most generate a load: they send requests, check the responses, and print the results.
+//! Those in `concurrent` run two loads at once, and those in `process` measure a server without a load. A module can
+//! contain several sub-commands; `main.rs` calls a `run` or `run_*` function for each.
 
 pub(crate) mod concurrent;
 pub(crate) mod k8s;

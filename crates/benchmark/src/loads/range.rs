@@ -1,6 +1,6 @@
 //! `range`: reads single keys or ranges.
 
-use crate::args::{Consistency, Range};
+use crate::args::{Consistency, Range as RangeFlags};
 use crate::bench::Bench;
 use crate::engine::{Call, CallKind, Load, RequestContext, Step};
 use crate::keys::{Rng, key, prefix_end};
@@ -12,16 +12,19 @@ use bytes::Bytes;
 use prost::Message as _;
 
 /// Runs the sub-command.
-pub(crate) fn run(mut bench: Bench, flags: &Range) -> Result<()> {
+pub(crate) fn run(mut bench: Bench, flags: &RangeFlags) -> Result<()> {
     let has_keys = flags.key.is_some() || flags.prefix || flags.key_space_size > 0;
     ensure!(has_keys, "a key, --prefix or --key-space-size is required");
     println!("bench with {} range", flags.consistency.name());
-    let mut ranges = Ranges::new(flags);
+    let mut load = RangeLoad::new(flags);
     let mut recorders = [bench.recorder("range")];
-    let group = bench.group(&mut ranges, flags.total, flags.rate);
+    // A group is a load with its clients, its number of requests and its rate.
+    let group = bench.group(&mut load, flags.total, flags.rate);
+    // The run ends after a fixed time, or when all requests are complete.
     let run_length = bench.run_length();
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
     bench.show(&recorders[0], outcome.seconds)?;
+    // The cost is the usage of resources, such as processor time.
     bench.show_cost(&outcome)?;
     bench.finish()
 }
@@ -35,10 +38,10 @@ impl Consistency {
     }
 }
 
-struct Ranges {
-    /// The request, or the request for the first page.
-    first: RangeRequest,
-    flags: Range,
+struct RangeLoad {
+    /// The template for the request that starts a read. With `--key-space-size`, each read overwrites its key.
+    template: RangeRequest,
+    flags: RangeFlags,
     rng: Rng,
     /// For each slot (a client of the load), the revision of the first page of its current read. The following pages
     /// are read at the same revision. 0 until the slot has received that page.
@@ -51,8 +54,8 @@ const PAGE: i64 = 10_000;
 /// The seed for the choice of keys.
 const SEED: u64 = 3;
 
-impl Ranges {
-    fn new(flags: &Range) -> Self {
+impl RangeLoad {
+    fn new(flags: &RangeFlags) -> Self {
         let mut key: Bytes = flags.key.clone().unwrap_or_default().into();
         let mut range_end: Bytes = flags.end.clone().unwrap_or_default().into();
         if flags.prefix {
@@ -62,7 +65,7 @@ impl Ranges {
                 key = Bytes::from_static(&[0]);
             }
         }
-        let first = RangeRequest {
+        let template = RangeRequest {
             key,
             range_end,
             limit: if flags.paginate { PAGE } else { flags.limit },
@@ -71,13 +74,14 @@ impl Ranges {
             count_only: flags.count_only,
             ..RangeRequest::default()
         };
-        Self { first, flags: flags.clone(), rng: Rng::new(SEED), page_revisions: Vec::new() }
+        Self { template, flags: flags.clone(), rng: Rng::new(SEED), page_revisions: Vec::new() }
     }
 
     fn next_call(&self) -> Call {
-        // The responses to ranges can be large, so they are only counted. Pages are an exception: they must be parsed,
-        // because the next page starts after their last key.
-        let is_single_key = self.first.range_end.is_empty();
+        // The responses to ranges can be large, so the engine only counts their bytes (`CallKind::Counted`). It does
+        // not call `response` for them, so their content is not checked. With `CallKind::Call`, it does call
+        // `response`. Pages need that, because the next page starts after their last key.
+        let is_single_key = self.template.range_end.is_empty();
         Call {
             method: if self.flags.stream { Method::RangeStream } else { Method::Range },
             recorder: 0,
@@ -90,7 +94,7 @@ impl Ranges {
     }
 }
 
-impl Load for Ranges {
+impl Load for RangeLoad {
     fn request(
         &mut self,
         RequestContext { slot, .. }: RequestContext,
@@ -99,13 +103,13 @@ impl Load for Ranges {
         if self.flags.key_space_size > 0 {
             let number = self.rng.below(self.flags.key_space_size);
             let prefix = self.flags.key.as_deref().unwrap_or_default();
-            self.first.key = key(prefix, self.flags.key_size, number);
+            self.template.key = key(prefix, self.flags.key_size, number);
         }
         if self.page_revisions.len() <= slot {
             self.page_revisions.resize(slot + 1, 0);
         }
         self.page_revisions[slot] = 0;
-        self.first.encode(message).expect("writing to a vector succeeds");
+        self.template.encode(message).expect("writing to a vector succeeds");
         self.next_call()
     }
 
@@ -118,6 +122,7 @@ impl Load for Ranges {
             return if keys.count() == 1 { Step::Done } else { Step::Failed("a key is missing") };
         }
         if !self.flags.paginate || scan::number(response, MORE) == 0 {
+            // A stream can split its response into several messages, so a single message need not have the revision.
             let has_revision = self.flags.stream || scan::revision(response) > 0;
             return if has_revision {
                 Step::Done
@@ -136,7 +141,7 @@ impl Load for Ranges {
             // The lowest key after `last`.
             key: [last, &[0]].concat().into(),
             revision: self.page_revisions[slot],
-            ..self.first.clone()
+            ..self.template.clone()
         };
         next.encode(message).expect("writing to a vector succeeds");
         Step::Continue(self.next_call())

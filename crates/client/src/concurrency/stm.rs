@@ -31,16 +31,20 @@ struct State {
 }
 
 impl Client {
-    /// Runs `work`, which reads and changes keys, and applies all its changes atomically. If another client has changed
-    /// one of these keys, `work` runs again. It should therefore have no other effects. There is no conflict if `work`
-    /// only reads or only writes, or if another client deletes a key that `work` writes without reading it.
+    /// Runs `work`, which reads and changes keys, and applies all its changes atomically. After a conflict, `work` runs
+    /// again, without a limit on the attempts. It should therefore have no other effects.
+    ///
+    /// All reads of an attempt see one revision. There is a conflict if another client has since changed a key that
+    /// `work` reads or writes, except in these cases:
+    /// - `work` writes no key at all, or reads no key from the store at all;
+    /// - the other client has deleted a key that `work` writes without reading it.
     ///
     /// ```no_run
     /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
     /// let count = client
     ///     .atomically(async |keys| {
-    ///         let present = keys.get("count").await?.unwrap_or_default();
-    ///         let text = String::from_utf8_lossy(&present);
+    ///         let current = keys.get("count").await?.unwrap_or_default();
+    ///         let text = String::from_utf8_lossy(&current);
     ///         let next = text.parse().unwrap_or(0) + 1;
     ///         keys.put("count", next.to_string());
     ///         Ok(next)
@@ -84,7 +88,7 @@ impl<K: Kv> Stm<K> {
     /// The errors of the store.
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<Bytes>> {
         let key = Bytes::from(key.into());
-        let revision = {
+        let known_revision = {
             let mut state = self.state();
             if let Some(written) = state.writes.get(&key) {
                 return Ok(written.as_ref().map(|put| put.clone().into_request().value));
@@ -97,13 +101,14 @@ impl<K: Kv> Stm<K> {
             }
             state.revision
         };
-        let (revision, _first_read) = match revision {
+        // The guard keeps other reads waiting until this one has stored the revision.
+        let (revision, _first_read_guard) = match known_revision {
             0 => {
                 let guard = self.first_read.lock().await;
                 // A concurrent first read may have determined the revision while this one waited.
                 (self.state().revision, Some(guard))
             }
-            revision => (revision, None),
+            known => (known, None),
         };
         let found = self.store.range(Get::new(&*key).revision(revision).into_request()).await?;
         let kv = found.kvs.into_iter().next();
@@ -121,7 +126,8 @@ impl<K: Kv> Stm<K> {
         self.put_with(Put::new(key, value));
     }
 
-    /// Sets a key with further options, such as a lease.
+    /// Sets a key with further options, such as a lease. The put replaces an earlier change of the key in this attempt,
+    /// and `get` then returns its value, which is empty with `ignore_value`.
     pub fn put_with(&self, put: Put) {
         let key = put.clone().into_request().key;
         self.state().writes.insert(key, Some(put));
@@ -132,8 +138,7 @@ impl<K: Kv> Stm<K> {
         self.state().writes.insert(key.into().into(), None);
     }
 
-    /// Applies the changes. Returns `None` on success. After a conflict, returns the present state of the keys that
-    /// were read.
+    /// Applies the changes. Returns the conflict that prevented this, or `None` if there was no conflict.
     async fn commit(self) -> Result<Option<Conflict>> {
         let State { revision, reads, writes, .. } =
             self.state.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -161,11 +166,11 @@ impl<K: Kv> Stm<K> {
         if response.succeeded {
             return Ok(None);
         }
-        let mut present = BTreeMap::new();
+        let mut current = BTreeMap::new();
         for (index, key) in reads.into_keys().enumerate() {
-            present.insert(key, range_result(&response, index)?.first().cloned());
+            current.insert(key, range_result(&response, index)?.first().cloned());
         }
-        Ok(Some((response.header.unwrap_or_default().revision, present)))
+        Ok(Some((response.header.unwrap_or_default().revision, current)))
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 const KEYS: [&[u8]; 5] = [b"\0", b"a", b"ab", b"b", b"\xff"];
 
 /// Randomly extends a request for one key to a range (a prefix, all later keys, or up to another key), or leaves it.
-macro_rules! select {
+macro_rules! random_range {
     ($request:expr, $random:expr) => {
         match $random.below(5) {
             0 => $request.prefix(),
@@ -24,7 +24,7 @@ macro_rules! select {
 }
 
 fn get(random: &mut Rng) -> Get {
-    let get = select!(Get::new(random.pick(&KEYS)), random);
+    let get = random_range!(Get::new(random.pick(&KEYS)), random);
     let get = if random.one_in(4) { get.keys_only() } else { get };
     get.limit(random.between(0, 3))
 }
@@ -35,7 +35,7 @@ fn put(random: &mut Rng) -> Put {
 }
 
 fn delete(random: &mut Rng) -> Delete {
-    let delete = select!(Delete::new(random.pick(&KEYS)), random);
+    let delete = random_range!(Delete::new(random.pick(&KEYS)), random);
     if random.one_in(2) { delete.prev_kv() } else { delete }
 }
 
@@ -69,8 +69,10 @@ async fn send(store: &impl Kv, seed: u64) -> String {
     }
 }
 
-/// Puts each key, and then deletes all keys in one transaction if `delete` is true, or sets them to "6" otherwise. The
-/// store has the same revision afterwards in both cases, so the responses of two stores can be compared.
+/// Advances the revision of a store by the same amount for both values of `delete`, so that the responses of two stores
+/// can be compared. Puts each key, and then deletes all keys in one transaction if `delete` is true, or sets them to
+/// "6" otherwise. "6" is greater than the value in the range comparison of `txn`, so a comparison that wrongly includes
+/// these keys can have another result.
 async fn fill(client: &Client, keys: &[Vec<u8>], delete: bool) {
     for key in keys {
         client.put(&**key, "5").await.expect("the server responds");
@@ -100,23 +102,24 @@ async fn a_namespace_behaves_like_a_store_of_its_own() {
     for seed in 0..20 {
         let mut random = Rng::new(seed);
         let prefix = random.pick(&[&b"n/"[..], b"n", b"n\xff", b"\xff\xff"]);
-        let [shared, own] = [(); 2].map(|()| connect(&FakeServer::default()));
+        let [shared, separate] = [(); 2].map(|()| connect(&FakeServer::default()));
         // These keys are outside of the namespace. The first and the last one test the boundaries of its key range.
         let others = [prefix.to_vec(), b"a".to_vec(), prefix_end(prefix).to_vec()];
         fill(&shared, &others, false).await;
-        fill(&own, &others, true).await;
+        fill(&separate, &others, true).await;
         let view = Namespace::new(shared.clone(), prefix);
-        let watches = (view.watch("").prefix().prev_kv(), own.watch("").prefix().prev_kv());
+        let watches = (view.watch("").prefix().prev_kv(), separate.watch("").prefix().prev_kv());
         let watchers = (
             watches.0.await.expect("the watch starts"),
             watches.1.await.expect("the watch starts"),
         );
         for step in 0..30 {
-            let seed = random.next_u64();
-            let (found, expected) = (send(&view, seed).await, send(&own, seed).await);
+            let request_seed = random.next_u64();
+            let (found, expected) =
+                (send(&view, request_seed).await, send(&separate, request_seed).await);
             assert_eq!(found, expected, "seed {seed}, step {step}");
         }
-        for result in [view.put("last", "").await, own.put("last", "").await] {
+        for result in [view.put("last", "").await, separate.put("last", "").await] {
             result.expect("the server responds");
         }
         let (found, expected) = (events(watchers.0).await, events(watchers.1).await);
@@ -146,7 +149,14 @@ async fn requests_without_a_key_are_rejected_anywhere_in_a_transaction() {
         assert!(matches!(error, Error::Refused(EtcdError::EmptyKey)), "{error}");
     }
     assert!(server.requests::<pb::TxnRequest>("Txn").is_empty());
-    // Later versions of the protocol can have operations that this client does not know. They are passed on unchanged.
+}
+
+/// Later versions of the protocol can have operations that this client does not know. They have no key that the client
+/// could check, and must not be rejected like a request with an empty key.
+#[tokio::test]
+async fn unknown_operations_in_a_transaction_are_passed_on_unchanged() {
+    let server = FakeServer::default();
+    let view = Namespace::new(connect(&server), "n/");
     let responses = vec![pb::ResponseOp::default()];
     let response = pb::TxnResponse { responses, ..pb::TxnResponse::default() };
     server.set_next_outcome("Txn", Outcome::message(&response));

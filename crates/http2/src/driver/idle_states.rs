@@ -1,13 +1,13 @@
-//! The states of ended calls, which new calls of the same connection reuse. So a call usually needs
-//! no allocation.
+//! A pool of the states of ended calls. New calls of the same connection reuse them, and so usually need no allocation.
+//! "Idle" means unused here; it is not the stream state "idle" of HTTP/2.
 
 use crate::responder::{CallState, Outbox};
 use crate::streams::Key;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of states of ended calls that a connection keeps for new calls. Few clients have more concurrent
-    /// calls, so a higher limit would mostly keep unused memory.
+    /// Maximum number of states of ended calls that a connection keeps for new calls. Few clients have more than 64
+    /// concurrent calls, so a higher limit would mostly keep unused memory.
     pub(super) const IDLE_CALL_STATES_MAX: usize = 64, random_min 1;
 }
 

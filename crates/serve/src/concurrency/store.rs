@@ -17,14 +17,14 @@ pub(crate) trait LeaseStore: Store {
 }
 
 /// Time to live, in seconds, of the lease that is created for a request without a lease. Nothing renews this lease.
-const SESSION_TTL: i64 = 60;
+const DEFAULT_LEASE_TTL: i64 = 60;
 
 /// Returns the lease id `lease` of a request. If it is 0, grants a new lease and returns the id of that lease.
 pub(super) async fn lease_or_new(store: &impl LeaseStore, lease: i64) -> client::Result<i64> {
     if lease != 0 {
         return Ok(lease);
     }
-    let request = LeaseGrantRequest { ttl: SESSION_TTL, id: 0 };
+    let request = LeaseGrantRequest { ttl: DEFAULT_LEASE_TTL, id: 0 };
     Ok(store.lease_grant(request).await?.id)
 }
 
@@ -39,6 +39,7 @@ pub(crate) fn events_or_error(response: WatchResponse) -> Option<client::Result<
     } else if !response.canceled {
         return None;
     } else if response.cancel_reason.is_empty() {
+        // Compat: `WatchResponse.Err` in etcd's Go client returns this error for a cancellation without a reason.
         api::Error::FutureRev.into()
     } else {
         client::Error::of_status(Code::FailedPrecondition, response.cancel_reason)
@@ -46,9 +47,10 @@ pub(crate) fn events_or_error(response: WatchResponse) -> Option<client::Result<
     Some(Err(error))
 }
 
-/// Converts an error to the status that the client receives. Compat: an error that etcd defines (`Refused`) gets the
-/// code Unknown instead of its usual code. The reason is that etcd implements these services with its own client
-/// library, which converts such an error to a Go type without a gRPC status.
+/// Converts an error to the status that the client receives. `Gone` means that the call was canceled or has timed out.
+/// `Refused` means that the store returned one of the errors that etcd defines. Compat: such an error gets the code
+/// Unknown instead of its usual code, because etcd implements these services with its own client library, which
+/// converts the error to a Go type without a gRPC status.
 pub(crate) fn to_status(error: &Error) -> Status {
     let code = match error {
         Error::Gone(CancelReason::Canceled) => Code::Cancelled,

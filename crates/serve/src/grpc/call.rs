@@ -1,6 +1,7 @@
 //! The common checks of all gRPC calls: whether this member, if it is a learner, serves the method; whether there is a
 //! leader, if the client requires one; and whether the user may call the method. The implementation of each method
-//! takes a [`Call`], and only these checks create one, so no method can skip them.
+//! takes a [`Call`], which only [`Call::admit`] and [`Call::admit_frequent`] create. The latter does not check the
+//! user, and only debug builds assert that the method allows this.
 
 use crate::caller::Caller;
 use crate::grpc::resources::Resources;
@@ -16,7 +17,7 @@ pub(crate) struct Incoming {
     pub caller: Caller,
 }
 
-/// A call that has passed the checks, with its member and its caller.
+/// A call that has passed the checks. `resources` has the server and the other state that all calls share.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     resources: &'a Resources,
@@ -24,7 +25,7 @@ pub(crate) struct Call<'a> {
 }
 
 impl Incoming {
-    /// See [`Call::admit`].
+    /// Runs [`Call::admit`]. `serializable` is true only for a serializable range, and false for all other requests.
     pub(crate) async fn admit(&self, serializable: bool) -> Result<Call<'_>, Status> {
         Call::admit(&self.resources, &self.caller, self.method, serializable).await
     }
@@ -33,7 +34,7 @@ impl Incoming {
     /// before it decodes or validates the request, so their handlers call this function before [`Incoming::admit`].
     pub(crate) fn check_member(&self) -> Result<(), Status> {
         // `false`: the request is not a serializable range.
-        check_member(self.resources.server(), &self.caller, self.method, false)
+        check_learner_and_leader(self.resources.server(), &self.caller, self.method, false)
     }
 }
 
@@ -47,7 +48,7 @@ impl<'a> Call<'a> {
         serializable: bool,
     ) -> Result<Self, Status> {
         let server = resources.server();
-        check_member(server, caller, method, serializable)?;
+        check_learner_and_leader(server, caller, method, serializable)?;
         match method.access() {
             Access::User if server.is_auth_enabled() => {
                 drop(caller.authenticated_user(server).await?)
@@ -58,8 +59,9 @@ impl<'a> Call<'a> {
         Ok(Self { resources, caller })
     }
 
-    /// Like [`Call::admit`], but not async, for the frequent calls in `fast_calls`, which must not wait. The method
-    /// must have [`Access::CheckedLater`]: the user's permissions are checked when the request is applied or read.
+    /// Like [`Call::admit`], but without the check of the user, so that the frequent calls in `fast_calls` need not
+    /// wait. The method must have [`Access::CheckedLater`]: the permissions are checked when the request is applied or
+    /// read.
     pub(crate) fn admit_frequent(
         resources: &'a Resources,
         caller: &'a Caller,
@@ -71,7 +73,7 @@ impl<'a> Call<'a> {
             Access::CheckedLater,
             "{method:?} needs a check of the user"
         );
-        check_member(resources.server(), caller, method, serializable)?;
+        check_learner_and_leader(resources.server(), caller, method, serializable)?;
         Ok(Self { resources, caller })
     }
 
@@ -90,7 +92,7 @@ impl<'a> Call<'a> {
 
 /// Rejects a call if this member is a learner that does not serve the method, or if the client requires a leader and
 /// there is none.
-fn check_member(
+fn check_learner_and_leader(
     server: &Server,
     caller: &Caller,
     method: Method,

@@ -1,7 +1,9 @@
-//! Measures the duration of successful writes and syncs of files, and the number of written bytes.
+//! Measures the duration of successful writes and syncs of files, and the number of written bytes. Also records
+//! failures to open for writing, write, sync or rename a file of the store in [`Metrics::store_error`], which the
+//! offline defragmentation reports.
 //!
 //! [`MeasuredFs`] forwards all calls unchanged to the machine's disk. The log, the snapshots and the store use it as
-//! their file system (`boot/dirs.rs`).
+//! their file system (`boot/dirs.rs`), so they need no code for these metrics.
 
 use super::{Counter, Histogram, Metrics, failpoint_fs, from_millis};
 use std::path::Path;
@@ -22,12 +24,13 @@ pub struct Disk {
 
 impl Default for Disk {
     fn default() -> Self {
+        // Both histograms start empty, and their first bucket ends at 1 ms.
         Self { writes: from_millis(1), syncs: from_millis(1), written_bytes: Counter::default() }
     }
 }
 
 impl Disk {
-    /// Returns the time that all writes and syncs have taken, in nanoseconds.
+    /// Returns the time that all successful writes and syncs of files have taken, in nanoseconds.
     pub(crate) fn busy_nanos(&self) -> u64 {
         self.writes.total() + self.syncs.total()
     }
@@ -37,8 +40,8 @@ impl Disk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     Log,
-    /// Snapshots of raft, and databases that the leader has sent. The latter end with `.snap.db`, and have separate
-    /// metrics.
+    /// Snapshots of raft, and databases that the leader has sent. The databases have separate metrics, and are
+    /// recognized by the suffix `.snap.db` of their file names.
     Snapshots,
     Store,
 }
@@ -49,14 +52,14 @@ pub(crate) fn measured(metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
     measured_disk(failpoint_fs::disk(), metrics, part)
 }
 
-/// Like [`measured`], for another disk.
+/// Like [`measured`], but wraps `disk` instead of the machine's disk, for example a simulated one.
 pub(crate) fn measured_disk(disk: Arc<dyn Fs>, metrics: &Arc<Metrics>, part: Part) -> Arc<dyn Fs> {
-    Arc::new(MeasuredFs { disk, metrics: Arc::clone(metrics), part })
+    Arc::new(MeasuredFs { inner: disk, metrics: Arc::clone(metrics), part })
 }
 
 #[derive(Debug)]
 struct MeasuredFs {
-    disk: Arc<dyn Fs>,
+    inner: Arc<dyn Fs>,
     metrics: Arc<Metrics>,
     part: Part,
 }
@@ -66,7 +69,9 @@ struct MeasuredFs {
 enum Kind {
     Log,
     Snapshot,
-    Database,
+    /// A database that the leader has sent with a snapshot.
+    ReceivedDatabase,
+    /// A file of this member's own store.
     Store,
 }
 
@@ -88,11 +93,11 @@ struct MeasuredFile {
 }
 
 impl MeasuredFile {
-    fn disk(&self) -> &Disk {
+    fn disk_metrics(&self) -> &Disk {
         match self.kind {
             Kind::Log => &self.metrics.log,
             Kind::Snapshot => &self.metrics.snapshots,
-            Kind::Database => &self.metrics.databases,
+            Kind::ReceivedDatabase => &self.metrics.databases,
             Kind::Store => &self.metrics.store,
         }
     }
@@ -100,16 +105,16 @@ impl MeasuredFile {
     fn write(&self, bytes: usize, write: impl FnOnce() -> Result<()>) -> Result<()> {
         let began = Instant::now();
         self.kind.record_error(&self.metrics, write())?;
-        let disk = self.disk();
-        disk.writes.record(began.elapsed());
-        disk.written_bytes.add(bytes as u64);
+        let metrics = self.disk_metrics();
+        metrics.writes.record(began.elapsed());
+        metrics.written_bytes.add(bytes as u64);
         Ok(())
     }
 
     fn sync(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let began = Instant::now();
         self.kind.record_error(&self.metrics, sync())?;
-        self.disk().syncs.record(began.elapsed());
+        self.disk_metrics().syncs.record(began.elapsed());
         Ok(())
     }
 }
@@ -119,7 +124,7 @@ impl MeasuredFs {
         let is_database = path.as_os_str().as_encoded_bytes().ends_with(b".snap.db");
         match self.part {
             Part::Log => Kind::Log,
-            Part::Snapshots if is_database => Kind::Database,
+            Part::Snapshots if is_database => Kind::ReceivedDatabase,
             Part::Snapshots => Kind::Snapshot,
             Part::Store => Kind::Store,
         }
@@ -129,7 +134,7 @@ impl MeasuredFs {
 impl Fs for MeasuredFs {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>> {
         let kind = self.kind(path);
-        let file = self.disk.open(path, mode);
+        let file = self.inner.open(path, mode);
         // Errors of files that are opened to read are not recorded, because a missing file is no disk failure.
         let file = match mode {
             OpenMode::Read => file?,
@@ -139,31 +144,31 @@ impl Fs for MeasuredFs {
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
-        self.disk.create_dir_all(path)
+        self.inner.create_dir_all(path)
     }
 
     fn read_dir(&self, path: &Path) -> Result<Vec<String>> {
-        self.disk.read_dir(path)
+        self.inner.read_dir(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.kind(to).record_error(&self.metrics, self.disk.rename(from, to))
+        self.kind(to).record_error(&self.metrics, self.inner.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        self.disk.remove(path)
+        self.inner.remove(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> Result<()> {
-        self.disk.remove_dir_all(path)
+        self.inner.remove_dir_all(path)
     }
 
     fn sync_dir(&self, path: &Path) -> Result<()> {
-        self.disk.sync_dir(path)
+        self.inner.sync_dir(path)
     }
 
     fn exists(&self, path: &Path) -> Result<bool> {
-        self.disk.exists(path)
+        self.inner.exists(path)
     }
 }
 

@@ -3,7 +3,8 @@
 //! The driver receives proposals, messages, reads and ticks. It returns appends, committed entries for the apply stage,
 //! messages for peers, and results for clients. It has no thread and no clock: [`crate::stages::driver_loop`] runs it.
 //! Here, an append is a write request for the log stage (`MsgStorageAppend`). Appends and batches of committed entries
-//! carry responses: raft messages that may only be delivered once that work is complete.
+//! carry `responses`: prepared raft messages, such as acknowledgements, that are delivered once that work is complete.
+//! Branches with `planted::is` are deliberate bugs that the simulator must detect. They are inactive in a real server.
 //!
 //! Invariants:
 //! - the driver never waits for a disk, a peer or the apply stage. At most [`APPENDS_MAX`] appends and [`APPLIES_MAX`]
@@ -11,8 +12,8 @@
 //!   that a slow stage delays no heartbeat, acknowledgement or vote;
 //! - a read completes once this member has applied the index that a quorum confirmed after the read arrived
 //!   (`read_index.rs`);
-//! - a received snapshot is first written to the log, and then installed by the apply stage. Until both are done, raft
-//!   returns no further entries to apply;
+//! - the log stage first saves a received snapshot (metadata, not the database), and the apply stage then installs it.
+//!   Until both are done, raft returns no further entries to apply;
 //! - proposals that arrive without a leader wait for one (`proposals.rs`).
 
 mod ack_coalescing;
@@ -56,17 +57,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 limits::limit! {
-    /// Maximum number of bytes of entries before a snapshot that stay in memory for followers that lag. Followers that
-    /// need older entries receive a snapshot.
+    /// Maximum number of bytes of entries that stay in memory for followers that lag, although a snapshot covers them.
+    /// Followers that need older entries receive a snapshot.
     const COMPACTED_LOG_BYTES_MAX: u64 = 256 << 20, random_min 1;
-    /// The lower limit that replaces `COMPACTED_LOG_BYTES_MAX` for entries that all members have acknowledged. A
-    /// follower that is disconnected for a moment needs some of these entries again.
+    /// Like `COMPACTED_LOG_BYTES_MAX`, but smaller. The leader removes entries beyond this maximum only if all members
+    /// have acknowledged them, so that no follower needs a snapshot as a result.
     const CAUGHT_UP_LOG_BYTES_MAX: u64 = 16 << 20, random_min 1;
     /// Maximum number of appends that the log has not completed; further ones wait in the driver. While a slow disk
     /// syncs, each request can cause an append, because the other members continue to commit entries.
     pub(crate) const APPENDS_MAX: usize = 4096, random_min 1;
-    /// Maximum number of batches of committed entries that wait for the apply stage. Further ones wait in the driver as
-    /// a single batch.
+    /// Maximum number of batches of committed entries that wait for the apply stage; a higher limit would only use more
+    /// memory. Further ones wait in the driver as a single batch.
     pub(crate) const APPLIES_MAX: usize = 64, random_min 1;
 }
 
@@ -91,8 +92,10 @@ pub(crate) struct Driver {
     request_ticks: u32,
     /// Index of the last applied entry.
     applied: u64,
-    /// The commit index when this member became both the leader and the only member. `None` while it is not both.
-    single_voter_from: Option<u64>,
+    /// Once this index is applied, reads are local. It is the commit index when this leader first had no peers and had
+    /// committed an entry of its own term; `None` while it is no such leader. The stored commit index can be too low
+    /// after a crash, but that entry follows all earlier writes, so local reads are also safe after a restart.
+    local_reads_from: Option<u64>,
     commit_coalescing: CommitCoalescing,
     /// Appends that wait for space in the log stage, or that `late_sync` delays. They are never merged, because an
     /// append can replace entries of the previous one.
@@ -101,6 +104,7 @@ pub(crate) struct Driver {
     waiting_applies: VecDeque<Message>,
     appends_max: usize,
     applies_max: usize,
+    /// Briefly delays the appends, and their acknowledgements, of a follower that the quorum does not need.
     late_sync: LateSync,
     ack_coalescing: AckCoalescing,
     disk_stall: DiskStall,
@@ -116,12 +120,11 @@ pub(crate) struct Driver {
     fast_election: FastElection,
     lost_proposals: LostProposals,
     ticks: u64,
-    /// The time of the present step.
+    /// The time since the member started, as of the last call of `set_time`.
     now: Duration,
 }
 
 impl Driver {
-    /// `applied` is the index of the last applied entry.
     pub(crate) fn new(id: u64, raw: RawNode<MemoryStorage>, applied: u64, config: &Config) -> Self {
         let tick = config.heartbeat_interval.as_millis().max(1);
         let ticks = |time: Duration| u32::try_from(time.as_millis() / tick).unwrap_or(u32::MAX);
@@ -141,7 +144,7 @@ impl Driver {
             confirmed_reads: BTreeMap::new(),
             request_ticks,
             applied,
-            single_voter_from: None,
+            local_reads_from: None,
             commit_coalescing,
             waiting_appends: VecDeque::new(),
             waiting_applies: VecDeque::new(),
@@ -164,7 +167,7 @@ impl Driver {
         driver
     }
 
-    /// Sets the time of the next step.
+    /// Sets the time since the member started. The caller does this before each step.
     pub(crate) fn set_time(&mut self, now: Duration) {
         self.now = now;
     }
@@ -174,7 +177,7 @@ impl Driver {
         self.late_sync.wake_at().into_iter().chain(self.proposal_groups.due()).min()
     }
 
-    /// Processes all inputs in `inbox`, and adds the resulting work to `out`.
+    /// Runs one step of the driver: processes all inputs in `inbox`, and adds the resulting work to `out`.
     pub(crate) fn step(&mut self, inbox: &mut Vec<Input>, out: &mut Outbox) {
         for input in inbox.drain(..) {
             self.handle(input, out);
@@ -188,15 +191,13 @@ impl Driver {
         }
         self.submit_waiting(out);
         // With a learner, reads need a read index: the learner may have served entries that are not applied here yet.
-        let has_no_learners =
-            self.raw.is_only_member() || planted::is(Bug::LearnersIgnoredForReads);
-        let commits_alone = self.raw.is_single_voter_leader() && has_no_learners;
+        let has_no_peers = self.raw.is_only_member() || planted::is(Bug::LearnersIgnoredForReads);
+        let commits_alone = self.raw.is_single_voter_leader() && has_no_peers;
         let committed = || self.raw.basic_status().hard_state.commit();
-        self.single_voter_from =
-            commits_alone.then(|| self.single_voter_from.unwrap_or_else(committed));
+        self.local_reads_from =
+            commits_alone.then(|| self.local_reads_from.unwrap_or_else(committed));
     }
 
-    /// Requests the read index for all waiting reads, unless such a request is in progress.
     fn request_read_index(&mut self) {
         if let Some(context) = self.read_index.next_request() {
             self.raw.read_index(context);
@@ -237,19 +238,19 @@ impl Driver {
         }
     }
 
-    /// Returns the number of appends that the log has not completed, including those of the last step.
+    /// Returns the number of appends that were put into an `Outbox`, and that the log has not completed.
     pub(crate) fn outstanding_appends(&self) -> usize {
         self.commit_coalescing.outstanding() - self.waiting_appends.len()
     }
 
-    /// Returns the number of batches that the apply stage has not completed, including those of the last step.
+    /// Returns the number of batches that were put into an `Outbox`, and that the apply stage has not completed.
     pub(crate) fn outstanding_applies(&self) -> usize {
         self.outstanding_applies
     }
 
     /// Returns true if this member has no peers and commits entries alone.
     pub(crate) fn is_single_member(&self) -> bool {
-        self.single_voter_from.is_some() && self.raw.is_only_member()
+        self.local_reads_from.is_some() && self.raw.is_only_member()
     }
 
     pub(crate) fn raft_state(&self) -> RaftState {
@@ -261,23 +262,21 @@ impl Driver {
             committed: basic.hard_state.commit(),
             last_index: self.raw.last_index(),
             stable: self.raw.stable_index(),
-            is_single_voter_leader: self.single_voter_from.is_some_and(|from| from <= self.applied),
+            // Stricter than raft's method of the same name: true only if reads need no read index.
+            is_single_voter_leader: self.local_reads_from.is_some_and(|from| from <= self.applied),
         }
     }
 
     fn handle(&mut self, input: Input, out: &mut Outbox) {
         match input {
             Input::Tick => self.tick(out),
+            // Only raft's election timer advances. `self.ticks` does not, so no request expires earlier.
             Input::Advance(ticks) => (0..ticks).for_each(|_| self.raw.tick()),
             Input::Propose { id, data } => self.proposals.push((id, data)),
             Input::ProposeAsLeader { id, data } => self.propose_as_leader(id, data, out),
-            Input::Configure { id, change } => {
+            Input::Configure { id, change: content } => {
                 let deadline = self.deadline_tick();
-                self.waiting_conf_changes.push_back(WaitingRequest {
-                    id,
-                    content: change,
-                    deadline,
-                });
+                self.waiting_conf_changes.push_back(WaitingRequest { id, content, deadline });
             }
             Input::LogPositions { id, reply } => {
                 // The receiver may have been dropped.
@@ -348,7 +347,7 @@ impl Driver {
         }
     }
 
-    /// Adds an append with the commit index that the log lacks, if any. If appends wait, a later call adds it instead.
+    /// Queues an append for a commit index that is not written yet. Does nothing while other appends wait.
     fn flush_commit(&mut self) {
         if self.waiting_appends.is_empty() {
             self.waiting_appends.extend(self.commit_coalescing.flush());
@@ -371,26 +370,27 @@ impl Driver {
         storage.append(&message.entries);
         if let Some(snapshot) = &message.snapshot {
             // Raft receives the responses once the snapshot is installed. Until then it returns no entries to apply.
+            // This snapshot supersedes one that is still being installed, and the responses that wait for that one.
             self.installing = Some((snapshot.index(), Vec::new()));
             out.to_peers.extend(take_votes(&mut message.responses, self.id));
             self.waiting_applies.push_back(message);
         } else {
-            self.send_responses(message.responses, out);
+            self.deliver_or_defer(message.responses, out);
         }
-        self.send_due_responses(out);
+        self.release_skipped_responses(out);
     }
 
     /// Handles the responses of appends that `commit_coalescing` has skipped, once all earlier appends are complete.
-    fn send_due_responses(&mut self, out: &mut Outbox) {
+    fn release_skipped_responses(&mut self, out: &mut Outbox) {
         while let Some(responses) = self.commit_coalescing.next_responses() {
-            self.send_responses(responses, out);
+            self.deliver_or_defer(responses, out);
         }
     }
 
-    /// Handles responses whose appends are complete. While a snapshot is being installed, they wait for the end of the
-    /// installation. Votes do not wait: they only depend on the log, and without them the cluster could have no leader
-    /// during the installation.
-    fn send_responses(&mut self, mut responses: Vec<Message>, out: &mut Outbox) {
+    /// Delivers responses whose appends are complete, or defers them while a snapshot is being installed. Responses to
+    /// other members' vote requests (`take_votes`) do not wait: they only depend on the log, and without them the
+    /// cluster could have no leader during the installation.
+    fn deliver_or_defer(&mut self, mut responses: Vec<Message>, out: &mut Outbox) {
         if let Some((_, waiting)) = &mut self.installing
             && !planted::is(Bug::AppendsOvertakeSnapshot)
         {
@@ -410,7 +410,7 @@ impl Driver {
             self.flush_commit();
         }
         for change in applied.changes {
-            // Compat: a rejected change is passed to raft with node id 0, which only marks it as completed.
+            // Compat: a rejected change (`None`) becomes the default, with node id 0. Raft only marks it as completed.
             let change = change.unwrap_or_default();
             self.raw.apply_conf_change(&change.to_v2()).expect("it was checked when proposed");
         }
@@ -427,13 +427,14 @@ impl Driver {
         self.fail_lost_proposals(out);
     }
 
+    /// Sets `out.lost_up_to` to the highest request id of the proposals that were lost with a leader.
     fn fail_lost_proposals(&mut self, out: &mut Outbox) {
         let (raw, applied) = (&self.raw, self.applied);
         let lost = self.lost_proposals.take_lost(|| raw.term(applied), self.ticks);
         out.lost_up_to = out.lost_up_to.max(lost);
     }
 
-    /// Handles the report that the peer port of a member is closed.
+    /// Handles the report that the peer port of a member is closed. If that member led, an early election follows.
     fn peer_exited(&mut self, id: u64) {
         if self.fast_election.peer_exited(id, &self.raw.basic_status(), self.ticks) {
             tracing::info!(
@@ -465,8 +466,8 @@ impl Driver {
     }
 
     /// Removes the entries up to `snapshot` from memory. The last `keep` of them stay, as far as the two byte limits
-    /// allow, and so do the entries that followers need after they have received a snapshot. Entry 1 is removed
-    /// regardless of `keep`, so that new members start with a snapshot.
+    /// allow: each limit yields an index up to which to remove, and the higher index wins. Entries that followers need
+    /// after receiving a snapshot also stay. Entry 1 is removed despite `keep`, so new members start with a snapshot.
     fn compact(&mut self, snapshot: Snapshot, keep: u64) {
         let index = snapshot.index();
         let conf_state = snapshot.metadata.and_then(|metadata| metadata.conf_state);
@@ -474,19 +475,19 @@ impl Driver {
         let data = snapshot.data.unwrap_or_default();
         // Fails if a newer snapshot has been received since. Then there are no entries to remove.
         if storage.create_snapshot(index, conf_state, data).is_ok() {
-            let index_by_size = storage
+            let over_limits_to = storage
                 .compact_index_for_bytes(index, COMPACTED_LOG_BYTES_MAX.get())
                 .max(index.saturating_sub(keep))
                 .max(1);
             // Empty unless this member leads. Other members do not know which entries the others have.
             let progress = self.raw.status().progress;
             let matched_by_all = progress.values().map(|progress| progress.matched).min();
-            let index_if_matched = self
+            let acknowledged_to = self
                 .raw
                 .storage()
                 .compact_index_for_bytes(index, CAUGHT_UP_LOG_BYTES_MAX.get())
                 .min(matched_by_all.unwrap_or_default());
-            let compact_to = index_by_size.max(index_if_matched);
+            let compact_to = over_limits_to.max(acknowledged_to);
             let matched = |id| progress.get(&id).map(|progress| progress.matched);
             let storage = self.raw.storage_mut();
             let bytes = |from, to| storage.entries_bytes(from, to);
@@ -497,13 +498,13 @@ impl Driver {
         }
     }
 
-    /// See [`LogPositions`].
+    /// Returns how far the logs of member `id` and of this leader reach ([`LogPositions`]), or `None` on a non-leader.
     pub(crate) fn log_positions(&self, id: u64) -> LogPositions {
         let status = self.raw.status();
         // While this member's disk is stalled, its own log can end before the commit index.
         let committed = status.basic.hard_state.commit();
-        let own = status.progress.get(&self.id)?.matched.max(committed);
-        Some((status.progress.get(&id).map(|progress| progress.matched), own))
+        let leader_index = status.progress.get(&self.id)?.matched.max(committed);
+        Some((status.progress.get(&id).map(|progress| progress.matched), leader_index))
     }
 
     fn handle_ready(&mut self, out: &mut Outbox) {
@@ -525,7 +526,7 @@ impl Driver {
             match message.to() {
                 LOCAL_APPEND_THREAD => match self.commit_coalescing.filter(message) {
                     Some(append) => self.waiting_appends.push_back(append),
-                    None => self.send_due_responses(out),
+                    None => self.release_skipped_responses(out),
                 },
                 LOCAL_APPLY_THREAD => self.add_batch(message),
                 to => {
@@ -555,14 +556,14 @@ impl Driver {
     /// Handles a change of the leader. If one leader directly replaces another, the reads in progress fail, because the
     /// old leader may never respond. If there was no leader before, the request for the read index is repeated at once.
     fn leader_changed(&mut self, lead: u64, out: &mut Outbox) {
-        let changed = lead != self.lead && lead != raft::NONE && self.lead != raft::NONE;
-        let found = self.lead == raft::NONE && lead != raft::NONE;
+        let is_replaced = lead != self.lead && lead != raft::NONE && self.lead != raft::NONE;
+        let was_leaderless = self.lead == raft::NONE && lead != raft::NONE;
         self.lead = lead;
         self.record_leader();
-        if let Some(context) = self.read_index.context().filter(|_| found) {
+        if let Some(context) = self.read_index.context().filter(|_| was_leaderless) {
             self.raw.read_index(context);
         }
-        if changed && let Some(reads) = self.read_index.fail() {
+        if is_replaced && let Some(reads) = self.read_index.fail() {
             out.read_index_failures += 1;
             let failed = |id| (id, Err(api::Error::LeaderChanged.into()));
             out.replies.extend(reads.into_iter().map(failed));
@@ -591,7 +592,6 @@ impl Driver {
     }
 }
 
-/// Returns the reply to a linearizable read that is complete.
 fn read_reply(read: u64) -> (u64, Result<Reply, Error>) {
     (read, Ok(Reply::Done))
 }

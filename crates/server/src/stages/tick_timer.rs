@@ -1,11 +1,13 @@
 //! Determines when the driver (the stage that runs raft) ticks, and when its thread must wake up for this.
 //!
-//! A follower receives a heartbeat about as often as it ticks. A separate wake-up for each tick would be half of the
-//! work of an idle follower. So a follower delays a due tick until the next message wakes its thread.
+//! A follower receives a heartbeat about as often as it ticks. An idle follower would thus wake up twice per period:
+//! for the heartbeat, and for the tick. To halve this work, it delays a due tick until the next message wakes its
+//! thread.
 //!
 //! If no message arrives, the thread wakes up one period late, and runs the delayed tick and the next one. Later ticks
 //! are on time, so an election starts as early as without the delay. Ticks are also on time while the member has no
-//! leader, because the members then campaign in turn, one tick apart.
+//! leader: after a leader's process has exited, the members do not wait for raft's random timeouts, but campaign in
+//! turn, one tick apart (`driver/fast_election.rs`).
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,12 +21,12 @@ pub(crate) struct TickTimer {
     has_received: bool,
     /// Whether a follower may delay the next tick until a message arrives. True if a message arrived between the last
     /// two ticks, so that another one can be expected.
-    waits_for_message: bool,
+    expects_message: bool,
 }
 
 impl TickTimer {
     pub(crate) fn new(period: Duration, now: Instant) -> Self {
-        Self { period, due: now + period, has_received: false, waits_for_message: false }
+        Self { period, due: now + period, has_received: false, expects_message: false }
     }
 
     /// Records that another member has sent a message.
@@ -38,7 +40,7 @@ impl TickTimer {
         if now < self.due {
             return 0;
         }
-        self.waits_for_message = std::mem::take(&mut self.has_received);
+        self.expects_message = std::mem::take(&mut self.has_received);
         let late = now - self.due;
         if late >= 2 * self.period {
             self.due = now + self.period;
@@ -52,7 +54,7 @@ impl TickTimer {
     /// Returns the time at which the thread must wake up for the next tick. `is_follower` is true if this member knows
     /// a leader other than itself.
     pub(crate) fn wake_at(&self, is_follower: bool) -> Instant {
-        if self.waits_for_message && is_follower { self.due + self.period } else { self.due }
+        if self.expects_message && is_follower { self.due + self.period } else { self.due }
     }
 }
 

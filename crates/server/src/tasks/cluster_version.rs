@@ -18,24 +18,25 @@ limits::limit! {
     const DOWNGRADE_CHECK_PERIOD: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 }
 
-/// While this member leads, sets the cluster's version to the lowest version of all members, or to the target of a
-/// downgrade. Only a downgrade lowers the version. The check runs when the leader changes, and periodically.
+/// Monitors the cluster's version until the member stops. While this member leads, sets it to the lowest version of all
+/// members, or to the target of a downgrade. Only a downgrade lowers the version. The check runs when the leader
+/// changes, and periodically.
 pub(crate) async fn decide(server: Server) {
     let shared = &server.shared;
     loop {
         let mut lead = shared.lead.subscribe();
-        // A new leader must first apply the entries of earlier terms, which `linearizable` waits for. Otherwise, it
-        // could miss that a downgrade has started, and raise the version again.
+        // A new leader must first apply the entries of earlier terms. Otherwise, it could miss that a downgrade has
+        // started, and raise the version again. `linearizable` waits until all committed entries are applied.
         if shared.leads() && server.linearizable().await.is_ok() {
             let versions = members_versions(&server).await;
-            let has_older = older_members::any_older(&versions);
+            let has_etcd_3_4 = older_members::any_older(&versions);
             let lowest = member::min_server_version(versions);
             let cluster = shared.cluster();
             let version = cluster.version();
             match member::decide_cluster_version(version, lowest, &cluster.downgrade()) {
                 Ok(Some(decided)) => {
                     log_version(version, decided);
-                    set_version(&server, decided, has_older).await;
+                    set_version(&server, decided, has_etcd_3_4).await;
                 }
                 Ok(None) => {}
                 Err(error) => tracing::error!(%error, "failed to monitor cluster version"),
@@ -63,6 +64,7 @@ pub(crate) async fn end_downgrade(server: Server) {
             continue;
         }
         tracing::info!(cluster_version = %target, "the cluster has been downgraded");
+        // As in etcd, a successful downgrade also ends with a cancellation, which only clears the target.
         let canceled = server.cancel_downgrade().await;
         canceled.unwrap_or_else(|error| tracing::warn!(%error, "failed to cancel downgrade"));
     }
@@ -85,12 +87,12 @@ fn log_version(before: Option<Version>, decided: Version) {
     }
 }
 
-/// Proposes the cluster's version. `has_older_members` is true if a member runs etcd 3.4, which needs a request of the
+/// Proposes the cluster's version. `has_etcd_3_4` is true if a member runs etcd 3.4, which needs a request of the
 /// v2 API.
-async fn set_version(server: &Server, version: Version, has_older_members: bool) {
+async fn set_version(server: &Server, version: Version, has_etcd_3_4: bool) {
     let cluster_version_set = Some(ClusterVersionSetRequest { ver: version.to_string() });
     let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
-    let result = match has_older_members {
+    let result = match has_etcd_3_4 {
         true => older_members::propose_version(server, version),
         false => server.propose(request).await.map(drop),
     };
@@ -134,6 +136,7 @@ mod tests {
         ] {
             assert_eq!(server.begin_downgrade(version).await, error(expected), "{version}");
         }
+        // The second round checks that a canceled downgrade leaves no state that prevents the next one.
         for _ in 0..2 {
             let none = error(api::Error::NoInflightDowngrade);
             assert_eq!(server.cancel_downgrade().await, none);
@@ -195,6 +198,7 @@ mod tests {
         let cluster_version_set = Some(ClusterVersionSetRequest { ver: "3.3.0".to_owned() });
         let request = InternalRaftRequest { cluster_version_set, ..InternalRaftRequest::default() };
         let op = Op::of(&request);
+        // `good` counts the successful requests.
         let requests = || server.metrics().requests.of(op).good.read().count;
         let before = requests();
         server.propose(request).await.expect("the version is valid");
@@ -209,7 +213,8 @@ mod tests {
     async fn a_downgrade_ends_once_all_members_run_the_target_version() {
         let _limit = DOWNGRADE_CHECK_PERIOD.set(Duration::from_millis(1));
         let logs = Logs::record("quorate_server");
-        // After the third request, the other member is replaced by one with the target version.
+        // This member cannot run an older version, so its own version is the target, and the request below bypasses the
+        // check of the target. The other member reports the next minor version three times, and then the target.
         let requests = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&requests);
         let own = member::SERVER_VERSION;
@@ -223,7 +228,7 @@ mod tests {
         });
         let (_dir, server) = other.start_leader().await;
         let before = requests.load(Ordering::Relaxed);
-        assert!(before < 3, "the leader requests the version of a new member once");
+        assert!(before < 3, "the other member must still report the newer version");
         let target = own.major_minor();
         let set = DowngradeInfoSetRequest { enabled: true, ver: target.to_string() };
         let downgrade_info_set = Some(set);
@@ -242,13 +247,16 @@ mod tests {
 
     #[tokio::test]
     async fn versions_are_checked_periodically() {
-        let [version, downgrade] = [70, 90].map(Duration::from_millis);
-        let _limits = (VERSION_CHECK_PERIOD.set(version), DOWNGRADE_CHECK_PERIOD.set(downgrade));
+        let [version_period, downgrade_period] = [70, 90].map(Duration::from_millis);
+        let _limits = (
+            VERSION_CHECK_PERIOD.set(version_period),
+            DOWNGRADE_CHECK_PERIOD.set(downgrade_period),
+        );
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_follower().await;
         tokio::time::pause();
-        assert_waits(version, decide(server.clone())).await;
-        assert_waits(downgrade, end_downgrade(server.clone())).await;
+        assert_waits(version_period, decide(server.clone())).await;
+        assert_waits(downgrade_period, end_downgrade(server.clone())).await;
         tokio::time::resume();
         server.stop().await;
     }
@@ -259,7 +267,8 @@ mod tests {
         InternalRaftRequest { downgrade_info_set: Some(set), ..InternalRaftRequest::default() }
     }
 
-    /// Only the previous minor version is a valid target. For `MIN_VERSION`, the leader logs an error instead.
+    /// Only the previous minor version is a valid target. For the target `MIN_VERSION`, the leader logs an error, and
+    /// does not lower the cluster's version.
     #[tokio::test]
     async fn an_impossible_downgrade_does_not_change_the_version() {
         let own = member::SERVER_VERSION;
@@ -290,6 +299,8 @@ mod tests {
         let (_dir, running) = other.start_follower().await;
         let mut single = SingleMember::start(Config::default());
         single.propose(downgrade_to(member::SERVER_VERSION)).expect("the request is valid");
+        // `server` has the state of the simulated member `single`: a cluster of one, whose downgrade can end at once.
+        // `running` only supplies the connections, threads and tasks that a `Server` needs.
         let server = single.handle(&running);
         // From now on, all requests fail as if the member had stopped.
         server.shared.waiters.close(server.shared.now());

@@ -31,8 +31,10 @@ fn snapshotter() -> (Arc<MemFs>, Snapshotter) {
     (fs, snapshotter)
 }
 
+/// `load` returns the newest snapshot, and `load_newest_available` the newest one with a record in the write-ahead log.
+/// Loading and purging both ignore files with other names.
 #[test]
-fn the_newest_snapshot_with_a_record_is_loaded() {
+fn loading_and_purging_select_the_newest_snapshot() {
     let (fs, snapshotter) = snapshotter();
     assert!(matches!(snapshotter.load(), Err(Error::NoSnapshot { .. })));
     // An empty snapshot creates no file.
@@ -66,7 +68,7 @@ fn the_newest_snapshot_with_a_record_is_loaded() {
 }
 
 #[test]
-fn a_saved_snapshot_survives_every_crash() {
+fn a_snapshot_survives_a_crash_after_it_is_saved() {
     let (fs, snapshotter) = snapshotter();
     snapshotter.save_snap(&snapshot(1, 5)).unwrap();
     for seed in 0..50 {
@@ -86,7 +88,7 @@ fn every_truncation_and_bit_flip_is_reported() {
         let file = fs.open(path, OpenMode::Truncate).unwrap();
         file.write_at(bytes, 0).unwrap();
         match read(&*fs, path) {
-            Err(Error::Corrupt { path: of, .. }) if of == path => {}
+            Err(Error::Corrupt { path: reported, .. }) if reported == path => {}
             other => panic!("{what}: {other:?}"),
         }
     };
@@ -101,6 +103,7 @@ fn every_truncation_and_bit_flip_is_reported() {
     let mut extended = good.clone();
     extended.push(0);
     corrupt(&extended, "a byte added".to_owned());
+    // Records the numbers of tested cases for the report of a test run.
     testkit::figures::note(
         "snap-damage",
         format!("{} truncations, {} bit flips, all reported", good.len(), good.len() * 8),
@@ -123,7 +126,7 @@ fn a_corrupt_file_is_renamed_and_an_older_one_is_loaded() {
 
 /// `read` compares the name with the content only if the name has the form `<term>-<index>.snap`.
 #[test]
-fn a_snapshot_is_readable_under_any_other_name() {
+fn a_snapshot_is_readable_under_a_name_without_term_and_index() {
     let (fs, snapshotter) = snapshotter();
     snapshotter.save_snap(&snapshot(1, 5)).unwrap();
     let copy = Path::new("/snap/copy");
@@ -186,10 +189,11 @@ fn the_name_of_an_existing_database_is_synced() {
 }
 
 #[test]
-fn databases_are_received_located_and_released() {
+fn databases_are_received_located_and_deleted() {
     let (fs, snapshotter) = snapshotter();
     let image = vec![7; 3 << 20];
     assert_eq!(snapshotter.save_db_from(&mut &image[..], 0x10).unwrap(), 3 << 20);
+    // The result is the number of received bytes, although this second copy is discarded.
     assert_eq!(snapshotter.save_db_from(&mut &b"other"[..], 0x10).unwrap(), 5);
     snapshotter.save_db_from(&mut &image[..9], 0x20).unwrap();
     let path = snapshotter.db_file_path(0x10).unwrap();
@@ -229,6 +233,7 @@ fn a_snapshot_that_cannot_be_written_leaves_no_file() {
         let files = fs.read_dir(Path::new("/snap")).unwrap().len();
         assert_eq!(files, usize::from(saved.is_ok()), "operation {nth}");
         if saved.is_ok() {
+            // The save succeeds once `nth` is past its last operation. It has at least four operations.
             assert!(nth > 4, "a save opens, writes and syncs the file, and syncs the directory");
             return;
         }
@@ -292,7 +297,7 @@ fn a_save_replaces_a_longer_file_from_an_interrupted_write() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_replaced_by_the_next_older_one_with_a_record() {
+fn loading_falls_back_from_a_damaged_snapshot_to_the_next_older_one_with_a_record() {
     let (fs, snapshotter) = snapshotter();
     for index in [5, 6, 7, 8, 9] {
         snapshotter.save_snap(&snapshot(1, index)).unwrap();
@@ -306,7 +311,7 @@ fn a_damaged_snapshot_is_replaced_by_the_next_older_one_with_a_record() {
 }
 
 #[test]
-fn a_received_database_survives_every_crash() {
+fn a_received_database_survives_a_crash_after_it_is_saved() {
     let (fs, snapshotter) = snapshotter();
     let image = vec![7; 5000];
     snapshotter.save_db_from(&mut &image[..], 0x10).unwrap();
@@ -319,7 +324,7 @@ fn a_received_database_survives_every_crash() {
 /// A second snapshot can arrive while the member installs the first one. So `release_snap_dbs` must delete only the
 /// databases before the given index.
 #[test]
-fn the_database_of_a_newer_snapshot_is_not_released() {
+fn the_database_of_a_newer_snapshot_is_not_deleted() {
     let (fs, snapshotter) = snapshotter();
     for index in [0x10, 0x20, 0x30] {
         snapshotter.save_db_from(&mut &b"image"[..], index).unwrap();

@@ -1,6 +1,6 @@
 //! Linearizable reads: all waiting reads share one request for the read index. Reads that arrive while this request is
-//! in progress wait for the next one. The leader may have determined the index before they arrived, so that the index
-//! could miss a write that they must see.
+//! in progress wait for the next one. They must not join it, because the leader may have determined the index before
+//! they arrived, and that index could miss a write that they must see.
 
 use bytes::Bytes;
 use std::mem;
@@ -25,9 +25,10 @@ pub(super) struct ReadIndex {
 
 #[derive(Debug)]
 struct Request {
-    /// The id of the first read, which is also the context that identifies the request. Compat: leaders before 3.7 drop
-    /// the request of a member if they are processing another member's request with the same context, so each context
-    /// must be unique in the cluster.
+    /// The id of the first read, which is also the context that identifies the request. Compat: a leader that runs etcd
+    /// before 3.7 drops a request while it processes one with the same context, even from another member. So each
+    /// context must be unique in the cluster. The ids of reads are, because they include a part of the member's id
+    /// (`requests/ids.rs`).
     id: u64,
     /// Ticks since the request was first sent.
     ticks: u32,
@@ -47,6 +48,7 @@ impl ReadIndex {
 
     /// Starts a request for all waiting reads, unless one is in progress. Returns its context.
     pub(super) fn next_request(&mut self) -> Option<Bytes> {
+        // Tests for etcd delay its raft loop with a failpoint, and expect that no read is served during the delay.
         if self.waiting.is_empty() || self.request.is_some() || failpoint::is_raft_delayed() {
             return None;
         }
@@ -55,7 +57,7 @@ impl ReadIndex {
         self.context()
     }
 
-    /// Returns true if a request is in progress, or reads wait for the next one.
+    /// Returns true if any read is pending: in the request in progress, or waiting for the next request.
     pub(super) fn has_request(&self) -> bool {
         self.request.is_some() || !self.waiting.is_empty()
     }

@@ -1,13 +1,15 @@
 //! Tests of proposals that are lost with a leader (`lost_proposals.rs`), and of changes of the leader or the members.
 //!
-//! The driver under test is member 1. `follower_of_third` makes it a follower of member 3. `from_next_leader` is an
-//! append in which member 2, the leader of term 3, sends and commits its first entry (index 2). `lost_up_to` is the
+//! The driver under test is member 1. `follower_of_third` makes it a follower of member 3, and `from_third` is a
+//! heartbeat of member 3. `from_leader` is a message template with member 2 as the sender. `from_next_leader` is a
+//! `MsgApp` in which member 2, the leader of term 3, sends and commits its first entry (index 2). `step` passes one
+//! input to the driver; `settle` also completes the resulting log writes (`appends`) and applies. `lost_up_to` is the
 //! highest id of the proposals that the driver reports as lost.
 
-use super::limits::change;
+use super::limits::change as remove_member;
 use super::*;
 
-/// Returns an append from `leader` that contains the first entry of its term, and commits this entry.
+/// Returns a `MsgApp` from `leader` that contains the first entry of its term, and commits this entry.
 fn first_entry(leader: u64, term: u64, index: u64) -> Input {
     let entry = Entry { index: Some(index), term: Some(term), ..Entry::default() };
     let (from, log_term, commit) = (Some(leader), Some(term - 1), Some(index));
@@ -24,7 +26,8 @@ fn proposals_lost_in_two_leader_changes_are_reported_together() {
     step(&mut driver, Input::Propose { id: 7, data: "for the first leader".into() });
     let mut applies = step(&mut driver, from_next_leader()).applies;
     step(&mut driver, Input::Propose { id: 8, data: "for the second leader".into() });
-    applies.extend(step(&mut driver, first_entry(3, 4, 3)).applies);
+    let (leader, term, index) = (3, 4, 3);
+    applies.extend(step(&mut driver, first_entry(leader, term, index)).applies);
     let mut lost = Vec::new();
     for apply in applies {
         let (index, responses) = (apply.entries[0].index(), apply.responses);
@@ -38,13 +41,14 @@ fn proposals_lost_in_two_leader_changes_are_reported_together() {
 /// The only voter normally serves linearizable reads without a read index (`is_single_voter_leader`). But the removed
 /// member can already have shown a committed put to its clients, so the leader must apply that put first.
 #[test]
-fn a_leader_confirms_reads_until_it_has_applied_all_entries_of_a_removed_member() {
+fn local_reads_stay_disabled_until_entries_committed_with_a_removed_member_are_applied() {
     let (mut driver, append) = leader_of(vec![1, 2]);
     settle(&mut driver, Input::Appended(Box::new(append)));
     settle(&mut driver, response_from(2, MessageType::MsgAppResp, 2));
     // Entry 3 removes member 2, and entry 4 is a put. Member 2 acknowledges both, which commits them.
     let mut applies = Vec::new();
-    for (input, index) in [(change(2), 3), (Input::Propose { id: 7, data: "put".into() }, 4)] {
+    for (input, index) in [(remove_member(2), 3), (Input::Propose { id: 7, data: "put".into() }, 4)]
+    {
         for append in step(&mut driver, input).appends {
             step(&mut driver, Input::Appended(Box::new(append)));
         }
@@ -61,7 +65,7 @@ fn a_leader_confirms_reads_until_it_has_applied_all_entries_of_a_removed_member(
         step(&mut driver, Input::Applied(applied));
         driver.raft_state().is_single_voter_leader
     };
-    assert!(!apply(3, vec![Some(removal)]), "member 2 can have served reads with the put");
+    assert!(!apply(3, vec![Some(removal)]), "member 2 may have served reads that saw the put");
     assert!(apply(4, Vec::new()));
 }
 
