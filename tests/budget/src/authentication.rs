@@ -118,7 +118,8 @@ fn sent_credentials(
     }
 }
 
-fn put(key: u64) -> PutRequest {
+/// Returns a put of 256 bytes to the key with this number.
+pub fn put(key: u64) -> PutRequest {
     let key = format!("/registry/pods/namespace/{key:039}").into();
     PutRequest { key, value: vec![b'v'; 256].into(), ..PutRequest::default() }
 }

@@ -7,6 +7,7 @@
 //! This program does not measure time; `cargo xtask bench` does.
 
 mod authentication;
+mod cluster;
 mod paths;
 
 use std::hint::black_box;

@@ -27,7 +27,7 @@ const GLIBC_TUNABLES: &str = "glibc.cpu.hwcaps=-AVX2,-AVX512F,-AVX512VL,-AVX_Fas
                      glibc.cpu.x86_non_temporal_threshold=0x4000000";
 
 /// The operations, which the program `quorate-budget` runs.
-const PATHS: [&str; 16] = [
+const PATHS: [&str; 17] = [
     "raft-step",
     "wal-append",
     "index-put",
@@ -36,6 +36,7 @@ const PATHS: [&str; 16] = [
     "watch-notify",
     "usage",
     "audit-put",
+    "three-members",
     "put",
     "put-simple",
     "put-jwt",
