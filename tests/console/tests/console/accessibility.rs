@@ -1,6 +1,6 @@
 //! The keyboard, and the rules of an automatic checker.
 
-use quorate_console_tests::{Browser, Console, Key};
+use quorate_console_tests::{Browser, Console, Key, base64};
 use serde_json::{Value, json};
 use std::path::Path;
 use testkit::figures;
@@ -40,7 +40,7 @@ fn the_keyboard_is_enough() {
 }
 
 /// Views with their states that have rules of their own.
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 14] = [
     "",
     "#keys?key=/app/config",
     "#keys?key=/app/config&tab=history",
@@ -49,6 +49,8 @@ const PAGES: [&str; 12] = [
     "#changes",
     "#cluster",
     "#leases",
+    "#leases?id=a",
+    "#keys?prefix=/lock/",
     "#access?key=/a",
     "#usage",
     "#usage?by=CLIENT&time=now",
@@ -84,6 +86,9 @@ fn an_automatic_checker_finds_no_error() {
     let console = Console::start();
     console.put("/app/config", "{\"a\": 1}");
     console.put("/app/config", "{\"a\": 2}");
+    // A lock: its key ends with the id of its lease, in hex.
+    console.call(0, "lease/grant", &json!({"ID": 10, "TTL": 600}));
+    console.call(0, "kv/put", &json!({"key": base64("/lock/a"), "lease": 10}));
     let browser = Browser::start();
     let mut found = Vec::new();
     // Colours depend less on the page.
