@@ -47,6 +47,8 @@ pub(crate) struct RaftLog<S> {
     /// Whether the size limit is reached, so that the application receives no further entries until it has applied
     /// some.
     applying_paused: bool,
+    /// The value of [`RaftLog::stable_index`] when the unstable snapshot arrived. Unused without such a snapshot.
+    stable_before_snapshot: u64,
 }
 
 impl<S: Storage> RaftLog<S> {
@@ -62,6 +64,7 @@ impl<S: Storage> RaftLog<S> {
             applying_size_max,
             applying_size: 0,
             applying_paused: false,
+            stable_before_snapshot: 0,
         })
     }
 
@@ -76,6 +79,10 @@ impl<S: Storage> RaftLog<S> {
     /// Returns the index up to which the storage contains this log. Later entries in the storage are about to be
     /// replaced.
     pub(crate) fn stable_index(&self) -> u64 {
+        if self.unstable.snapshot.is_some() {
+            // `offset` is now after the snapshot, but the storage can still have entries of an earlier leader before it.
+            return self.stable_before_snapshot;
+        }
         expect_available(self.storage.last_index()).min(self.unstable.offset - 1)
     }
 
@@ -251,6 +258,7 @@ impl<S: Storage> RaftLog<S> {
             "restoring the log from a snapshot"
         );
         self.committed = snapshot.index();
+        self.stable_before_snapshot = self.stable_index();
         self.unstable.restore(snapshot);
     }
 

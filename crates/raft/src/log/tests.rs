@@ -62,6 +62,24 @@ fn replaced_entries_are_not_stable() {
     assert_eq!(log.stable_index(), 3);
 }
 
+/// Otherwise, the server would write the applied entries 2 and 3 to its store, although its log has others.
+#[test]
+fn replaced_entries_do_not_become_stable_when_a_snapshot_arrives() {
+    let mut log = log(&[1, 2, 3], 3);
+    log.maybe_append(EntryId { term: 1, index: 1 }, vec![entry(2, 4), entry(3, 4)], 3);
+    let snapshot = |index| {
+        let metadata = SnapshotMetadata { index: Some(index), term: Some(4), conf_state: None };
+        Snapshot { metadata: Some(metadata), data: None }
+    };
+    for index in [5, 6] {
+        log.restore(snapshot(index));
+        assert_eq!(log.stable_index(), 1);
+    }
+    log.storage.apply_snapshot(snapshot(6)).expect("the snapshot is newer than the storage");
+    log.unstable.stable_snapshot_to(6);
+    assert_eq!(log.stable_index(), 6);
+}
+
 #[test]
 fn the_conflict_hint_skips_terms() {
     let log = log(&[2, 2, 5, 5, 5], 3);

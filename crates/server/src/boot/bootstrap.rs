@@ -409,7 +409,11 @@ fn fill_storage(
         // The store contains only committed entries, but the log records the commit index late. The commit index must
         // include the change that has led to the store's membership. Otherwise, a new member would receive this change
         // as uncommitted and never campaign, although its log can become the only one that wins an election.
-        hard_state.commit = Some(hard_state.commit().max(machine.consistent_index()));
+        // An earlier release can have left entries of another term at this index, and those are not committed.
+        let stored = (machine.consistent_index(), machine.term());
+        if contents.entries.iter().any(|entry| (entry.index(), entry.term()) == stored) {
+            hard_state.commit = Some(hard_state.commit().max(stored.0));
+        }
     }
     if applied > start {
         // The same as after a snapshot at this index: a follower that needs earlier entries receives the store.
@@ -417,6 +421,7 @@ fn fill_storage(
         let conf_state = Some(cluster.conf_state());
         storage.create_snapshot(applied, conf_state, data).expect("it is newer than the log's");
         storage.compact(applied).expect("the log contains the entry `applied`");
+        hard_state.commit = Some(hard_state.commit().max(applied));
     }
     storage.set_hard_state(hard_state);
 }
