@@ -77,7 +77,8 @@ function tips() {
   const keys = (...names) => names.map((one) => el("kbd", null, one));
   return el("section", null, el("h2", null, "Start here"), el("ul", { class: "tips" },
     el("li", null, keys("/"), " searches all names, also for a part in the middle."),
-    el("li", null, "Choose a key to see its value and all earlier ones. A deleted key can be restored."),
+    el("li", null, "Choose a key to see its value and all earlier ones. To restore a key, select “Deleted keys” below the tree."),
+    el("li", null, "Leases shows ", el("a", { href: route.link("leases") }, "which client holds a lock"), ", and which ones wait."),
     el("li", null, "Usage shows ", el("a", { href: route.link("usage") }, "which clients and prefixes cause the most load"), ", and ",
       el("a", { href: route.link("usage", { tab: "storage" }) }, "the largest prefixes"), "."),
     el("li", null, keys("?"), " lists all shortcuts.")));
