@@ -95,8 +95,11 @@ fn create(part: &Path) -> Result<File, Exit> {
         let why = io_error_text(&error);
         Exit::interrupted(format!("could not open {name} (open {name}: {why})"))
     };
-    let not_regular =
-        || Exit::interrupted(format!("could not open {name} (it is a link or a special file)"));
+    let not_regular = || {
+        Exit::interrupted(format!(
+            "could not open {name} (it is a link or a special file: remove it)"
+        ))
+    };
     // Without `NONBLOCK`, opening a named pipe would wait for a reader. The flag has no effect on a regular file.
     let flags =
         OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;

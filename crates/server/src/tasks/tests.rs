@@ -142,7 +142,9 @@ async fn a_failed_automatic_compaction_is_repeated() {
     let logs = Logs::record("quorate_server");
     let server = Server::start(config).await.expect("the directory is new");
     let mut failures = 0;
+    let deadline = Instant::now() + Duration::from_secs(60);
     while failures < 2 {
+        assert!(Instant::now() < deadline, "only {failures} compactions were attempted");
         tokio::time::sleep(Duration::from_millis(1)).await;
         let lines = logs.take(Level::WARN);
         let is_failure = |line: &&String| line.starts_with("failed auto periodic compaction");

@@ -118,7 +118,9 @@ fn a_link_in_place_of_the_temporary_file_is_rejected() {
         set_snapshot(&test_server, digest(&SHA256, b"").as_ref(), 50);
         let file = path(name).display().to_string();
         let result = test_server.run(&["snapshot", "save", &file], "");
-        let error = format!("Error: could not open {file}.part (it is a link or a special file)\n");
+        let error = format!(
+            "Error: could not open {file}.part (it is a link or a special file: remove it)\n"
+        );
         assert_eq!((result.code, result.errors), (INTERRUPTED, error));
     }
     assert_eq!(fs::read_to_string(path("other")).expect("the file still exists"), "unchanged");
