@@ -102,7 +102,8 @@ pub fn run_and(
             // A single call, so that the output of different programs is not mixed.
             println!("{program}, {:.1} s\n{output_text}", started.elapsed().as_secs_f64());
             if !passed {
-                failed_programs.lock().expect("the lock is not poisoned").push(program.to_string());
+                let report = format!("{program}\n{}", failure_summary(&output_text));
+                failed_programs.lock().expect("the lock is not poisoned").push(report);
             }
             finish(program)?;
         }
@@ -115,6 +116,27 @@ pub fn run_and(
     let failed_programs = failed_programs.into_inner().expect("the lock is not poisoned");
     ensure!(failed_programs.is_empty(), "tests failed:\n{}", failed_programs.join("\n"));
     Ok(())
+}
+
+/// Returns the lines of a test program's output that name the failed tests and their panics. The final error repeats
+/// them, because CI systems often show only the end of a log.
+fn failure_summary(output: &str) -> String {
+    const LINES_PER_PANIC: usize = 8;
+    const LINE_CHARACTERS_MAX: usize = 300;
+    let mut summary = String::new();
+    let mut remaining_panic_lines = 0;
+    for line in output.lines() {
+        if line.starts_with("thread ") && line.contains(" panicked at ") {
+            remaining_panic_lines = LINES_PER_PANIC;
+        } else if line.starts_with("stack backtrace:") || line.starts_with("failures:") {
+            remaining_panic_lines = 0;
+        }
+        if remaining_panic_lines > 0 || line.ends_with("... FAILED") {
+            summary.extend(line.chars().take(LINE_CHARACTERS_MAX).chain(['\n']));
+        }
+        remaining_panic_lines = remaining_panic_lines.saturating_sub(1);
+    }
+    summary
 }
 
 /// Runs a program. Returns its output, and whether all its tests have passed.
@@ -145,7 +167,7 @@ impl std::fmt::Display for Program {
 
 #[cfg(test)]
 mod tests {
-    use super::{Program, program, run};
+    use super::{Program, failure_summary, program, run};
     use serde_json::json;
     use std::path::Path;
 
@@ -163,6 +185,15 @@ mod tests {
         assert_eq!(built.folder, Path::new("/here/crates/raft"));
         assert_eq!(program(&message(false, Some("/here/server"))), None);
         assert_eq!(program(&message(true, None)), None);
+    }
+
+    #[test]
+    fn the_summary_has_failed_tests_and_their_panics() {
+        let (failed, panic) =
+            ("test b ... FAILED\n", "thread 'b' (7) panicked at b.rs:1:1:\nno leader\n");
+        let output =
+            format!("test a ... ok\n{failed}\nfailures:\nlog\n{panic}stack backtrace:\n   0: b\n");
+        assert_eq!(failure_summary(&output), format!("{failed}{panic}"));
     }
 
     #[test]
