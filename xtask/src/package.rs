@@ -128,7 +128,7 @@ fn create_tree(tree: &Path, platform: Platform, program: &Path) -> Result<()> {
     }
     let bin = tree.join("bin");
     fs::create_dir_all(&bin)?;
-    fs::copy(program, bin.join("quorate"))?;
+    shell::install_program(program, &bin.join("quorate"))?;
     for name in NAMES {
         symlink("quorate", bin.join(name))?;
     }
@@ -167,7 +167,26 @@ fn text(path: &Path) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::{Platform, create_tree};
     use crate::root;
+    use std::path::Path;
+
+    /// A child process of one thread has the open files of all threads until it calls `exec`.
+    #[test]
+    fn the_copied_program_starts_while_other_threads_start_processes() {
+        let create_trees = || {
+            let home = tempfile::tempdir().unwrap();
+            let (tree, platform) = (home.path().join("tree"), Platform::host().unwrap());
+            for _ in 0..40 {
+                create_tree(&tree, platform, Path::new("/usr/bin/true")).unwrap();
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(create_trees);
+            }
+        });
+    }
 
     #[test]
     fn the_readme_of_the_archive_links_to_no_file_of_the_clone() {

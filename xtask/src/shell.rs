@@ -3,6 +3,7 @@
 use crate::root;
 use anyhow::{Context, Result, ensure};
 use std::fmt;
+use std::path::Path;
 use std::process::Command;
 
 /// The error for a program that has failed. This program exits with the same status.
@@ -54,9 +55,19 @@ pub fn read(mut command: Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim_end().to_string())
 }
 
+/// Copies a program, and makes the copy executable.
+///
+/// Another process writes the copy. If this process did, a child that another thread starts concurrently would inherit
+/// the open file until its `exec`, and starting the copy in that time would fail with "Text file busy".
+pub fn install_program(from: &Path, to: &Path) -> Result<()> {
+    let mut install = Command::new("install");
+    install.args(["-m", "755", "--"]).args([from, to]);
+    read(install).map(drop)
+}
+
 /// Returns the command as typed in a shell, without its variables.
 pub fn show(command: &Command) -> String {
-    let program = std::path::Path::new(command.get_program());
+    let program = Path::new(command.get_program());
     let name = program.file_name().unwrap_or(program.as_os_str());
     let words = std::iter::once(name).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")

@@ -7,7 +7,7 @@
 use process::subject;
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use testkit::figures;
@@ -130,9 +130,12 @@ fn root() -> &'static Path {
 
 /// Creates a script in `folder` that starts a program under a name used by the pages.
 fn add_program(folder: &Path, name: &str, script: &str, program: &Path) {
-    let path = folder.join(name);
-    fs::write(&path, script.replace("PROGRAM", &program.display().to_string())).expect("a file");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("its rights");
+    // A shell writes the script. If this process did, a child of another test could inherit the open file, and
+    // starting the script would fail with "Text file busy".
+    let mut write = Command::new("sh");
+    write.args(["-c", r#"printf %s "$1" >"$0" && chmod 755 "$0""#]).arg(folder.join(name));
+    write.arg(script.replace("PROGRAM", &program.display().to_string()));
+    assert!(write.status().expect("the shell starts").success(), "cannot write the script {name}");
 }
 
 fn check(page: &str) {

@@ -292,7 +292,6 @@ mod tests {
     use super::super::listing::Genre;
     use super::*;
     use serde_json::json;
-    use std::process::Command;
 
     /// Tries the mutants 1 to `count`, each in its own function, with a shell script as the only test. Returns their
     /// outcomes.
@@ -305,10 +304,7 @@ mod tests {
             reaches() { reach "$1"; case ",$QUORATE_MUTANT," in *",$1,"*) ;; *) false ;; esac; }
         "#;
         std::fs::write(path("text"), format!("{functions}{script}")).unwrap();
-        // Another process writes the program: a file that this process has open for writing may not be executable.
-        let mut install = Command::new("install");
-        install.args(["-m", "755"]).args([path("text"), path("test")]);
-        assert!(install.status().unwrap().success());
+        crate::shell::install_program(&path("text"), &path("test")).unwrap();
         let program = |name: &str, kind: &str, test: bool| {
             json!({
                 "executable": path("test"),

@@ -2,7 +2,7 @@
 //! Kubernetes. `strict` and `helm` are built from the Go module in `tests/process/kubernetes`. If `micromamba` is installed,
 //! `helm` comes from conda-forge, which saves minutes.
 
-use super::make_executable;
+use crate::shell;
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,9 +51,8 @@ fn install_helm(helm: &Path) -> Result<bool> {
     if !micromamba.output().is_ok_and(|output| output.status.success()) {
         return Ok(false);
     }
-    fs::copy(environment.path().join("bin/helm"), helm)
+    shell::install_program(&environment.path().join("bin/helm"), helm)
         .with_context(|| format!("{HELM_PACKAGE} has no bin/helm"))?;
-    make_executable(helm)?;
     Ok(true)
 }
 
