@@ -207,7 +207,8 @@ impl<M> CallState<M> {
         *self.waiters.get_mut().unwrap_or_else(PoisonError::into_inner) = Waiters::default();
     }
 
-    /// Adds an entry to the outbox, unless the call has ended.
+    /// Adds an entry to the outbox, unless the call has ended. After the end of the call, the connection's task may
+    /// have stopped, and would then never remove the entry.
     pub(crate) fn add_entry(&self, entry: OutboxEntry<M>) {
         if !self.closed.load(Ordering::Acquire) {
             self.outbox.push(self.key, entry);

@@ -165,6 +165,7 @@ impl<T: StreamData> Connection<T> {
                 }
                 self.peer_settings.frame_bytes_max = value as usize;
             }
+            // Unknown settings must be ignored (RFC 9113, section 6.5.2).
             _ => {}
         }
         Ok(())

@@ -95,5 +95,6 @@ limits::limit! {
     pub(super) const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 }
 
-/// The payload of the ping after the first GOAWAY.
+/// The payload of the ping after the first GOAWAY. It distinguishes the acknowledgement of this ping from that of a
+/// keepalive ping.
 const PING_DATA: [u8; 8] = *b"goodbye!";

@@ -45,7 +45,7 @@ async fn responses_to_compressed_calls_are_compressed() {
         assert!(data(&frames).len() < 200);
         assert_eq!(decompressed(&frames), [text]);
     }
-    // A client may compress only large messages.
+    // A client may send compressed and uncompressed messages in the same call.
     client.send(&frame(HEADERS, END_HEADERS, 5, &call_with("/t.T/Stream", &GZIP))).await;
     let body = [message(b"small"), compressed(&text), message(b"")].concat();
     client.send(&frame(DATA, END_STREAM, 5, &body)).await;
