@@ -28,7 +28,7 @@ const V2_PROXY: &str = "the v2 proxy was removed";
 const V2: &str = "the v2 API was removed in etcd 3.6; clients have to use v3";
 
 /// All flags of earlier versions, sorted by name. `experimental-snapshot-catch-up-entries` is a key of configuration
-/// files, spelled differently from its flag.
+/// files, spelled differently from its flag. `experimental-max-learners` is listed because OpenShift sets it.
 pub(super) const OLD_FLAGS: &[(&str, Successor)] = &[
     ("debug", Ignored("false", "use --log-level=debug")),
     ("discovery", Rejected("", V2_DISCOVERY)),

@@ -131,7 +131,7 @@ async fn write(
                 _ = stop.wait() => return,
             }
         }
-        // A random key, filled with zeros up to its length.
+        // The key is random, so that the writes are spread over the store. Zeros fill it up to its length.
         let mut key = load.prefix.clone().into_bytes();
         key.extend(random.hash_one(nth).to_be_bytes());
         key.resize(load.prefix.len() + load.key_len, 0);
