@@ -150,7 +150,7 @@ pub fn write_image(
     Ok(layout)
 }
 
-/// Size of the output buffer in bytes.
+/// Size of the output buffer in bytes. It holds many pages, so that each page does not need its own system call.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// A database can be the source of a new one, which is then compact and has no free pages.
