@@ -10,8 +10,9 @@
 //! +--------+--------+------+----------+---------+-----------+------------+---------+---------+
 //!  trailer: consistent index u64, its term u64, crc u32
 //! ```
-//! The initial value for the head's CRC is derived from the segment's number and the frame's offset. This prevents two
-//! mistakes: reading a frame that was written at another position, and reading bytes of a value that look like a frame.
+//! The head's CRC covers the 20 bytes before it. Its initial value is derived from the segment's number and the frame's
+//! offset. This prevents two mistakes: reading a frame that was written at another position, and reading bytes of a
+//! value that look like a frame.
 //! The trailer's CRC covers, in this order, the CRC of each record, the head, the index and the term.
 //!
 //! `durable` is the number of bytes of this segment that were synced when the frame was created. Damage before that

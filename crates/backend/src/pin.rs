@@ -40,7 +40,8 @@ impl Pin {
     }
 
     /// Like [`Pin::for_each`], but continues at the position `scan`, and reads only about `bytes` bytes, at least one
-    /// frame. Returns false if the scan has reached the end, and true if the caller must call again.
+    /// frame. A call never stops within a frame. Returns false if the scan has reached the end, and true if the caller
+    /// must call again.
     ///
     /// # Errors
     /// The same as [`Pin::for_each`]. The scan cannot be continued after an error.
