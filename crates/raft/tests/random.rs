@@ -188,8 +188,8 @@ impl Cluster {
             apply_unstable: self.mode == Mode::ApplyUnstable,
             max_size_per_msg: [0, 40, 1 << 20][self.rand.below(3)],
             max_inflight_msgs: 1 + self.rand.below(4),
-            // Must be the same on all nodes: a node without both options does not inform an old
-            // leader of the new term.
+            // Must be the same on all nodes: a node that has neither `check_quorum` nor `pre_vote` does not inform an
+            // old leader of the new term.
             check_quorum: self.check_quorum,
             pre_vote: self.pre_vote,
             step_down_on_removal: true,

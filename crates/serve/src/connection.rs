@@ -193,8 +193,8 @@ impl Api {
             .with_local_address(local);
         let connection_state = Arc::new(connection_state);
         let (secure, certificate) = (client.secure, client.certificate);
-        // Compat: a certificate without a common name means an unknown user, not an unauthenticated
-        // client.
+        // Compat: a certificate without a common name identifies a user with an empty name. The client does not count
+        // as unauthenticated.
         let common_name = certificate.map(|certificate| certificate.common_name);
         let credentials = Credentials { token: None, common_name };
         let caller =
