@@ -1,7 +1,8 @@
 //! The command line: etcd's sub-commands with their flags and defaults, and additional ones.
 //!
 //! Not supported are the flags of etcd's `benchmark` tool for TLS and users, its flag `--auto-sync-interval`, and its
-//! sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces. The doc comments below are the text of `--help`.
+//! sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces. They are rejected like any unknown argument.
+//! The doc comments below are the text of `--help`.
 
 use crate::values::{at_least_one, duration, rate};
 use clap::{Args, Parser, Subcommand, ValueEnum};

@@ -45,7 +45,7 @@ const MAGIC_NUMBER: u32 = 0xED0C_DAED;
 /// bbolt's `version`.
 const VERSION_NUMBER: u32 = 2;
 /// The value of the field `freelist` if the file contains no list of free pages. bbolt then finds the free pages by
-/// reading all pages. etcd also writes its files without this list.
+/// reading all pages. On Linux, etcd also writes its files without this list.
 const NO_FREELIST: u64 = u64::MAX;
 
 /// Page sizes that bbolt tries if the first meta page is damaged: 1024 bytes to 16 MiB.

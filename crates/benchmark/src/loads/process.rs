@@ -77,7 +77,8 @@ pub(crate) fn run_idle(common: &Common, _: &Idle) -> Result<()> {
 /// The size in bytes of the keys that `--filled` refers to, which is the default key size of `put`.
 const FILLED_KEY_BYTES: usize = 8;
 
-/// The pause between two attempts to reach the server.
+/// The pause between two attempts to reach the server. `restart` polls, because it receives no notification when the
+/// server is ready.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A server process that is killed when the value is dropped.

@@ -1,8 +1,8 @@
 //! `stm` (software transactional memory): transactions of several keys, which are retried after a conflict, or
 //! protected by a lock.
 //!
-//! Unlike the other loads, this one uses the client library. The measured CPU time of this program therefore includes
-//! the time of the library.
+//! Unlike the other loads, this one uses the client library, because the library is what it measures. The measured CPU
+//! time of this program therefore includes the time of the library.
 
 use crate::args::{Locker, Stm};
 use crate::bench::Bench;
