@@ -24,7 +24,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Number of times that the current revision is recorded in a period, or in an hour if the period is longer.
 const RECORDS_PER_PERIOD: u32 = 10;
 
-/// Minimum time between two records. The configured period can be 0.
+/// Minimum time between two records. The configured period can be 0, and the task must still pause between steps.
 const RECORD_PERIOD_MIN: Duration = Duration::from_millis(1);
 
 /// Time between two checks with [`AutoCompaction::Revision`].

@@ -1,5 +1,5 @@
 //! The configuration of a member. `crates/config` creates it from flags, environment variables and the
-//! configuration file.
+//! configuration file. That crate also validates the values, and this crate assumes that they are valid.
 
 use crate::{AuthToken, AutoCompaction};
 use member::InitialCluster;

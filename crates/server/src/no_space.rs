@@ -50,8 +50,9 @@ impl Server {
         Err(api::Error::NoSpace.into())
     }
 
-    /// Calls `respond` after the NOSPACE alarm was activated, its activation has failed, or the member stops. If the alarm
-    /// is already active, calls it at once. For requests that [`Server::check_quota`] has rejected.
+    /// Calls `respond` after the NOSPACE alarm was activated, its activation has failed, or the member stops. If the
+    /// alarm is already active, calls it at once. For requests that [`Server::check_quota`] has rejected. `respond`
+    /// must not block.
     pub fn after_nospace_alarm(&self, respond: impl FnOnce() + Send + 'static) {
         match is_active(&self.shared) {
             true => respond(),

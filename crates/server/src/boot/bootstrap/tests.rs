@@ -209,8 +209,6 @@ fn with_snapshots() -> Config {
     Config { snapshot_count: 5, snapshot_catch_up_entries: 1, max_wals: 1, ..Config::default() }
 }
 
-/// Removes each combination of the parts of a directory. If any data remains, the member must start with all keys or
-/// fail.
 /// The log records a commit only with the next entry, so it lacks the commit of the last put.
 #[test]
 fn all_entries_in_the_store_are_committed_after_a_restart() {
@@ -219,6 +217,8 @@ fn all_entries_in_the_store_are_committed_after_a_restart() {
     assert_eq!((member.raft().committed, member.raft().last_index), (stored, stored));
 }
 
+/// Removes each combination of the parts of a directory. If any data remains, the member must start with all keys or
+/// fail.
 #[test]
 fn a_member_with_partial_data_never_starts_empty() {
     let native = ["wal", "snap", "store"];
