@@ -5,7 +5,9 @@
 //! and each wakes the leader. So each of them waits for the next tick, and is dropped if the follower sends a newer
 //! acknowledgement first.
 //!
-//! This does not delay replication: rejections, and acknowledgements of appends with entries, are still sent at once.
+//! Rejections, and acknowledgements of appends with entries, are still sent at once. The leader needs a repeated
+//! acknowledgement only if it does not know which entries the follower has, as in state `Probe`. In that case, the
+//! leader waits for at most one more tick.
 
 use raftpb::{Message, MessageType};
 
