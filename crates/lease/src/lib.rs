@@ -8,7 +8,7 @@
 //! Invariants:
 //! - Neither part reads a clock, uses locks, or returns results in an order that differs between members.
 //! - A lease is only removed by an applied revocation, never by its expiry alone.
-//! - A key is attached to at most one lease.
+//! - A key is attached to at most one lease. A lease lists a key if and only if `Lessor::lease_of` returns that lease.
 //!
 //! This crate does not delete keys. The caller deletes them with `mvcc`, in the same commit as the lease.
 

@@ -48,7 +48,7 @@ impl Version {
     }
 
     /// Parses the version of a server. Ignores a suffix for a pre-release or a special build, as in
-    /// `3.8.0-alpha.0+git`.
+    /// `3.8.0-alpha.0+git`, because no decision about the cluster version depends on the suffix.
     ///
     /// # Errors
     /// [`InvalidVersion`].

@@ -395,7 +395,8 @@ fn sort_by_index<T>(hits: &mut [T], query: &RangeQuery, item: impl Fn(&T) -> &It
         SortTarget::Create => Item::create,
         SortTarget::Mod => Item::main,
         SortTarget::Key | SortTarget::Value => {
-            // The hits are already in the order of their keys.
+            // The hits are already in the order of their keys. No two keys are equal, so reversing the hits gives the
+            // same result as a descending sort.
             if query.sort_order == SortOrder::Descend {
                 hits.reverse();
             }

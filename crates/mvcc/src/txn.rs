@@ -65,7 +65,8 @@ impl Txn<'_> {
         revision.main
     }
 
-    /// Deletes `key`, or all keys of a range, with `range_end` as in requests. Returns the number of deleted keys.
+    /// Deletes `key`, or all keys of a range, with `range_end` as in requests. The keys are deleted in ascending order.
+    /// Returns the number of deleted keys.
     pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> i64 {
         let at = self.mvcc.revision;
         let mut deleted = Vec::new();

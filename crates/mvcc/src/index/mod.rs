@@ -2,7 +2,8 @@
 //!
 //! There is a single writer. A reader clones the root, which only increases a reference count, and can read it while
 //! the writer continues: if a reader uses a node, the writer changes a copy of it. The index contains the location of
-//! each record, but no values.
+//! each record, but no values. The index does not track which changes are committed, so the caller decides when to
+//! publish a root to readers.
 //!
 //! A parameter `main` is a main revision, as in etcd: the number of a transaction, without the sub revision. A key is
 //! live at a revision if it exists then: it was created, and not deleted since.
