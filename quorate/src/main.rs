@@ -174,7 +174,8 @@ async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
     let opened = Opened::open(checked).await?;
     settings_line.log();
     // Install the signal handlers before the start, which can wait for other members. As PID 1 in a container, the
-    // process would ignore a signal that has no handler.
+    // process would ignore a signal that has no handler. A supervisor may also send a signal as soon as the server
+    // reports that it is ready.
     let (mut interrupted, mut terminated) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut member = tokio::select! {

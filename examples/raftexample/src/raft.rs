@@ -345,6 +345,7 @@ impl RaftNode {
         if let Some(snapshot) = &ready.snapshot {
             self.save_snapshot(snapshot)?;
             // The snapshot's record in the log is valid only with a hard state that commits it.
+            // The reply to the leader confirms that both are on the disk.
             // Sync this hard state before the entries are written: if only the entries were on the
             // disk after a crash, they would follow a gap, and the log could not be read.
             let commits_it = HardState { commit: Some(snapshot.index()), ..hard_state };

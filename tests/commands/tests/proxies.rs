@@ -27,7 +27,8 @@ fn run_command(etcd: Option<&Program>, address: &str, arguments: &[&str]) -> (St
     (String::from_utf8_lossy(&output.stdout).into_owned(), output.status.code())
 }
 
-/// Tests a proxy of two clusters with one member each.
+/// Tests a proxy of two clusters with one member each. The members share no data, so a member has only the keys that
+/// the proxy has sent to it.
 fn test_proxy(proxy: &str, ready_message: &str) {
     let quorate = subject();
     let mut members = [(), ()].map(|()| Server::start(&quorate, Options::without_sync()));

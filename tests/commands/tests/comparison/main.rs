@@ -5,7 +5,7 @@
 //! The command lines have two sources: a list of typical ones ([`cases::LINES`]), and the table of commands, which
 //! provides the invalid values. The test fails if a flag is missing in the list.
 //!
-//! The text of help pages is different. The test only compares when they are shown.
+//! The text of help pages is different. The test only compares when they are shown, and on which output stream.
 
 mod cases;
 mod normalize;

@@ -14,7 +14,7 @@ pub(super) fn rows() -> Vec<Row> {
     rows
 }
 
-/// Requests that enable, disable or use authentication. [`super::server::TestServer::set`] restores the state after
+/// Requests that enable, disable or use authentication. `TestServer::set_authentication` restores the state after
 /// them.
 fn switches() -> Vec<Row> {
     let logins = [("both", "secret"), ("both", "wrong"), ("both", ""), ("unknown", "secret")];

@@ -383,7 +383,7 @@ fn unused_tokens_expire() {
     });
 }
 
-/// #20874: a follower must check the permission itself, because it forwards the promotion without the user.
+/// #20874: when a follower forwarded a promotion, etcd's leader did not know which user had requested it.
 #[test]
 fn followers_check_permissions_for_promotions() {
     let programs = [Program::current_etcd(), Some(subject())];
