@@ -1,5 +1,7 @@
 //! Counts the events that the simulation must cover. Over all seeds, no counter may be zero. Each world has its own
 //! coverage points, and `points!` creates their counters.
+//!
+//! The counters show that the faults really occur. Runs without faults would pass all checks and prove nothing.
 
 use std::fmt;
 

@@ -6,7 +6,7 @@ use std::fmt::Arguments;
 
 /// The number of lines to keep, unless `QUORATE_TRACE` is set.
 const LINES: usize = 120;
-/// The maximum length of a line. Longer lines are truncated.
+/// The maximum length of a line. Longer lines are truncated, because their payloads rarely help to explain a failure.
 const LINE_CHARS_MAX: usize = 1000;
 
 #[derive(Debug, Default)]

@@ -68,8 +68,8 @@ fn rust_snippets(page: &str) -> Vec<(String, String)> {
     snippets
 }
 
-/// Runs a snippet as a separate program with the dependencies of `tests/embedding`, which are built already. Returns its
-/// output, or an empty text for a test that has passed.
+/// Runs a snippet as a separate program with the dependencies of `tests/embedding`, which are built already. Returns
+/// its output, or an empty text for a test that has passed.
 fn run_snippet(code: &str) -> String {
     let program = tempfile::tempdir().expect("a temporary directory can be created");
     let manifest =
@@ -83,8 +83,8 @@ fn run_snippet(code: &str) -> String {
     let (command, file) = if is_test { ("test", "src/lib.rs") } else { ("run", "src/main.rs") };
     fs::write(program.path().join(file), code).expect("the file can be written");
     let mut cargo = cargo(command, program.path());
-    // Cargo finds no configuration above the temporary directory. With other compiler flags, it would build all libraries
-    // again.
+    // Cargo finds no configuration above the temporary directory. With other compiler flags, it would build all
+    // libraries again.
     cargo.arg("--config").arg(root().join(".cargo/config.toml"));
     let ran = cargo.current_dir(program.path()).output().expect("Cargo can be started");
     let errors = String::from_utf8_lossy(&ran.stderr);

@@ -1,6 +1,6 @@
 //! The commit rule (raft sections 5.4.2 and 6): a leader commits an entry of its own term once a majority of the voters
 //! has it on disk, in a joint configuration a majority of both sets. Only leaders decide this, and all nodes agree on
-//! the committed entries.
+//! the committed entries. The voters are those of the configuration that the leader has applied.
 
 use super::{View, ensure};
 use crate::durable::{Durable, Id};

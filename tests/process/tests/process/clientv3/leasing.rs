@@ -129,7 +129,7 @@ fn revisions(response: &TxnResponse) -> Vec<Option<i64>> {
     response.responses.iter().map(revision).collect()
 }
 
-/// Sends a random request.
+/// Sends a random request. It may return an error only if the connection breaks.
 async fn step(store: &Leasing, rng: &mut Rng) -> client::Result<()> {
     let (key, value) = (rng.pick(&KEYS), rng.below(1000_u64).to_string());
     let absent = Compare::version("none").equal(rng.between(0, 1));
