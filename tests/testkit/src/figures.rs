@@ -1,7 +1,8 @@
 //! Records the figures of a test run, for example how many bit flips were tested.
 //!
-//! Cargo hides the output of passing tests. Tests therefore write their figures into a directory, and `cargo xtask
-//! test` prints all of them at the end.
+//! A result such as "all bit flips were detected" means little without the number of cases, but Cargo hides the output
+//! of passing tests. Tests therefore write their figures into a directory, and `cargo xtask test` prints all of them
+//! at the end.
 
 use std::fs;
 use std::path::PathBuf;

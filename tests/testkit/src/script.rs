@@ -166,7 +166,8 @@ pub fn run_file(
     Ok(blocks.len())
 }
 
-/// Runs a block. A panic becomes an error with the file and line of the block.
+/// Runs a block. A panic becomes an error with the file and line of the block, because the panic message does not
+/// show which block failed.
 fn run_block(
     path: &Path,
     block: &Block,

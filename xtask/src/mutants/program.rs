@@ -1,6 +1,7 @@
 //! Runs the tests of test programs one at a time, with limits, because a mutant can run forever or use all memory.
 //!
-//! Each test has its own process group, so that the servers that it started are stopped with it.
+//! Each test runs with low priority. It has its own process group, so that the servers that it started are stopped
+//! with it.
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process_group};

@@ -1,6 +1,7 @@
 //! Checks the server's table of flags: code must read each flag, and a test must set it.
 //!
-//! Code reads a flag if it names the flag. A test sets it on a command line, in a variable or in a file.
+//! Code reads a flag if it names the flag. A test sets it on a command line, in a variable or in a file. The rule does
+//! not check that the code handles the flag correctly, or that the test verifies its effect.
 
 use super::sources::has_word;
 use super::{File, Violation};

@@ -1,7 +1,7 @@
 //! `tidy`: checks the rules of the repository that no compiler checks, and reports all violations.
 //!
-//! A rule is a function that returns the violations in a text. Its tests contain a deliberate violation. A unit test
-//! runs all rules too, so that `cargo test` fails for a checkout with violations.
+//! A rule is a function that returns the violations in a text. Its tests contain a deliberate violation. No rule
+//! changes the checkout. A unit test runs all rules too, so that `cargo test` fails for a checkout with violations.
 
 use crate::{codegen, coverage, limits, root};
 use anyhow::{Result, bail};
