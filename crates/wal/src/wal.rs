@@ -577,9 +577,10 @@ fn has_remains(file: &dyn File, offset: u64) -> Result<bool> {
     Ok(next[..read].iter().any(|byte| *byte != 0))
 }
 
-/// Overwrites the remains of torn writes after `offset` with zeros, and reserves the space of a whole segment. Unlike
-/// etcd, this syncs at once. Otherwise, the old bytes could reappear after another crash, directly after a new torn
-/// record, and be taken for its end.
+/// Overwrites the remains of torn writes after `offset` with zeros, and reserves the space of a whole segment. Without
+/// the zeros, a reader would take the remains after new records for further records. Unlike etcd, this syncs at once.
+/// Otherwise, the old bytes could reappear after another crash, directly after a new torn record, and be taken for its
+/// end.
 fn zero_after(file: &dyn File, offset: u64, segment_bytes: u64) -> Result<()> {
     let len = file.len()?.max(segment_bytes);
     if !planted::is(Bug::RemainsKept) {

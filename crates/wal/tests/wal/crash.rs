@@ -16,7 +16,8 @@ const DIR: &str = "/member/wal";
 const OPTIONS: Options = Options { segment_bytes: 1500, sync: true };
 
 /// One save. `back` is the number of earlier entries that it replaces, and `new_term` increases the term and changes
-/// the vote. With `new_term` and without entries, it is only a vote.
+/// the vote. With `new_term`, and with both `entries` and `back` at 0, it is only a vote. A save that replaces entries
+/// writes at least one.
 #[derive(Clone, Debug)]
 struct Save {
     entries: u64,
