@@ -1,4 +1,5 @@
 //! Runs each fuzz target with the files of its corpus, and with random mutations of them.
+//! The mutations are seeded, so each run tests the same inputs.
 
 use quorate_fuzz::TARGETS;
 use std::fs;

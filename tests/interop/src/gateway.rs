@@ -16,7 +16,7 @@ pub struct Gateway {
 /// Keys with their values.
 pub type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A request that was rejected or received no response. In the second case, it may still have been executed.
+/// A request that was rejected or received no response. In both cases, it may still have been executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {reason}")]
 pub struct RequestError {

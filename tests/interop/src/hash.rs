@@ -46,7 +46,8 @@ pub fn hash_kv(records: &Items, revision: i64, compact: i64) -> KvHash {
 
 /// Returns the revisions that a compaction at `revision` keeps: the last one of each key, unless it is a tombstone.
 fn visible_records(records: &Items, revision: i64) -> BTreeSet<Revision> {
-    /// The last revision of a key up to `revision`, and whether this one deletes the key.
+    /// The last revision of a key up to `revision`, or `None` if that is a tombstone. `is_deleted` is set only by a
+    /// tombstone at `revision` itself.
     #[derive(Default)]
     struct KeyHistory {
         last: Option<Revision>,

@@ -1,4 +1,4 @@
-//! Waits for conditions by polling, with a deadline. Tests never wait for a fixed time.
+//! Waits for conditions by polling, with a deadline. This module is not meant for waiting a fixed time.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};

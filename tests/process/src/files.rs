@@ -2,8 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit of open files to the maximum, and returns it. Programs that are started later still have the
-/// previous limit.
+/// Raises the limit of open files to the maximum, and returns it. Programs that are started later inherit the
+/// raised limit.
 ///
 /// # Panics
 /// If the limit cannot be raised.

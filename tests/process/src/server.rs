@@ -454,7 +454,7 @@ impl Server {
 /// Parses the CPU time in the file `stat` of a process.
 pub(crate) fn cpu_in(stat: &str) -> Duration {
     // The second field is the name in parentheses, which may contain any character. The 12th and 13th field after it
-    // are the times in user and kernel mode, in units of 10 ms. User and kernel time follow after 11
+    // are the times in user and kernel mode, in units of 10 ms.
     let (_, fields) = stat.rsplit_once(')').expect("the name is in parentheses");
     let ticks = fields.split_whitespace().skip(11).take(2);
     let ticks = ticks.map(|ticks| ticks.parse::<u64>().expect("CPU times are numbers"));

@@ -85,7 +85,8 @@ async fn import_and_export(
     before.assert_equal(&member, &format!("{case}, imported again")).await;
 }
 
-/// Returns the revision, the hash of the keys, and the members.
+/// Returns the revision, the hash of the keys, and the members. Unlike `Content::read`, it does not download the
+/// database, so it works with a member of any size.
 async fn state(member: &Server) -> (i64, u32, Vec<pb::Member>) {
     let mut maintenance = MaintenanceClient::new(member.channel());
     let hash = maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap().into_inner();

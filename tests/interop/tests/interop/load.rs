@@ -23,7 +23,7 @@ const DEFAULT_SEED: u64 = 7;
 const PUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An etcd member is killed, and the Quorate member restarted, after this number of faults. The numbers are coprime, so
-/// that both events also coincide.
+/// that the two events occur in every order.
 const KILL_EVERY: u64 = 7;
 const RESTART_EVERY: u64 = 5;
 
