@@ -5,6 +5,8 @@
 //! - A message that arrives in one piece is returned as a slice of the received data. Only a message in several pieces
 //!   is copied.
 //! - Memory is allocated for received bytes, not for the announced length, except with [`MessageReader::with_reserve`].
+//!
+//! Compat: the error texts for invalid or oversized messages are those of grpc-go.
 
 use crate::{Code, Status, gzip};
 use bytes::{Buf as _, Bytes, BytesMut};

@@ -36,6 +36,8 @@ impl Status {
     }
 
     /// Returns the status of a call that exceeded its deadline.
+    ///
+    /// Compat: the text is that of the Go package `context`.
     #[must_use]
     pub fn deadline_exceeded() -> Self {
         Self::new(Code::DeadlineExceeded, "context deadline exceeded")
