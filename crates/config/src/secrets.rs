@@ -34,7 +34,7 @@ pub(crate) fn redact<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
             };
             value.split(',').enumerate().map(option).collect::<Vec<_>>().join(",").into()
         }
-        _ => hide_user_info(value, str::len),
+        _ => hide_user_info(value),
     }
 }
 
@@ -54,7 +54,7 @@ pub fn redact_args(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
                 let before = arg.len() - value.len();
                 format!("{}{}", &arg[..before], redact(name, value))
             }
-            _ => hide_user_info(&arg, str::len).into_owned(),
+            _ => hide_user_info(&arg).into_owned(),
         };
         if is_flag {
             flag = SECRET_FLAGS.into_iter().find(|secret| *secret == name);
@@ -74,45 +74,56 @@ const SECRET_FLAGS: [&str; 5] = [
 ];
 
 /// Replaces the names and passwords in the URLs of a text: `http://name:password@host` becomes `http://(hidden)@host`.
-/// A URL ends at white space or at an unescaped double quote, so a password with such a character is not hidden.
 ///
-/// `http://h:1/a@b` can have the path `/a@b` or the password `1/a`. Such an ambiguous URL is hidden up to its last `@`.
+/// A password can contain any character, so `http://h:1/a b@c` can have the password `1/a b`. A URL that may have a
+/// password is therefore hidden up to the last `@` of the text, or of the double quotes that enclose the URL. Pass
+/// unrelated texts separately, so that no more than necessary is hidden. A text in JSON stays valid.
 #[must_use]
 pub fn without_user_info(text: &str) -> Cow<'_, str> {
-    hide_user_info(text, url_len_in_line)
-}
-
-/// Returns the length of the URL at the start of `text`, which is a part of a log line. The URL never extends beyond
-/// the end of a JSON string, so a line in JSON stays valid.
-fn url_len_in_line(text: &str) -> usize {
-    let mut is_escaped = false;
-    for (index, c) in text.char_indices() {
-        if c.is_whitespace() || (c == '"' && !is_escaped) {
-            return index;
-        }
-        is_escaped = c == '\\' && !is_escaped;
-    }
-    text.len()
-}
-
-/// Replaces the user information in the URLs of a text. `url_len` receives the text between a `://` and the next one,
-/// and returns the number of bytes that can belong to the URL.
-fn hide_user_info(text: &str, url_len: fn(&str) -> usize) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
         return text.into();
     }
-    let mut parts = text.split("://");
-    let mut redacted = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        redacted.push_str("://");
-        match user_info(&part[..url_len(part)]) {
-            Some(len) => {
-                redacted.push_str(HIDDEN);
-                redacted.push_str(&part[len..]);
-            }
-            None => redacted.push_str(part),
+    let mut redacted = String::new();
+    let (mut rest, mut is_quoted) = (text, false);
+    while let Some(quote) = find_unescaped_quote(rest) {
+        let (part, after) = rest.split_at(quote + 1);
+        // After the start of a URL that is not in quotes, a quote can be a part of the password.
+        if !is_quoted && part.contains("://") {
+            break;
+        }
+        redacted.push_str(&hide_user_info(part));
+        (rest, is_quoted) = (after, !is_quoted);
+    }
+    redacted.push_str(&hide_user_info(rest));
+    redacted.into()
+}
+
+/// Returns the position of the first double quote that no backslash escapes.
+fn find_unescaped_quote(text: &str) -> Option<usize> {
+    let mut is_escaped = false;
+    for (index, c) in text.char_indices() {
+        if c == '"' && !is_escaped {
+            return Some(index);
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    None
+}
+
+/// Replaces the user information in the URLs of a text. Each URL can extend to the end of the text.
+fn hide_user_info(text: &str) -> Cow<'_, str> {
+    let Some(last_at) = text.rfind('@') else { return text.into() };
+    let (mut rest, end) = text.split_at(last_at + 1);
+    let mut redacted = String::new();
+    while let Some((before, url)) = rest.split_once("://") {
+        redacted.extend([before, "://"]);
+        rest = url;
+        if let Some(len) = user_info(url) {
+            redacted.push_str(HIDDEN);
+            rest = &url[len..];
         }
     }
+    redacted.extend([rest, end]);
     redacted.into()
 }
 
@@ -169,5 +180,18 @@ mod tests {
         // The end of an argument is known, so its password can also contain white space and quotes.
         let args = ["--a=http://u:p q@h:1", "http://u:p\"q@h:1"].map(OsString::from);
         assert_eq!(redact_args(args), ["--a=http://(hidden)@h:1", "http://(hidden)@h:1"]);
+    }
+
+    #[test]
+    fn passwords_with_a_scheme_or_white_space_are_hidden() {
+        for password in ["p://q", "p@q://r", "1://q", "p q", "1 q", "p\tq", "p\nq", "p\" q"] {
+            let url = format!("http://u:{password}@h:1");
+            assert_eq!(redact("advertise-client-urls", &url), "http://(hidden)@h:1", "{password}");
+            let error = format!("invalid value {url:?} for flag -a: no path: {url}");
+            let want =
+                r#"invalid value "http://(hidden)@h:1" for flag -a: no path: http://(hidden)@h:1"#;
+            assert_eq!(without_user_info(&error), want, "{password}");
+            assert_eq!(without_user_info(want), want, "a second pass hides nothing more");
+        }
     }
 }

@@ -152,11 +152,11 @@ impl Address {
 
 /// Removes the user name and the password from a URL, so that errors do not show them.
 fn without_user(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").map_or(("", url), |(scheme, rest)| (scheme, rest));
-    match rest.rsplit_once('@') {
-        Some((_, host)) if scheme.is_empty() => format!("...@{host}"),
-        Some((_, host)) => format!("{scheme}://...@{host}"),
-        None => url.to_owned(),
+    let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    match before.split_once("://") {
+        // After a colon, `://` is a part of the password.
+        Some((scheme, _)) if !scheme.contains(':') => format!("{scheme}://...@{host}"),
+        _ => format!("...@{host}"),
     }
 }
 
@@ -222,9 +222,11 @@ mod tests {
 
     #[test]
     fn errors_redact_the_credentials_in_a_url() {
-        for (url, expected) in
-            [("ann:secret@h:1", "...@h:1"), ("ftp://ann:secret@h:1", "ftp://...@h:1")]
-        {
+        for (url, expected) in [
+            ("ann:secret@h:1", "...@h:1"),
+            ("ann:se://cret@h:1", "...@h:1"),
+            ("ftp://ann:secret@h:1", "ftp://...@h:1"),
+        ] {
             assert_eq!(Address::parse(url).expect_err(url).url, expected);
         }
     }

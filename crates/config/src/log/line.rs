@@ -5,7 +5,6 @@ use crate::secrets::without_user_info;
 use chrono::{DateTime, FixedOffset, Local, TimeDelta, Utc};
 use go::error_text;
 use serde_json::Value;
-use std::borrow::Cow;
 use std::error::Error;
 use std::fmt::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -36,10 +35,11 @@ impl Line<'_> {
 
     fn text_at(&self, format: Format, ts: &str) -> String {
         let Self { level, caller, message, fields, .. } = self;
-        let text = match format {
+        let message = without_user_info(message);
+        match format {
             Format::Json | Format::Auto => {
                 let head =
-                    [("level", level.name()), ("ts", ts), ("caller", caller), ("msg", message)];
+                    [("level", level.name()), ("ts", ts), ("caller", caller), ("msg", &*message)];
                 let mut text = String::from("{");
                 for (index, (key, value)) in head.into_iter().enumerate() {
                     let comma = if index == 0 { "" } else { "," };
@@ -47,7 +47,7 @@ impl Line<'_> {
                     let _ = write!(text, "{comma}{}:{}", quoted(key), quoted(value));
                 }
                 for (key, value) in fields {
-                    let _ = write!(text, ",{}:{value}", quoted(key));
+                    let _ = write!(text, ",{}:{}", quoted(key), redacted(value));
                 }
                 text.push_str("}\n");
                 text
@@ -57,16 +57,25 @@ impl Line<'_> {
                 for (index, (key, value)) in fields.iter().enumerate() {
                     let before = if index == 0 { "\t{" } else { ", " };
                     let _ = write!(text, "{before}{}: ", quoted(key));
-                    write_spaced(&mut text, value);
+                    write_spaced(&mut text, &redacted(value));
                 }
                 text.push_str(if fields.is_empty() { "\n" } else { "}\n" });
                 text
             }
-        };
-        match without_user_info(&text) {
-            Cow::Owned(shown) => shown,
-            Cow::Borrowed(_) => text,
         }
+    }
+}
+
+/// Returns the value of a field with the names and passwords in its URLs hidden. Each string is processed separately,
+/// because the end of a URL is not known in a formatted line.
+pub(super) fn redacted(value: &Value) -> Value {
+    match value {
+        Value::String(text) => Value::String(without_user_info(text).into_owned()),
+        Value::Array(items) => Value::Array(items.iter().map(redacted).collect()),
+        Value::Object(fields) => Value::Object(
+            fields.iter().map(|(key, value)| (key.clone(), redacted(value))).collect(),
+        ),
+        other => other.clone(),
     }
 }
 
@@ -209,6 +218,25 @@ mod tests {
              {\"zone\": [\"http://a\", \"b\"], \"count\": 3, \"empty\": []}\n"
         );
         assert!(line(Vec::new()).text_at(Format::Console, ts).ends_with("a \"b\"\n\n"));
+    }
+
+    #[test]
+    fn a_password_is_hidden_without_an_effect_on_other_fields() {
+        let fields = vec![
+            ("urls".to_owned(), json!(["http://u:secret ://secret@h:1", "http://h:2"])),
+            ("user".to_owned(), json!("a@b")),
+        ];
+        let line = Line { message: "dial http://u:secret secret@h:3", ..line(fields) };
+        for text in [
+            line.text_at(Format::Json, ""),
+            line.text_at(Format::Console, ""),
+            crate::log::readable::format(&line, ""),
+        ] {
+            assert!(!text.contains("secret"), "{text}");
+            for kept in ["http://(hidden)@h:1", "http://h:2", "http://(hidden)@h:3", "a@b"] {
+                assert!(text.contains(kept), "{text}");
+            }
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! lines on the terminal.
 
 use super::Severity;
-use super::line::Line;
+use super::line::{Line, redacted};
 use crate::secrets::without_user_info;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -26,23 +26,23 @@ pub(super) fn format(line: &Line<'_>, time: &str) -> String {
     };
     let field = |name: &str| {
         let found = line.fields.iter().find(|(field_name, _)| field_name == name);
-        found.map(|(_, field)| value_text(field)).filter(|text| !text.is_empty())
+        found.map(|(_, field)| value_text(&redacted(field))).filter(|text| !text.is_empty())
     };
     let setting = field("setting").map(|setting| setting + ": ").unwrap_or_default();
-    let message = line.message.trim_end_matches([':', ' ']);
+    let message = without_user_info(line.message.trim_end_matches([':', ' ']));
     let mut text = format!("{time} {level}{setting}{message}");
     for (name, before) in [("error", ": "), ("reason", ": "), ("hint", "; ")] {
         text.extend(field(name).map(|field| before.to_owned() + &field));
     }
     let remaining = line.fields.iter().filter(|(name, _)| !IN_SENTENCE.contains(&name.as_str()));
-    let remaining = remaining.map(|(name, field)| (name, value_text(field)));
+    let remaining = remaining.map(|(name, field)| (name, value_text(&redacted(field))));
     let remaining: Vec<_> = remaining.filter(|(_, value)| !value.is_empty()).collect();
     for (index, (name, value)) in remaining.iter().enumerate() {
         let before = if index == 0 { " (" } else { ", " };
         let _ = write!(text, "{before}{name}: {value}");
     }
     text.push_str(if remaining.is_empty() { "" } else { ")" });
-    plain(&without_user_info(&text)) + "\n"
+    plain(&text) + "\n"
 }
 
 fn value_text(value: &Value) -> String {
