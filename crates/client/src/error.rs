@@ -83,8 +83,8 @@ impl Error {
 
     /// Returns true if a change that failed with this error may have been applied nevertheless.
     ///
-    /// Exception: the result is false for `NoSpace`, although, as in etcd, a change remains applied if a member only
-    /// notices the exceeded quota while it applies the change.
+    /// This includes `NoSpace`: as in etcd, a change remains applied if a member only notices the exceeded quota while
+    /// it applies the change. So an uncertain error does not imply that a repeated request can succeed.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
         use api::Error as E;
@@ -92,7 +92,8 @@ impl Error {
             Error::TimedOut { .. } | Error::Lost { .. } | Error::InvalidResponse { .. } => true,
             Error::Refused(error) => matches!(
                 error,
-                E::Timeout
+                E::NoSpace
+                    | E::Timeout
                     | E::TimeoutDueToLeaderFail
                     | E::TimeoutDueToConnectionLost
                     | E::TimeoutWaitAppliedIndex
@@ -115,7 +116,7 @@ impl Error {
         use api::Error as E;
         match self {
             Error::Refused(E::TooManyRequests | E::NoLeader | E::Unhealthy) => true,
-            Error::InvalidResponse { .. } => false,
+            Error::InvalidResponse { .. } | Error::Refused(E::NoSpace) => false,
             error => error.is_uncertain(),
         }
     }
@@ -178,6 +179,7 @@ mod tests {
         let all = E::ALL.iter().copied();
         let uncertain = all.filter(|error| Error::Refused(*error).is_uncertain());
         let expected = [
+            E::NoSpace,
             E::LeaderChanged,
             E::Stopped,
             E::Timeout,
@@ -197,6 +199,13 @@ mod tests {
         }
         // The text determines the error, even if a proxy has changed the code.
         let full = Error::of_status(Code::Unknown, E::NoSpace.text().to_owned());
-        assert!(!full.is_uncertain() && full.code() == Code::ResourceExhausted, "{full:?}");
+        assert!(full.is_uncertain() && full.code() == Code::ResourceExhausted, "{full:?}");
+    }
+
+    /// If it were temporary, locks and elections would repeat their requests until an operator frees space.
+    #[test]
+    fn no_space_is_uncertain_but_not_temporary() {
+        let full = Error::Refused(E::NoSpace);
+        assert!(full.is_uncertain() && !full.is_temporary());
     }
 }

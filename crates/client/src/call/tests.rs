@@ -68,7 +68,8 @@ async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
         (Outcome::LoseResponse, 1, "uncertain"),
         (Outcome::FailWith(Code::Unavailable, "a proxy restarts"), 0, "uncertain"),
         (Outcome::Fail(EtcdError::LeaderChanged), 0, "uncertain"),
-        (Outcome::Fail(EtcdError::NoSpace), 0, "rejected"),
+        (Outcome::Fail(EtcdError::NoSpace), 0, "uncertain"),
+        (Outcome::Fail(EtcdError::PermissionDenied), 0, "rejected"),
     ] {
         let server = FakeServer::default();
         let client = connect(&server);
