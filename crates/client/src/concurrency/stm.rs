@@ -3,6 +3,8 @@
 
 use super::queue::range_result;
 use crate::{Client, Compare, Get, Kv, Put, Result, Txn};
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{PutRequest, RequestOp};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -27,7 +29,9 @@ struct State {
     /// The keys that the previous attempt has read, with their state at `revision`. They need no further request.
     prefetched: BTreeMap<Bytes, Option<KeyValue>>,
     /// The changes; `None` is a deletion.
-    writes: BTreeMap<Bytes, Option<Put>>,
+    writes: BTreeMap<Bytes, Option<PutRequest>>,
+    /// True if a put has tried to keep the value or the lease of a key that this attempt had deleted.
+    needs_deleted_key: bool,
 }
 
 impl Client {
@@ -90,8 +94,11 @@ impl<K: Kv> Stm<K> {
         let key = Bytes::from(key.into());
         let known_revision = {
             let mut state = self.state();
-            if let Some(written) = state.writes.get(&key) {
-                return Ok(written.as_ref().map(|put| put.clone().into_request().value));
+            match state.writes.get(&key) {
+                Some(None) => return Ok(None),
+                Some(Some(put)) if !put.ignore_value => return Ok(Some(put.value.clone())),
+                // The key has the value that is in the store.
+                _ => {}
             }
             if let Some(prefetched) = state.prefetched.remove(&key) {
                 state.reads.insert(key.clone(), prefetched);
@@ -126,11 +133,27 @@ impl<K: Kv> Stm<K> {
         self.put_with(Put::new(key, value));
     }
 
-    /// Sets a key with further options, such as a lease. The put replaces an earlier change of the key in this attempt,
-    /// and `get` then returns its value, which is empty with `ignore_value`.
+    /// Sets a key with further options, such as a lease. With `ignore_value` or `ignore_lease`, the key keeps the value
+    /// or the lease that it has after the earlier changes of this attempt. If the key does not exist then, for example
+    /// because this attempt has deleted it, the transaction fails with `KeyNotFound`.
     pub fn put_with(&self, put: Put) {
-        let key = put.clone().into_request().key;
-        self.state().writes.insert(key, Some(put));
+        let mut put = put.into_request();
+        let mut state = self.state();
+        // A transaction can set a key only once, so the two changes are merged.
+        match state.writes.remove(&put.key) {
+            Some(Some(earlier)) => {
+                // A put that both ignores and specifies a field stays invalid, so that the store rejects it.
+                if put.ignore_value && put.value.is_empty() {
+                    (put.value, put.ignore_value) = (earlier.value, earlier.ignore_value);
+                }
+                if put.ignore_lease && put.lease == 0 {
+                    (put.lease, put.ignore_lease) = (earlier.lease, earlier.ignore_lease);
+                }
+            }
+            Some(None) => state.needs_deleted_key |= put.ignore_value || put.ignore_lease,
+            None => {}
+        }
+        state.writes.insert(put.key.clone(), Some(put));
     }
 
     /// Deletes a key.
@@ -140,8 +163,11 @@ impl<K: Kv> Stm<K> {
 
     /// Applies the changes. Returns the conflict that prevented this, or `None` if there was no conflict.
     async fn commit(self) -> Result<Option<Conflict>> {
-        let State { revision, reads, writes, .. } =
+        let State { revision, reads, writes, needs_deleted_key, .. } =
             self.state.into_inner().unwrap_or_else(PoisonError::into_inner);
+        if needs_deleted_key {
+            return Err(api::Error::KeyNotFound.into());
+        }
         if writes.is_empty() {
             // All reads had the same revision, so there can be no conflict.
             return Ok(None);
@@ -158,7 +184,7 @@ impl<K: Kv> Stm<K> {
                 txn = txn.when(Compare::mod_revision(&*key).less(revision + 1));
             }
             txn = match change {
-                Some(put) => txn.then(put),
+                Some(put) => txn.then(RequestOp { request: Some(Request::RequestPut(put)) }),
                 None => txn.then(crate::Delete::new(&*key)),
             };
         }

@@ -2,6 +2,7 @@
 //! keys.
 
 use crate::testing::connect;
+use crate::{Error, EtcdError, Put};
 use fake_server::FakeServer;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,4 +171,45 @@ async fn a_retry_after_a_conflict_sends_no_range_requests() {
     assert_eq!((values, *attempts.borrow()), ((Some("changed".into()), None), 2));
     // Both reads belong to the first attempt.
     assert_eq!(server.requests::<crate::pb::RangeRequest>("Range").len(), 2);
+}
+
+#[tokio::test]
+async fn a_put_keeps_the_value_or_lease_of_an_earlier_put_in_the_attempt() {
+    let server = FakeServer::default();
+    let client = connect(&server);
+    let lease = client.grant(60).await.expect("the server responds").id;
+    for key in ["a", "b", "c"] {
+        server.put(key, "old");
+    }
+    let work = async |keys: &super::Stm| {
+        keys.put("a", "new");
+        keys.put_with(Put::new("a", "").ignore_value().lease(lease));
+        keys.put_with(Put::new("b", "first").lease(lease));
+        keys.put_with(Put::new("b", "new").ignore_lease());
+        keys.put_with(Put::new("c", "").ignore_value().lease(lease));
+        keys.put_with(Put::new("c", "").ignore_value().ignore_lease());
+        Ok((keys.get("a").await?, keys.get("c").await?))
+    };
+    let values = client.atomically(work).await.expect("the server responds");
+    assert_eq!(values, (Some("new".into()), Some("old".into())));
+    for (key, value) in [("a", "new"), ("b", "new"), ("c", "old")] {
+        let stored = client.get(key).await.expect("the server responds").kvs;
+        assert_eq!((&*stored[0].value, stored[0].lease), (value.as_bytes(), lease), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_put_cannot_keep_the_value_or_lease_of_a_key_that_the_attempt_has_deleted() {
+    let server = FakeServer::default();
+    let client = connect(&server);
+    server.put("a", "old");
+    for put in [Put::new("a", "").ignore_value(), Put::new("a", "new").ignore_lease()] {
+        let work = async |keys: &super::Stm| {
+            keys.delete("a");
+            keys.put_with(put.clone());
+            Ok(())
+        };
+        let result = client.atomically(work).await;
+        assert!(matches!(result, Err(Error::Refused(EtcdError::KeyNotFound))), "{result:?}");
+    }
 }
