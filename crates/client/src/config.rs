@@ -107,9 +107,9 @@ impl Config {
         self
     }
 
-    /// Sets the time limit of one attempt to connect. The default is 5 seconds.
+    /// Sets the time limit of one attempt to connect. The default is 5 seconds; as in etcd, zero means no limit.
     pub fn connect_timeout(mut self, timeout: Duration) -> Config {
-        self.connect_timeout = timeout;
+        self.connect_timeout = if timeout.is_zero() { Duration::MAX } else { timeout };
         self
     }
 
@@ -210,7 +210,13 @@ impl Tls {
 
 #[cfg(test)]
 mod tests {
-    use super::{Config, Tls, parse, parse_all};
+    use super::{Config, Duration, Tls, parse, parse_all};
+
+    #[test]
+    fn a_connect_timeout_of_zero_means_no_limit() {
+        let config = Config::new(["h:1"]).connect_timeout(Duration::ZERO);
+        assert_eq!(config.connect_timeout, Duration::MAX);
+    }
 
     #[test]
     #[expect(deprecated, reason = "released programs use this name")]

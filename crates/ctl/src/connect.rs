@@ -148,7 +148,7 @@ impl Call {
             Ok(bytes) => bytes,
         };
         let mut config = Config::new(endpoints)
-            .connect_timeout(self.duration("dial-timeout"))
+            .connect_timeout(self.dial_timeout())
             .timeout(self.duration("command-timeout"))
             .keep_alive(
                 self.duration("keepalive-time").max(KEEP_ALIVE_MIN),
@@ -168,6 +168,12 @@ impl Call {
             config = config.user(name, password);
         }
         Ok(config)
+    }
+
+    /// Returns the time limit for connecting and logging in. As in etcdctl, `--dial-timeout=0` means no limit.
+    pub(crate) fn dial_timeout(&self) -> Duration {
+        let timeout = self.duration("dial-timeout");
+        if timeout.is_zero() { Duration::MAX } else { timeout }
     }
 
     /// Returns the endpoints from the flags, or from DNS.
@@ -223,7 +229,7 @@ impl Call {
     /// Connects, and logs in if there is a user.
     pub(crate) async fn connect_with(&self, config: Config) -> Result<Client, Exit> {
         let client = config.connect().map_err(Exit::from)?;
-        match tokio::time::timeout(self.duration("dial-timeout"), client.log_in()).await {
+        match tokio::time::timeout(self.dial_timeout(), client.log_in()).await {
             Ok(Ok(())) => Ok(client),
             // 2 is the exit code for a failed connection.
             Ok(Err(error)) => Err(Exit::from(error).with_code(2)),

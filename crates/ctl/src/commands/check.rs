@@ -246,7 +246,7 @@ async fn metrics(call: &Call) -> Result<String, String> {
     let dialer = dialer.map_err(|error| error.to_string())?;
     let mut response = Vec::new();
     let exchange = async {
-        let mut stream = dialer.connect(&address, call.duration("dial-timeout")).await?;
+        let mut stream = dialer.connect(&address, call.dial_timeout()).await?;
         let host = address.host_header();
         let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;

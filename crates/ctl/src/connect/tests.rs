@@ -1,7 +1,7 @@
 //! Tests how a command connects: credentials, environment variables, TLS, and endpoints from DNS.
 
 use crate::commands::keys;
-use crate::testing::{TestServer, call};
+use crate::testing::{TestServer, call, millis};
 use api::etcdserverpb::{AuthUserAddRequest, AuthUserAddResponse};
 use fake_server::{FakeServer, Outcome};
 use net::{Acceptor, Endpoint, Listener, PortKind, Security, SocketOptions};
@@ -18,6 +18,14 @@ fn secrets_are_not_part_of_the_printed_settings() {
     assert!(ended.errors.contains("\nETCDCTL_PASSWORD=***\n"), "{}", ended.errors);
     assert!(ended.errors.contains("\nETCDCTL_USER=***\n"), "{}", ended.errors);
     assert!(!ended.errors.contains("secret"), "{}", ended.errors);
+}
+
+#[test]
+fn a_dial_timeout_of_zero_means_no_limit() {
+    let test_server = TestServer::start();
+    test_server.server.require_login("root", "secret");
+    test_server.server.set_next_outcome("Authenticate", Outcome::Delay(millis(20)));
+    test_server.succeed(&["get", "a", "--user", "root:secret", "--dial-timeout=0"], "");
 }
 
 #[test]

@@ -21,7 +21,8 @@ pub const GLOBAL: &[Flag] = &[
         .choices(&["fields", "json", "protobuf", "simple", "table"])
         .shared(),
     Flag::switch("hex", "prints keys, values and IDs in hexadecimal").shared(),
-    Flag::new("dial-timeout", Kind::Duration, "2s", "time limit for a connection").shared(),
+    Flag::new("dial-timeout", Kind::Duration, "2s", "time limit for a connection; 0 for no limit")
+        .shared(),
     Flag::new("command-timeout", Kind::Duration, "5s", "time limit for a response").shared(),
     Flag::new(
         "keepalive-time",
