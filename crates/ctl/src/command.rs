@@ -169,6 +169,11 @@ pub(crate) fn is_etcd_program(program: &str) -> bool {
     program.starts_with("etcd")
 }
 
+/// Returns the value of a variable without the carriage return that remains from a file with Windows line endings.
+pub(crate) fn without_carriage_return(value: &str) -> &str {
+    value.trim_end_matches('\r')
+}
+
 /// A command line that was parsed, and can be run as a [`Call`].
 #[derive(Debug)]
 pub(crate) struct ParsedCommand {
@@ -292,7 +297,7 @@ impl Call {
     /// Returns the value of an environment variable, or an empty string if it is not set.
     pub(crate) fn variable(&self, name: &str) -> &str {
         let found = self.env.iter().find(|(variable, _)| variable == name);
-        found.map_or("", |(_, value)| value)
+        found.map_or("", |(_, value)| without_carriage_return(value))
     }
 
     /// Sets the output format of [`Call::show`] from the flag `--write-out`.

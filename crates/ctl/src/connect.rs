@@ -2,7 +2,7 @@
 //! commands call [`Call::connect`]. Those that use a second cluster too, such as `make-mirror`, call
 //! [`Call::cluster_config`] for it.
 
-use crate::command::{Call, is_etcd_program};
+use crate::command::{Call, is_etcd_program, without_carriage_return};
 use crate::exit::Exit;
 use crate::flag::{Flag, Value};
 use client::{Client, Config, Tls};
@@ -63,6 +63,7 @@ impl Call {
             if is_etcd_program(self.program) { Vec::new() } else { self.overridden(&shared) };
         for (variable, value) in std::mem::take(&mut self.env) {
             if variable.starts_with("ETCDCTL_") && !OTHER_VARIABLES.contains(&&*variable) {
+                let text = without_carriage_return(&value);
                 match shared.iter().find(|flag| variable_name(flag) == variable) {
                     Some(flag) if overridden.contains(&flag.name) => {}
                     Some(flag) if self.flags.is_set(flag.name) => {
@@ -70,11 +71,8 @@ impl Call {
                                     command-line flag (either unset environment variable or disable flag)";
                         return Err(Exit::error(format!("{text}: {variable}")));
                     }
-                    Some(_) if value.is_empty() => {}
+                    Some(_) if text.is_empty() => {}
                     Some(flag) => {
-                        // A variable from a file with Windows line endings ends with a carriage
-                        // return, which no valid value does.
-                        let text = value.trim_end_matches('\r');
                         // Compat: an invalid value is ignored, as in etcdctl, but with a message.
                         if let Err(why) = self.flags.set(flag.name, text) {
                             self.io.print_error(&format!(

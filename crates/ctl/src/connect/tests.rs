@@ -57,6 +57,18 @@ fn flags_replace_the_variables_of_flags_with_the_same_purpose() {
 }
 
 #[test]
+fn a_variable_with_only_a_carriage_return_is_empty() {
+    let mut test_server = TestServer::start();
+    for variable in ["ETCDCTL_CERT", "ETCDCTL_WRITE_OUT", "ETCDCTL_DIAL_TIMEOUT"] {
+        test_server.env = vec![(variable.to_owned(), "\r".to_owned())];
+        assert_eq!(test_server.succeed(&["get", "a"], ""), "", "{variable}");
+    }
+    let (mut watch, _) = call("watch");
+    watch.env.push(("ETCDCTL_WATCH_RANGE_END".to_owned(), "\r".to_owned()));
+    assert_eq!(watch.variable("ETCDCTL_WATCH_RANGE_END"), "");
+}
+
+#[test]
 fn variables_without_effect_are_reported() {
     let mut test_server = TestServer::start();
     let variables = [
