@@ -119,7 +119,13 @@ impl Load for RangeLoad {
             if self.flags.stream { scan::bytes(response, 1).unwrap_or(response) } else { response };
         let keys = scan::all_bytes(response, KVS);
         if self.flags.key_space_size > 0 {
-            return if keys.count() == 1 { Step::Done } else { Step::Failed("a key is missing") };
+            // With `--count-only`, the response contains no keys.
+            let is_found = if self.flags.count_only {
+                scan::number(response, COUNT) == 1
+            } else {
+                keys.count() == 1
+            };
+            return if is_found { Step::Done } else { Step::Failed("a key is missing") };
         }
         if !self.flags.paginate || scan::number(response, MORE) == 0 {
             // A stream can split its response into several messages, so a single message need not have the revision.
@@ -151,3 +157,25 @@ impl Load for RangeLoad {
 /// Field numbers of RangeResponse.
 pub(crate) const KVS: u64 = 2;
 pub(crate) const MORE: u64 = 3;
+const COUNT: u64 = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::{self, Cli};
+    use api::etcdserverpb::RangeResponse;
+    use clap::Parser as _;
+
+    #[test]
+    fn with_count_only_the_count_shows_whether_a_key_exists() {
+        let words = ["benchmark", "range", "--key-space-size=10", "--count-only"];
+        let cli = Cli::try_parse_from(words).expect("the flags are valid");
+        let args::Load::Range(flags) = cli.load else { panic!("the sub-command is `range`") };
+        let mut load = RangeLoad::new(&flags);
+        for (count, is_done) in [(1, true), (0, false)] {
+            let response = RangeResponse { count, ..RangeResponse::default() }.encode_to_vec();
+            let step = load.response(0, &response, &mut Vec::new());
+            assert_eq!(matches!(step, Step::Done), is_done, "{count}");
+        }
+    }
+}
