@@ -3,7 +3,7 @@
 //!
 //! The image is sent while it is written, and is never stored in a file. A thread creates its pages as fast as the
 //! receiver accepts them. During this time, the store is pinned, so that the image has the state of one moment. Other
-//! work does not wait.
+//! work does not wait, but files that the compactor replaces keep their disk space until the image is complete.
 
 use crate::metrics::Metrics;
 use crate::shared::Shared;
@@ -18,7 +18,8 @@ use raft::SnapshotStatus;
 use raftpb::{Message, Snapshot, SnapshotMetadata};
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 
 limits::limit! {
@@ -27,6 +28,9 @@ limits::limit! {
     const IMAGE_PART_BYTES: usize = 32 << 10, random_min 1 << 10;
     /// Maximum number of parts of a backup or snapshot that wait to be sent; then its writer waits.
     const IMAGE_PARTS_MAX: usize = 32, random_min 1;
+    /// Time after which a backup fails if its client reads nothing. Until then, the backup keeps a thread and the disk
+    /// space of replaced files. The time is long, because a slow client opens its HTTP/2 window only in large steps.
+    const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(600), random_min Duration::from_secs(60);
 }
 
 /// An image of the store that a thread writes while its receiver reads the parts.
@@ -34,6 +38,8 @@ limits::limit! {
 pub struct ImageStream {
     /// The size of the whole image in bytes.
     pub bytes: u64,
+    /// The number of bytes that [`ImageStream::next`] has yet to return; 0 after an error.
+    remaining_bytes: u64,
     parts: mpsc::Receiver<io::Result<Bytes>>,
 }
 
@@ -41,7 +47,37 @@ impl ImageStream {
     /// Returns the next part of the image, or `None` at the end. All parts except the last have `IMAGE_PART_BYTES`
     /// (32 KiB). There are no more parts after an error.
     pub async fn next(&mut self) -> Option<io::Result<Bytes>> {
-        self.parts.recv().await
+        let part = match self.parts.recv().await {
+            Some(part) => part,
+            None if self.remaining_bytes == 0 => return None,
+            // Without this error, the client would take the received parts for a complete backup.
+            None => {
+                Err(io::Error::other("the backup was canceled because it was not read in time"))
+            }
+        };
+        self.remaining_bytes = match &part {
+            Ok(part) => self.remaining_bytes.saturating_sub(part.len() as u64),
+            Err(_) => 0,
+        };
+        Some(part)
+    }
+
+    /// Returns a stream that stops the writing thread if no part is read within `limit`. This needs a separate task,
+    /// because the transport does not poll the stream while the client's window is closed.
+    fn with_stall_timeout(self, limit: Duration) -> Self {
+        let Self { bytes, remaining_bytes, parts: mut written } = self;
+        let (sender, parts) = mpsc::channel(written.max_capacity());
+        tokio::spawn(async move {
+            while let Some(part) = written.recv().await {
+                if let Err(error) = sender.send_timeout(part, limit).await {
+                    if matches!(error, SendTimeoutError::Timeout(_)) {
+                        tracing::warn!("canceled a backup whose client has stopped reading");
+                    }
+                    break;
+                }
+            }
+        });
+        Self { bytes, remaining_bytes, parts }
     }
 
     /// Starts the thread that writes the image, and waits until the thread has computed the size.
@@ -73,7 +109,7 @@ impl ImageStream {
         let bytes = size
             .await
             .map_err(|_| io::Error::other("the thread that writes the image has exited"))??;
-        Ok(Self { bytes, parts })
+        Ok(Self { bytes, remaining_bytes: bytes, parts })
     }
 }
 
@@ -128,7 +164,8 @@ impl io::Write for PartWriter {
 }
 
 impl Server {
-    /// Returns the current state as a database in etcd's format.
+    /// Returns the current state as a database in etcd's format. The stream ends with an error if the caller reads
+    /// nothing for `BACKUP_STALL_TIMEOUT` (10 minutes).
     ///
     /// # Errors
     /// [`api::Error::Stopped`]; errors of the store, as text.
@@ -137,7 +174,8 @@ impl Server {
         self.send_to_apply(ApplyRequest::Image { reply })?;
         let (image, _) = image.await.map_err(|_| api::Error::Stopped)?;
         let stream = ImageStream::of(image, Arc::clone(&self.shared.metrics)).await;
-        stream.map_err(|error| Error::Other(error.to_string()))
+        let stream = stream.map_err(|error| Error::Other(error.to_string()))?;
+        Ok(stream.with_stall_timeout(BACKUP_STALL_TIMEOUT.get()))
     }
 
     /// Returns a hash of the whole store, for comparisons of members with the same applied index.
@@ -231,6 +269,28 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert_eq!(metrics.images_open.get(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_is_not_read_stops_its_thread_and_ends_with_an_error() {
+        let (_dir, running) = MockMember::start(|_, _| (404, Vec::new())).start_follower().await;
+        let _limits = (IMAGE_PART_BYTES.set(100), IMAGE_PARTS_MAX.set(1));
+        let _timeout = BACKUP_STALL_TIMEOUT.set(Duration::from_millis(1));
+        let mut single = SingleMember::start(Config::default());
+        let server = single.handle(&running);
+        let (stream, _) = tokio::join!(server.image(), async { single.run(Stage::ApplyRequests) });
+        let mut stream = stream.expect("a readable store");
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while server.shared.metrics.images_open.get() > 0 {
+            assert!(Instant::now() < deadline, "the thread still waits for the client");
+            tokio::task::yield_now().await;
+        }
+        let mut last = None;
+        while let Some(part) = stream.next().await {
+            last = Some(part);
+        }
+        assert!(matches!(last, Some(Err(_))), "an incomplete backup must end with an error");
+        running.stop().await;
     }
 
     #[tokio::test]
