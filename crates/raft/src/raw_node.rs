@@ -54,9 +54,12 @@ impl<S: Storage> RawNode<S> {
     /// Starts a new cluster by appending the initial configuration to the empty log, as committed entries. All members
     /// must be started with the same `peers`, in the same order.
     ///
+    /// The peers are added one by one. As in every membership change, the id 0 adds no member, although its entry is
+    /// appended. So the first peer must have another id, because a configuration needs a voter.
+    ///
     /// # Errors
     /// [`Error::Malformed`] if there are no peers or the log is not empty;
-    /// [`Error::Change`] if the peers do not form a valid configuration.
+    /// [`Error::Change`] if the peers do not form a valid configuration. After an error, the node is unchanged.
     pub fn bootstrap(&mut self, peers: &[Peer]) -> Result<(), Error> {
         if peers.is_empty() {
             return Err(Error::Malformed { what: "a bootstrap without peers" });
@@ -64,9 +67,6 @@ impl<S: Storage> RawNode<S> {
         if self.raft.log.last_index() != 0 {
             return Err(Error::Malformed { what: "a bootstrap of a log that is not empty" });
         }
-        // Makes the next `Ready` report the hard state, whatever its value.
-        self.hard_state = HardState::default();
-        self.raft.become_follower(1, crate::NONE);
         let kind = ConfChangeType::ConfChangeAddNode;
         let change = |peer: &Peer| ConfChange {
             r#type: Some(kind.into()),
@@ -74,6 +74,11 @@ impl<S: Storage> RawNode<S> {
             context: peer.context.clone(),
             ..ConfChange::default()
         };
+        // Only the first change can fail: after it, the configuration has a voter and is not joint.
+        self.raft.config_after(&change(&peers[0]).to_v2())?;
+        // Makes the next `Ready` report the hard state, whatever its value.
+        self.hard_state = HardState::default();
+        self.raft.become_follower(1, crate::NONE);
         let entries = peers.iter().zip(1u64..).map(|(peer, index)| Entry {
             r#type: Some(EntryType::EntryConfChange.into()),
             term: Some(1),

@@ -200,6 +200,19 @@ fn a_cluster_is_created_once_and_with_members() {
 }
 
 #[test]
+fn a_rejected_bootstrap_leaves_the_node_unchanged() {
+    let config = Config { id: 1, ..Config::default() };
+    let mut node = RawNode::new(config, MemoryStorage::new()).expect("an empty log");
+    let peers = |ids: [u64; 2]| ids.map(|id| Peer { id, context: None });
+    let before = node.basic_status();
+    assert!(matches!(node.bootstrap(&peers([0, 1])), Err(Error::Change(_))));
+    assert_eq!((node.basic_status(), node.last_index()), (before, 0));
+    // After the first peer, the id 0 only adds an entry without effect.
+    assert_eq!(node.bootstrap(&peers([1, 0])), Ok(()));
+    assert_eq!(node.last_index(), 2);
+}
+
+#[test]
 fn an_apply_response_without_entries_changes_nothing() {
     let mut node = leader(|config| config.max_uncommitted_entries_size = 10);
     node.propose("12345678".into()).expect("the first");

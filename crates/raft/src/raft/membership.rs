@@ -85,7 +85,10 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Returns the configuration that results from applying a change to the current one.
-    fn config_after(&self, change: &ConfChangeV2) -> Result<ConfigAndProgress, ChangeError> {
+    pub(crate) fn config_after(
+        &self,
+        change: &ConfChangeV2,
+    ) -> Result<ConfigAndProgress, ChangeError> {
         let changer = Changer { tracker: &self.tracker, last_index: self.log.last_index() };
         if change.leave_joint() {
             changer.leave_joint()
