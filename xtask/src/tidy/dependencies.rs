@@ -8,6 +8,8 @@ use super::Violation;
 use crate::shell;
 use anyhow::{Context, Result};
 use serde_json::Value;
+use std::iter::Peekable;
+use std::str::SplitWhitespace;
 
 /// The layer of each crate. These crates cannot depend on a crate that is missing here.
 const LAYERS: &[(&str, u32)] = &[
@@ -147,15 +149,47 @@ fn forbidden(from: &str, to: &str, is_internal: bool, for_tests: bool) -> Option
     Some(format!("{from} must not use {to}: crates can only use lower layers"))
 }
 
-/// Returns true if an alternative of a licence expression is permitted.
+/// Returns true if the permitted licences satisfy an SPDX expression. `AND` binds more tightly than `OR`, and `/` is an
+/// old spelling of `OR`. A malformed expression is not permitted.
 fn is_permitted(expression: &str) -> bool {
-    let expression = expression.replace('/', " OR ").replace(['(', ')'], " ");
-    expression.split(" OR ").any(|alternative| {
-        alternative.split(" AND ").all(|licence| {
-            let plain = licence.split(" WITH ").next().unwrap_or_default().trim();
-            LICENCES.contains(&plain)
-        })
-    })
+    let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
+    let mut words = spaced.split_whitespace().peekable();
+    evaluate_or(&mut words) == Some(true) && words.next().is_none()
+}
+
+/// The remaining words and parentheses of a licence expression.
+type Words<'a> = Peekable<SplitWhitespace<'a>>;
+
+/// Reads alternatives, and returns whether one of them is permitted, or `None` if they are malformed.
+fn evaluate_or(words: &mut Words<'_>) -> Option<bool> {
+    let mut permitted = evaluate_and(words)?;
+    while words.next_if_eq(&"OR").is_some() {
+        permitted |= evaluate_and(words)?;
+    }
+    Some(permitted)
+}
+
+/// Like [`evaluate_or`], for operands that must all be permitted.
+fn evaluate_and(words: &mut Words<'_>) -> Option<bool> {
+    let mut permitted = evaluate_operand(words)?;
+    while words.next_if_eq(&"AND").is_some() {
+        permitted &= evaluate_operand(words)?;
+    }
+    Some(permitted)
+}
+
+/// Like [`evaluate_or`], for one licence or an expression in parentheses.
+fn evaluate_operand(words: &mut Words<'_>) -> Option<bool> {
+    let word = words.next()?;
+    if word == "(" {
+        let permitted = evaluate_or(words)?;
+        return words.next_if_eq(&")").map(|_| permitted);
+    }
+    // An exception only grants further rights.
+    if words.next_if_eq(&"WITH").is_some() {
+        words.next()?;
+    }
+    Some(LICENCES.contains(&word))
 }
 
 #[cfg(test)]
@@ -184,6 +218,29 @@ mod tests {
             assert!(is_permitted(permitted), "{permitted}");
         }
         for bad in ["", "GPL-3.0", "MIT AND GPL-3.0"] {
+            assert!(!is_permitted(bad), "{bad}");
+        }
+    }
+
+    #[test]
+    fn parentheses_group_licences() {
+        for permitted in [
+            "(MIT OR Apache-2.0) AND Unicode-3.0",
+            "ISC AND (Apache-2.0 OR ISC) AND MIT AND (Apache-2.0 OR ISC OR MIT-0)",
+            "Apache-2.0 WITH LLVM-exception OR GPL-3.0",
+            "Apache-2.0 / MIT",
+            "MIT OR Apache-2.0 AND GPL-3.0",
+            "((GPL-3.0 OR MIT) AND ISC) OR GPL-2.0",
+        ] {
+            assert!(is_permitted(permitted), "{permitted}");
+        }
+        for bad in [
+            "(MIT OR Apache-2.0) AND GPL-3.0",
+            "GPL-3.0 AND (MIT OR Apache-2.0)",
+            "(MIT",
+            "MIT) AND GPL-3.0",
+            "MIT OR",
+        ] {
             assert!(!is_permitted(bad), "{bad}");
         }
     }
