@@ -15,13 +15,14 @@ limits::limit! {
     /// not be readable.
     pub(super) const COMPLETION_KEYS_MAX: i64 = 200, random_min 1;
 
-    /// Time limit of all requests that read keys for a completion. An unreachable cluster would block the shell.
+    /// Time limit of all requests that read keys for a completion. Without it, an unreachable cluster would block
+    /// the shell.
     const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
 }
 
-/// The script for `bash`, which also splits words at colons and equals signs, and replaces only the text after the last
-/// of them. For `--order=D`, `last` is the whole word and `$2` is `D`. So the loop removes `kept`, here `--order=`, from
-/// each suggestion.
+/// The script for `bash`. Bash splits words at colons and equals signs too, and replaces only the text after the last of
+/// them. For `--order=D`, `last` is the whole word, `$2` is `D`, and `kept` is `--order=`, which stays on the command
+/// line. So the loop removes this prefix from each suggestion.
 ///
 /// Bash inserts suggestions unchanged, so the script escapes them. `read` without `-r` removes such escapes from the
 /// command line. A word with quotes is not completed, because backslashes have other meanings within quotes.
@@ -38,7 +39,7 @@ _PROGRAM() {
         found="${found#"$kept"}"
         [[ -n "$found" ]] && printf -v found %q "$found"
         COMPREPLY+=("$found")
-    done < <("${words[0]}" __complete "${words[@]:1}" 2>/dev/null)
+    done < <("${words[0]/#\~\//$HOME/}" __complete "${words[@]:1}" 2>/dev/null)
     [[ "${COMPREPLY[0]}" == */ ]] && compopt -o nospace
 }
 complete -o default -F _PROGRAM PROGRAM
@@ -49,9 +50,12 @@ const ZSH: &str = r#"#compdef PROGRAM
 # Completes PROGRAM in zsh.
 _PROGRAM() {
     local -a found
-    found=("${(@f)$("${words[1]}" __complete "${(@Q)words[2,CURRENT]}" 2>/dev/null)}")
+    found=("${(@f)$("${words[1]/#\~\//$HOME/}" __complete "${(@Q)words[2,CURRENT]}" 2>/dev/null)}")
     found=("${(@)found%%$'\t'*}")
-    compadd -S '' -- "${(@)found:#}" || _files
+    found=(${found:#})
+    (( $#found )) || { _files; return; }
+    compadd -S '' -- ${(M)found:#*/}
+    compadd -- ${found:#*/}
 }
 if [ "$funcstack[1]" = "_PROGRAM" ]; then _PROGRAM "$@"; else compdef _PROGRAM PROGRAM; fi
 "#;
@@ -65,10 +69,14 @@ complete -c PROGRAM -a '(set -l words (commandline -opc); PROGRAM __complete $wo
 const POWERSHELL: &str = r#"# Completes PROGRAM in PowerShell.
 Register-ArgumentCompleter -Native -CommandName PROGRAM -ScriptBlock {
     param($word, $line, $cursor)
-    $words = @($line.CommandElements | Select-Object -Skip 1 | ForEach-Object {
+    $words = @($line.CommandElements | Select-Object -Skip 1 | Where-Object {
+        $_.Extent.StartOffset -lt $cursor
+    } | ForEach-Object {
         if ($_ -is [System.Management.Automation.Language.StringConstantExpressionAst]) { $_.Value } else { "$_" }
     })
-    if ($word -eq "") { $words += '""' }
+    # Before version 7.3, PowerShell drops an empty argument unless it is quoted.
+    $isLegacy = -not $PSNativeCommandArgumentPassing -or $PSNativeCommandArgumentPassing -eq 'Legacy'
+    if ($word -eq "") { $words += $(if ($isLegacy) { '""' } else { '' }) }
     & PROGRAM __complete @words 2>$null | ForEach-Object {
         $name, $about = $_ -split "`t", 2
         if (-not $about) { $about = $name }
@@ -289,6 +297,19 @@ mod tests {
                 bash.args(["-c", &script, "bash", word, replaced]).output().expect("bash runs");
             assert_eq!(String::from_utf8_lossy(&ended.stdout), want, "{word}: {ended:?}");
         }
+    }
+
+    #[test]
+    fn bash_finds_a_program_in_the_home_directory() {
+        let home = tempfile::tempdir().expect("a temporary directory can be created");
+        std::os::unix::fs::symlink("/bin/echo", home.path().join("ctl"))
+            .expect("the directory is writable");
+        let complete =
+            r#"COMP_LINE="~/ctl get" COMP_POINT=9; _ctl ctl get; printf %s "$COMPREPLY""#;
+        let mut bash = std::process::Command::new("bash");
+        bash.args(["-c", &(BASH.replace("PROGRAM", "ctl") + complete)]).env("HOME", home.path());
+        let ended = bash.output().expect("bash runs");
+        assert_eq!(String::from_utf8_lossy(&ended.stdout), r"__complete\ get", "{ended:?}");
     }
 
     #[test]
