@@ -20,7 +20,7 @@ limits::limit! {
     /// Size in bytes above which a commit, such as the deletion of many millions of keys, continues in the next segment
     /// of the store. With a higher limit, the offsets in a segment could exceed 32 bits.
     pub(crate) const STORE_COMMIT_PART_BYTES: u32 = 512 << 20, random_min 256 << 10;
-    /// The percentage of a full segment that must be unused before the segment is rewritten. With a lower value,
+    /// The percentage of a finished segment that must be unused before the segment is rewritten. With a lower value,
     /// rewrites copy more data. With a higher value, the store needs more space.
     pub(crate) const REWRITE_PERCENT: u64 = 50, random_min 1;
 }

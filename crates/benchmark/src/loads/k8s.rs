@@ -228,7 +228,7 @@ impl K8s {
                 Step::Continue(self.list(kind, key, revision, message))
             }
             _ if found == objects => Step::Done,
-            _ => Step::Failed("a list does not have all objects"),
+            _ => Step::Failed("a list has too few objects, or objects of an earlier run"),
         }
     }
 }
