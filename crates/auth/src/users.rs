@@ -40,7 +40,7 @@ impl AuthStore {
         if !self.enabled {
             return Err(Error::AuthNotEnabled);
         }
-        let user = self.user(name).filter(|user| has_password(user));
+        let user = self.user(name).filter(|user| allows_password(user));
         user.map(drop).ok_or(Error::AuthFailed)
     }
 
@@ -53,7 +53,7 @@ impl AuthStore {
             return Err(Error::AuthNotEnabled);
         }
         let user = self.user(name).ok_or(Error::AuthFailed)?;
-        if !has_password(user) {
+        if !allows_password(user) {
             return Err(Error::NoPasswordUser);
         }
         let is_correct = verify_password(password, &user.password);
@@ -132,7 +132,7 @@ impl AuthStore {
     ) -> Result<(), Error> {
         let name = &request.name;
         let mut user = self.user(name).ok_or(Error::UserNotFound)?.clone();
-        user.password = if has_password(&user) {
+        user.password = if allows_password(&user) {
             self.password_hash(name, &request.password, &request.hashed_password)?
         } else {
             Bytes::new()
@@ -207,6 +207,8 @@ impl AuthStore {
     /// etcd before 3.5 proposed the request, it contains the password (`plain`) instead, which is hashed here.
     fn password_hash(&self, name: &str, plain: &str, hashed: &str) -> Result<Bytes, Error> {
         if !plain.is_empty() && hashed.is_empty() {
+            // The salt is derived from the name, the password and the auth revision, so that all members that run
+            // Quorate store the same hash.
             let hash = hash_from_entry(name, plain, self.revision());
             return hash.map(Bytes::from).ok_or(Error::NoPasswordUser);
         }
@@ -214,8 +216,8 @@ impl AuthStore {
     }
 }
 
-/// Returns true if a user can log in with a password.
-fn has_password(user: &User) -> bool {
+/// Returns true unless the user has the option `no_password`. The user's hash can still be empty.
+fn allows_password(user: &User) -> bool {
     !matches!(user.options, Some(UserAddOptions { no_password: true }))
 }
 

@@ -3,13 +3,16 @@
 /// Options of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Size in bytes at which a segment (a file of the store) is full. Must be below 1 GiB. A segment grows beyond this
-    /// size if its checkpoint is large: the copy of all buckets except the revisions, with which each segment starts.
+    /// Size in bytes at which a segment (a file of the store) is full. Must be below 1 GiB. Each segment starts with a
+    /// checkpoint, which is a copy of all buckets except the bucket of revisions. If the checkpoint is large, the
+    /// segment grows beyond this size.
     pub segment_bytes: u32,
-    /// Size in bytes above which a commit is split, and continues in the next segment. Must be at most 512 MiB, so that
-    /// offsets in a segment stay below 4 GiB.
+    /// Size in bytes above which a commit is split, and continues in the next segment. Must be at most 512 MiB. A
+    /// segment contains its checkpoint, up to 1 GiB of commits, and one last commit or part of up to this size. All of
+    /// these together must stay below 4 GiB, because offsets have 32 bits.
     pub commit_part_bytes: u32,
-    /// A full segment is rewritten if at least this percentage of it is unused. From 1 to 100.
+    /// A segment that is no longer written is rewritten if at least this percentage of it is unused. This includes
+    /// segments that have ended before they were full. From 1 to 100.
     pub rewrite_percent: u64,
 }
 

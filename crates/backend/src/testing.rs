@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use vfs::{MemFs, Operation};
 
-/// Size in bytes of a frame without its records. A frame is the data that one commit writes.
+/// Overhead of a frame in bytes: its size without the records. A frame is the data that one commit writes.
 pub(crate) const FRAME: usize = 44;
 
 /// Offset of the frame of the first commit in a new segment. Before it are the segment's head of 32 bytes, and a
@@ -34,16 +34,18 @@ impl TestStore {
     }
 
     /// Commits a put of the key `k` at the next main revision. The value is chosen so that the record has a size of
-    /// exactly `bytes`, which must be at least 35.
+    /// exactly `bytes`, which must be at least 35. Panics for the sizes that are skipped when the length prefix of the
+    /// value grows by a byte, such as 162 and 16419.
     pub(crate) fn put(&mut self, bytes: usize) -> Location {
         let main = self.opened.store.last_revision().main + 1;
         let value = |len: usize| {
             KeyValue { key: b"k", value: &vec![main.to_le_bytes()[0]; len], ..KeyValue::default() }
                 .encode()
         };
+        // A record is less than 45 bytes longer than the value of the put, so only these lengths can match.
         let value = (bytes.saturating_sub(45)..bytes)
             .map(value)
-            // A record has a head of 12 bytes and a key of 17 bytes.
+            // A record has a head of 12 bytes, the encoded revision of 17 bytes as its key, and the encoded `KeyValue`.
             .find(|value| 12 + 17 + value.len() == bytes)
             .unwrap();
         let location = self.opened.store.put(Revision { main, sub: 0 }, false, &value);
@@ -54,7 +56,7 @@ impl TestStore {
         location
     }
 
-    /// Commits a put with a frame of `bytes` bytes.
+    /// Commits a put whose whole frame has `bytes` bytes. Returns the location of its record.
     pub(crate) fn frame(&mut self, bytes: usize) -> Location {
         self.put(bytes - FRAME)
     }
@@ -85,6 +87,7 @@ impl TestStore {
 pub(crate) struct UnusedRevisions<'a>(pub &'a BTreeSet<i64>);
 
 impl Liveness for UnusedRevisions<'_> {
+    /// Returns the raft index 0, so that the compactor does not wait for a sync of the store.
     fn index(&self) -> u64 {
         0
     }

@@ -6,8 +6,8 @@
 //!             | freelist u64 | mark u64 | txid u64 | checksum u64
 //! ```
 //! The checksum is the FNV-1a hash of all fields before it. Only the checksum and these fields determine whether a
-//! meta page is valid. The page header is ignored, because the checksum does not cover it. If the newer meta page were
-//! rejected because of its header, the reader would use an older state.
+//! meta page is valid. The page header is ignored, because the checksum does not cover it. Damage to the header alone
+//! must not make the reader fall back to the older meta page, which would lose the last transaction.
 
 use crate::page::{FIRST_ID, HEADER_BYTES, Header, META_FLAG, Position, u32_at, u64_at, write_at};
 use crate::read_at::ReadAt;
@@ -101,7 +101,7 @@ pub(crate) fn newest(file: &(impl ReadAt + ?Sized)) -> Result<Meta> {
     let length = file.byte_len().map_err(|source| Error::Read { offset: 0, bytes: 0, source })?;
     let first = read(file, length, 0, 0)?;
     let second = match &first {
-        Ok(first) => at_its_page_size(file, length, first.page_bytes)?,
+        Ok(first) => read_second(file, length, first.page_bytes)?,
         Err(_) => probe(file, length)?,
     };
     let (page, meta) = match (first, second) {
@@ -116,7 +116,7 @@ pub(crate) fn newest(file: &(impl ReadAt + ?Sized)) -> Result<Meta> {
 
 /// Reads the second meta page, which is at the offset `page_bytes`. It is invalid if it states another page size. The
 /// inner result describes an invalid page, as in [`read`].
-fn at_its_page_size(
+fn read_second(
     file: &(impl ReadAt + ?Sized),
     length: u64,
     page_bytes: u32,
@@ -136,7 +136,7 @@ fn at_its_page_size(
 fn probe(file: &(impl ReadAt + ?Sized), length: u64) -> Result<Result<Meta>> {
     let mut page_bytes = *PAGE_SIZES.start();
     loop {
-        let meta = at_its_page_size(file, length, page_bytes)?;
+        let meta = read_second(file, length, page_bytes)?;
         if meta.is_ok() || page_bytes == *PAGE_SIZES.end() {
             return Ok(meta);
         }

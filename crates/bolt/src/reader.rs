@@ -13,8 +13,9 @@
 //! The file can come from an untrusted source. Everything in it is checked before it is used, and each failure is an
 //! [`Error`]. The following is true for any content:
 //! - Reading terminates, because a cursor visits no page twice, and no tree is deeper than `DATABASE_DEPTH_MAX`.
-//! - Memory usage is limited. A [`Cursor`] contains at most one copy of each page, no page larger than
-//!   [`Limits::page_bytes_max`], and one bit for each page of the file.
+//! - Memory usage is limited. A [`Cursor`] keeps only the pages from the root to its current leaf, which are at most
+//!   `DATABASE_DEPTH_MAX` + 1 different pages. Each has at most [`Limits::page_bytes_max`] bytes. The cursor also needs
+//!   up to one bit for each slot of the file, to record the visited pages.
 //! - Keys are ascending in the whole bucket. Each page is checked on its own, and against the keys of the branches
 //!   above it.
 //!
@@ -109,13 +110,14 @@ impl<R: ReadAt> Reader<R> {
         Ok(checked)
     }
 
-    /// Reads and checks the page `id` including its overflow, and adds it to `visited`. `from` is the position of the
-    /// reference to the page, for errors.
-    fn page(&self, id: u64, from: Position, visited: &mut PageSet) -> Result<Page> {
+    /// Reads and checks the page `id` including its overflow, and adds it to `visited`. `reference` is the position of
+    /// the reference to the page, for errors.
+    fn page(&self, id: u64, reference: Position, visited: &mut PageSet) -> Result<Page> {
         let mark = self.meta.mark;
+        // The id of a page is the number of its first slot.
         if !(FIRST_ID..mark).contains(&id) {
             let expected = format!("a page from {FIRST_ID} to below {mark}");
-            return Err(from.corrupt(&expected, format!("{id}")));
+            return Err(reference.corrupt(&expected, format!("{id}")));
         }
         // The offset cannot overflow, because the mark is within the length of the file.
         let page_bytes = u64::from(self.meta.page_bytes);
@@ -134,7 +136,7 @@ impl<R: ReadAt> Reader<R> {
             return Err(Error::PageTooLarge { page: id, bytes, limit });
         }
         if !visited.insert(id, slots, mark) {
-            return Err(from.corrupt("a page not met before", format!("page {id}")));
+            return Err(reference.corrupt("a page not met before", format!("page {id}")));
         }
         if slots > 1 {
             let first = page.len();
@@ -185,7 +187,8 @@ pub struct CheckSummary {
     pub buckets: u64,
     /// Number of items in all buckets.
     pub items: u64,
-    /// Number of page slots that all buckets occupy, including the list of buckets, and excluding the two meta pages.
+    /// Number of slots that all buckets occupy, so a page with overflow counts more than once. Includes the list of
+    /// buckets, but not the two meta pages.
     pub pages: u64,
 }
 
@@ -279,9 +282,9 @@ impl<'r, R: ReadAt> Bucket<'r, R> {
 
     fn into_cursor(self, visited: PageSet) -> Result<Cursor<'r, R>> {
         let mut cursor = match self.root {
-            Root::Page(id, from) => {
+            Root::Page(id, reference) => {
                 let mut visited = visited;
-                let page = self.reader.page(id, from, &mut visited)?;
+                let page = self.reader.page(id, reference, &mut visited)?;
                 Cursor::new(self.reader, page, visited)
             }
             Root::Inline(page) => Cursor::new(self.reader, page, visited),
@@ -398,13 +401,13 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
     /// Reads child `i` of the branch at the top of the stack, and adds it to the stack.
     fn descend(&mut self, i: usize) -> Result<()> {
         let current = self.stack.last().expect("the parent is on the stack");
-        let from = current.page.position(i);
+        let reference = current.page.position(i);
         let depth_max = DATABASE_DEPTH_MAX.get();
         if self.stack.len() > depth_max {
             let expected = format!("at most {depth_max} branches above a leaf");
-            return Err(from.corrupt(&expected, "more".to_owned()));
+            return Err(reference.corrupt(&expected, "more".to_owned()));
         }
-        let child = self.reader.page(current.page.child(i), from, &mut self.visited)?;
+        let child = self.reader.page(current.page.child(i), reference, &mut self.visited)?;
         if child.count() > 0 {
             self.check_key_range(&child)?;
         }
@@ -417,9 +420,9 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
     /// higher than the start, for example after deletions in bbolt.
     fn check_key_range(&self, child: &Page) -> Result<()> {
         let parent = self.stack.last().expect("the parent is on the stack");
-        let from = parent.page.key(parent.next - 1);
-        if child.key(0) < from {
-            let expected = format!("a first key from {} on", excerpt(from));
+        let lower_bound = parent.page.key(parent.next - 1);
+        if child.key(0) < lower_bound {
+            let expected = format!("a first key from {} on", excerpt(lower_bound));
             return Err(child.position(0).corrupt(&expected, excerpt(child.key(0))));
         }
         // In each branch on the path, `next` is the element after the one that the path follows. The deepest branch

@@ -32,12 +32,13 @@ pub(crate) const fn millis(millis: u64) -> Duration {
 /// Starts the download of a snapshot, and returns it with the stream on which the test sends the response. The
 /// connection closes when the returned [`JoinSet`] is dropped.
 pub(crate) async fn download() -> (Snapshot, SendStream<Bytes>, JoinSet<()>) {
-    let (near, far) = tokio::io::duplex(1 << 20);
-    let near = Mutex::new(Some(near));
-    let take = move || near.lock().expect("no panic").take().expect("the client connects once");
-    let client = Config::in_process(take).connect().expect("valid settings");
+    let (client_end, server_end) = tokio::io::duplex(1 << 20);
+    let client_end = Mutex::new(Some(client_end));
+    let connector =
+        move || client_end.lock().expect("no panic").take().expect("the client connects once");
+    let client = Config::in_process(connector).connect().expect("valid settings");
     let snapshot = tokio::spawn(async move { client.snapshot().await });
-    let mut connection = h2::server::handshake(far).await.expect("HTTP/2");
+    let mut connection = h2::server::handshake(server_end).await.expect("HTTP/2");
     let accepted = connection.accept().await.expect("the client sends a call");
     let (_, mut respond) = accepted.expect("the call is valid");
     let mut serving = JoinSet::new();

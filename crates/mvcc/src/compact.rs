@@ -1,9 +1,12 @@
 //! Compaction in small steps, which the apply thread runs between its batches ([`crate::Mvcc::compaction_step`]).
 //!
-//! The first steps compute the hash of the compact revision from a pinned store: a view whose records stay readable.
-//! The following steps visit all keys, remove unused revisions from the index, and count their records as unused, so
-//! that the compactor of `backend` finds the segments to rewrite. Running reads are not affected, because the index is
-//! copy-on-write and they keep an older version of it.
+//! The first steps hash the key-value history up to the compact revision. They read a pinned store: a view whose
+//! records stay readable. The following steps visit all keys, remove (*prune*) unused revisions from the index, and
+//! count their records as unused. Running reads are not affected, because the index is copy-on-write and they keep an
+//! older version of it.
+//!
+//! A compaction frees no disk space itself. A separate mechanism, the store's compactor (`backend::Compactor`), later
+//! rewrites the segment files that have many unused records.
 //!
 //! The bucket `meta` records when a compaction is requested and when it is finished. If a crash interrupts it, the next
 //! start builds the index without the revisions that the compaction would remove. The only remaining step is then to
@@ -52,8 +55,8 @@ pub enum Progress {
     Finished {
         /// The compact revision.
         revision: i64,
-        /// The hash of the compact revision, or `None` if this compaction was requested before the previous one was
-        /// finished, or was interrupted by a crash.
+        /// The hash of the history up to `revision`, or `None` if this compaction was requested before the previous one
+        /// was finished, or was interrupted by a crash.
         hash: Option<KeyHash>,
     },
 }
@@ -62,7 +65,7 @@ pub enum Progress {
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub target: Target,
-    /// The hash of the compact revision, once it is computed.
+    /// The hash of the history up to the compact revision, once it is computed.
     pub hash: Option<KeyHash>,
     /// The computation of the hash, until it is finished.
     hashing: Option<Hashing>,
@@ -118,7 +121,8 @@ impl Compaction {
         }
     }
 
-    /// Returns true until the hash is finished. No revision may be removed until then.
+    /// Returns true until the hash is finished. The caller removes revisions only afterwards. This ensures that no
+    /// revision is removed before `pin` has copied the index and pinned the store.
     pub(crate) fn is_hashing(&self) -> bool {
         self.hashing.is_some()
     }
@@ -137,14 +141,14 @@ impl Compaction {
         Ok(hash)
     }
 
-    /// Visits at most `revisions` revisions of the index, and removes the unused ones. Returns the locations of their
+    /// Visits about `revisions` revisions of the index, and removes the unused ones. Returns the locations of their
     /// records, and whether the step has reached the end of the index.
     pub(crate) fn prune_step(
         &mut self,
         index: &mut Index,
         revisions: usize,
     ) -> (Vec<Location>, bool) {
-        let (keys, next) = find_dead(index, &self.from, self.target.revision, revisions);
+        let (keys, next) = find_unused(index, &self.from, self.target.revision, revisions);
         let mut unused = Vec::new();
         for UnusedRevisions { key, to } in keys {
             index.prune(&key, to, &mut |item| unused.push(item.location()));
@@ -162,19 +166,19 @@ struct UnusedRevisions {
     to: i64,
 }
 
-/// Finds the keys from which a compaction to `revision` removes revisions. Starts with the key `from`, and visits at
-/// most `revisions` revisions. Also returns the key at which to continue, or `None` at the end of the index.
+/// Finds the keys from which a compaction to `revision` removes revisions. Starts with the key `from`, and visits
+/// about `revisions` revisions. Also returns the key at which to continue, or `None` at the end of the index.
 ///
 /// If a key has more revisions than the step may visit, only its oldest ones are compacted, and the next step continues
 /// with the same key.
-fn find_dead(
+fn find_unused(
     index: &Index,
     from: &[u8],
     revision: i64,
     revisions: usize,
 ) -> (Vec<UnusedRevisions>, Option<Vec<u8>>) {
     let (mut unused, mut next, mut remaining) = (Vec::new(), None, revisions.max(1));
-    // With `since` 0, the index skips no keys because of their age.
+    // The argument 0 makes `visit` include all keys, regardless of the revision of their last change.
     let _ = index.visit(KeyRange::From(from), 0, |key, history| {
         if remaining == 0 {
             next = Some(key.to_vec());
@@ -185,6 +189,7 @@ fn find_dead(
             if history.len() > remaining { history.iter().nth(remaining) } else { None };
         let partial_to = first_excess.map(Item::main).filter(|main| *main < revision);
         let to = partial_to.unwrap_or(revision);
+        // `has_dead` returns true if a compaction to `to` makes a revision of this key unused.
         if history.has_dead(to) {
             unused.push(UnusedRevisions { key: key.to_vec(), to });
         }

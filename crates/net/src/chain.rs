@@ -4,8 +4,10 @@
 //! differs from `webpki` (`docs/decisions`, number 0008):
 //! - `webpki` accepts every certificate in the list of roots as an issuer, while Go accepts only CA certificates.
 //! - Go accepts leaves that `webpki` rejects, such as those from `openssl x509 -req` without extensions or from etcd's
-//!   `--auto-tls`. This file accepts such a leaf only if it is a root itself, or a root has signed it directly. Go also
-//!   accepts it below an intermediate CA.
+//!   `--auto-tls`. This file accepts such a leaf only if it is a root itself, or a root has signed it directly.
+//!
+//! Unlike Go, this file rejects such a leaf if an intermediate CA has signed it, or if the root that has signed it has
+//! name constraints.
 
 use crate::Error;
 use crate::certificate::{Certificate, Purpose, read_certificates};
@@ -64,7 +66,7 @@ impl Roots {
 /// The search for a chain from a presented certificate to a root. `verify.rs` creates one for each handshake.
 pub(crate) struct ChainBuilder<'c> {
     roots: &'c [Certificate],
-    /// The certificates that were presented with the leaf, and that may sign certificates and permit `purpose`.
+    /// The possible intermediate CAs. Each was presented with the leaf, permits `purpose`, and may sign certificates.
     intermediates: Vec<Certificate>,
     algorithms: WebPkiSupportedAlgorithms,
     purpose: Purpose,
@@ -88,8 +90,8 @@ impl<'c> ChainBuilder<'c> {
         Ok(ChainBuilder { roots: roots.certificates(), intermediates, algorithms, purpose, now })
     }
 
-    /// Searches for a chain from `leaf` to a root. [`valid`] must have accepted `leaf`. If there is no chain, returns the
-    /// error of the last root that was tried.
+    /// Searches for a chain from `leaf` to a root. [`valid`] must have accepted `leaf`. If there is no chain, returns
+    /// the error of the last root that was tried.
     pub(crate) fn run(&self, leaf: &Certificate) -> Result<(), CertificateError> {
         if !leaf.permits(self.purpose) {
             return Err(CertificateError::InvalidPurpose);
@@ -163,8 +165,8 @@ impl<'c> ChainBuilder<'c> {
         path.map(drop).map_err(from_webpki)
     }
 
-    /// Verifies that the root has signed `leaf` directly. This is for leaves that `webpki` rejects: CA certificates, and
-    /// certificates before version 3.
+    /// Verifies that the root has signed `leaf` directly. This is for leaves that `webpki` rejects: CA certificates,
+    /// and certificates before version 3.
     fn verify_signature(
         &self,
         root: &Certificate,
@@ -209,7 +211,8 @@ fn from_webpki(error: webpki::Error) -> CertificateError {
     }
 }
 
-/// Checks the validity period and the critical extensions of a certificate.
+/// Returns an error if `now` is outside the validity period of the certificate, or if the certificate has an unhandled
+/// critical extension. Checks nothing else, such as the signature or the purpose.
 pub(crate) fn valid(certificate: &Certificate, now: UnixTime) -> Result<(), CertificateError> {
     if certificate.unhandled_critical {
         return Err(CertificateError::UnhandledCriticalExtension);
@@ -393,7 +396,7 @@ mod tests {
             (expired, [false, false]),
             (early, [false, false]),
         ] {
-            // The authority is an intermediate one, and then the root.
+            // Verify the leaf twice: with `middle` as an intermediate CA, and with `middle` as the trusted root.
             let middle = root.intermediate(middle);
             let (leaf, presented) = (der(&middle.sign("leaf", &[]).cert), [middle.der().to_vec()]);
             let purposes = [Purpose::Server, Purpose::Client];

@@ -16,9 +16,11 @@ pub struct Settings {
     pub dialer: Dialer,
 }
 
-/// Minimum for the read and write timeouts (etcd's `DefaultConnReadTimeout`). The sender of a stream sends three
-/// heartbeats per read timeout of its own, and the receiver closes the stream if its read timeout passes between two.
-/// The minimum prevents this, unless the sender's read timeout is at least three times the receiver's.
+/// Minimum for the read and write timeouts (etcd's `DefaultConnReadTimeout`).
+///
+/// Members can have different read timeouts. The heartbeat interval of a stream is a third of the sender's read
+/// timeout. The receiver closes the stream if no data arrives within the receiver's read timeout. With this minimum,
+/// every receiver waits at least 5 s, which is long enough for every sender with a read timeout below 15 s.
 pub const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 impl Settings {

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// A lease that was revoked because its time has passed. This member has proposed the revocation.
+/// A lease that was revoked because its TTL has expired. This member has proposed the revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpiredLease {
     /// The id of the lease.
@@ -85,18 +85,19 @@ pub(crate) struct ExpiryRequest {
 /// A guard that keeps the record of a lease, from before its revocation is proposed until the result is known.
 pub struct Revocation {
     audit: Arc<LeaseAudit>,
-    id: i64,
+    /// The id of the lease.
+    lease: i64,
 }
 
 impl std::fmt::Debug for Revocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Revocation").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("Revocation").field("id", &self.lease).finish_non_exhaustive()
     }
 }
 
 impl Revocation {
-    /// Takes the keys that the revocation has deleted; a second call returns no keys. Must be called only if the
-    /// revocation was successful.
+    /// Returns the keys that the revocation has deleted. Removes them and the creator from the record, so a second call
+    /// returns no keys. Must be called only if the revocation was successful.
     #[must_use]
     pub fn keys(&self) -> Vec<Bytes> {
         self.take().0
@@ -105,24 +106,24 @@ impl Revocation {
     /// Takes the keys and the creator out of the record.
     fn take(&self) -> KeysAndCreator {
         let mut state = self.audit.lock();
-        let record = state.revocations.get_mut(&self.id);
+        let record = state.revocations.get_mut(&self.lease);
         record.map(RevocationRecord::take_keys_and_creator).unwrap_or_default()
     }
 }
 
 impl Drop for Revocation {
     fn drop(&mut self) {
-        self.audit.release(&mut self.audit.lock(), self.id, 1);
+        self.audit.release(&mut self.audit.lock(), self.lease, 1);
     }
 }
 
 impl LeaseAudit {
-    /// Requests that the keys of a lease are recorded when it is revoked. This must be called before the revocation is
-    /// proposed.
+    /// Registers a request to revoke lease `id`, and returns a guard for the lease's record. The keys are recorded
+    /// later, by `before_entry`. Must be called before the revocation is proposed.
     pub(crate) fn record(self: &Arc<Self>, id: i64) -> Revocation {
         self.lock().revocations.entry(id).or_default().requests += 1;
         self.pending.fetch_add(1, Ordering::Release);
-        Revocation { audit: Arc::clone(self), id }
+        Revocation { audit: Arc::clone(self), lease: id }
     }
 
     /// Subtracts `requests` from the number of requests that revoke lease `id`. Removes the record if none remain.
@@ -155,7 +156,7 @@ impl LeaseAudit {
         result: &RequestResult,
     ) {
         match result {
-            Ok(reply) => self.report(revocation.id, revocation.take(), revision(reply), request),
+            Ok(reply) => self.report(revocation.lease, revocation.take(), revision(reply), request),
             Err(Error::Api(api::Error::Timeout)) => self.timed_out(revocation, request),
             Err(_) => {}
         }
@@ -164,7 +165,7 @@ impl LeaseAudit {
     /// Keeps the record for a request that has timed out, unless the lease has been revoked already.
     fn timed_out(&self, revocation: &Revocation, request: ExpiryRequest) {
         let mut state = self.lock();
-        let record = state.revocations.entry(revocation.id).or_default();
+        let record = state.revocations.entry(revocation.lease).or_default();
         match record.revoked {
             None => {
                 record.timed_out.push(request);
@@ -172,9 +173,9 @@ impl LeaseAudit {
                 self.pending.fetch_add(1, Ordering::Release);
             }
             // The request was applied just after the timeout.
-            Some((id, revision)) if id == request.id => {
+            Some((request_id, revision)) if request_id == request.id => {
                 drop(state);
-                self.report(revocation.id, revocation.take(), revision, request);
+                self.report(revocation.lease, revocation.take(), revision, request);
             }
             // Another request has revoked the lease.
             Some(_) => {}
@@ -226,8 +227,8 @@ impl LeaseAudit {
         }
     }
 
-    /// Removes the creator of the revoked lease `id`, and records which request has revoked it. Reports the lease if
-    /// that is a request of this member that had timed out.
+    /// Removes the creator of the revoked lease `id`, and records which request has revoked it. If this member has
+    /// proposed that request and the request has timed out, reports the lease as expired.
     fn revoked(&self, id: i64, applied: &AppliedRequest) {
         let revision = applied.reply.as_ref().map_or(0, revision);
         let mut state = self.lock();
@@ -244,7 +245,7 @@ impl LeaseAudit {
         }
     }
 
-    /// Forgets all creators and the requests that have timed out, because a snapshot has replaced the leases.
+    /// Forgets all creators, and also the requests that have timed out. Called when a snapshot replaces the leases.
     pub(crate) fn forget_creators(&self) {
         self.lock().creators.clear();
         self.forget_timed_out();
@@ -376,13 +377,14 @@ mod tests {
         single.settle();
         shared.lease_audit.completed(&late.0, late.1, &timeout);
         drop(late);
-        // A client revokes leases 9 and 10, after and before the timeout of this member's request, which never enters
-        // the log. Neither lease is reported as expired.
+        // This member's requests for leases 9 and 10 never enter the log, so neither lease is reported as expired.
+        // A client revokes lease 9 after this member's request has timed out.
         let revocation = shared.lease_audit.expiring(9).expect("there is an observer");
         let lost = ExpiryRequest { id: 1, is_auth_enabled: true };
         shared.lease_audit.completed(&revocation, lost, &timeout);
         drop(revocation);
         single.propose(revoke_request(9)).expect("the lease exists");
+        // A client revokes lease 10 before this member's request times out.
         let revocation = shared.lease_audit.expiring(10).expect("there is an observer");
         single.propose(revoke_request(10)).expect("the lease exists");
         shared.lease_audit.completed(&revocation, lost, &timeout);
@@ -425,13 +427,14 @@ mod tests {
             let header = Some(RequestHeader { id: request, ..<_>::default() });
             apply::encode_request(&InternalRaftRequest { header, ..revoke_request(id) })
         };
-        // Both members apply the same entries. The number of each entry is added to the current term.
+        // Both members apply the same entries. Each tuple contains a term increment and the entry's data. The entry's
+        // term is the member's current term plus the increment.
         let mut apply = |entries: Vec<(u64, Bytes)>| {
             for single in &mut members {
                 let entries = (single.member.applied() + 1..).zip(entries.clone());
-                let entries = entries.map(|(index, (terms, data))| raftpb::Entry {
+                let entries = entries.map(|(index, (increment, data))| raftpb::Entry {
                     r#type: None,
-                    term: Some(single.member.with_machine(|machine| machine.term()) + terms),
+                    term: Some(single.member.with_machine(|machine| machine.term()) + increment),
                     index: Some(index),
                     data: Some(data),
                 });

@@ -7,12 +7,12 @@
 use super::huffman;
 use std::collections::VecDeque;
 
-/// The relevant headers of a response or of its trailers.
+/// The status fields of one header block, which contains either the headers or the trailers of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// `:status`.
+    /// The HTTP status code (`:status`).
     pub(crate) http: Option<u32>,
-    /// `grpc-status`.
+    /// The gRPC status code (`grpc-status`).
     pub(crate) grpc: Option<u32>,
     /// `grpc-message`, still percent-encoded.
     pub(crate) message: String,
@@ -22,7 +22,7 @@ pub(crate) struct Head {
 #[derive(Debug)]
 pub(crate) struct Encoder {
     authority: String,
-    /// The headers in the server's table, oldest first, by their numbers (see [`Encoder::header`]). The encoder assumes
+    /// The headers in the server's table, oldest first, by their ids (see [`Encoder::header`]). The encoder assumes
     /// that the server never evicts them, because the few headers fit into a table of the default size.
     indexed: Vec<usize>,
     /// Whether headers are added to the server's table.
@@ -46,46 +46,46 @@ impl Encoder {
         }
     }
 
-    /// Appends the header block of a request. `number` identifies `path`: the caller always passes the same number for
-    /// the same path, and different numbers for different paths.
-    pub(crate) fn block(&mut self, number: usize, path: &str, out: &mut Vec<u8>) {
+    /// Encodes the header block of a request, and appends it to `out`. `path_id` identifies `path`: the caller always
+    /// passes the same id for the same path, and different ids for different paths.
+    pub(crate) fn block(&mut self, path_id: usize, path: &str, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.sends_table_size) {
             // A dynamic table size update to 0 (section 6.3).
             out.push(0x20);
         }
         // `:method: POST` and `:scheme: http` from the static table.
         out.extend([0x83, 0x86]);
-        self.header(FIXED.len() + 1 + number, STATIC_PATH, "", path, out);
+        self.header(FIXED.len() + 1 + path_id, STATIC_PATH, "", path, out);
         let authority = std::mem::take(&mut self.authority);
         self.header(FIXED.len(), STATIC_AUTHORITY, "", &authority, out);
         self.authority = authority;
-        for (number, (index, name, value)) in FIXED.iter().enumerate() {
-            self.header(number, *index, name, value, out);
+        for (id, (name_index, name, value)) in FIXED.iter().enumerate() {
+            self.header(id, *name_index, name, value, out);
         }
     }
 
-    /// Writes a header. `header` is its number: the position in [`FIXED`], the next number for the authority, or a
-    /// higher one for a path. `index` is the position of the name in the static table. If it is 0, `name` is written
-    /// instead.
-    fn header(&mut self, header: usize, index: u8, name: &str, value: &str, out: &mut Vec<u8>) {
-        if let Some(age) = self.indexed.iter().rev().position(|indexed| *indexed == header) {
+    /// Writes a header. `id` identifies the header within this encoder, and is never sent. It is the position in
+    /// [`FIXED`] for a constant header, `FIXED.len()` for the authority, and higher for a path. `name_index` is the
+    /// index of the name in the static table. If it is 0, `name` is written instead.
+    fn header(&mut self, id: usize, name_index: u8, name: &str, value: &str, out: &mut Vec<u8>) {
+        if let Some(age) = self.indexed.iter().rev().position(|indexed| *indexed == id) {
             out.push(0x80 | seven_bits(STATIC_ENTRIES + 1 + age));
             return;
         }
         // A literal (section 6.2). The index of the name has a prefix of 6 bits if the header is added to the table.
         // Otherwise, the prefix has 4 bits, and an index from 15 on needs a second byte.
         if self.uses_table {
-            out.push(0x40 | index);
-            self.indexed.push(header);
-        } else if index < 15 {
-            out.push(index);
+            out.push(0x40 | name_index);
+            self.indexed.push(id);
+        } else if name_index < 15 {
+            out.push(name_index);
         } else {
-            out.extend([15, index - 15]);
+            out.extend([15, name_index - 15]);
         }
-        if index == 0 {
-            string(name, out);
+        if name_index == 0 {
+            encode_string(name, out);
         }
-        string(value, out);
+        encode_string(value, out);
     }
 }
 
@@ -101,7 +101,7 @@ const STATIC_PATH: u8 = 4;
 const STATIC_AUTHORITY: u8 = 1;
 
 /// Writes a string of up to 126 bytes without Huffman coding. All strings of the encoder are shorter.
-fn string(text: &str, out: &mut Vec<u8>) {
+fn encode_string(text: &str, out: &mut Vec<u8>) {
     out.push(seven_bits(text.len()));
     out.extend_from_slice(text.as_bytes());
 }
@@ -144,7 +144,7 @@ enum Name {
 }
 
 impl Decoder {
-    /// Decodes a complete block.
+    /// Decodes a complete header block.
     pub(crate) fn block(&mut self, block: &[u8]) -> Result<Head, Malformed> {
         let mut head = Head::default();
         let mut rest = block;
@@ -191,7 +191,7 @@ impl Decoder {
         let index = integer(rest, bits)?;
         let (name, name_bytes) = match index {
             0 => {
-                let text = text(rest)?;
+                let text = decode_string(rest)?;
                 let name = match &*text {
                     b":status" => Name::Status,
                     b"grpc-status" => Name::GrpcStatus,
@@ -204,7 +204,7 @@ impl Decoder {
             1..=STATIC_ENTRIES => (Name::Other, STATIC_NAME_BYTES[index - 1].into()),
             _ => self.entry(index).map(|field| (field.name, field.name_bytes))?,
         };
-        let value = text(rest)?;
+        let value = decode_string(rest)?;
         let value_bytes = value.len();
         let value = if name == Name::Other { Box::default() } else { value.into() };
         Ok(Field { name, name_bytes, value_bytes, value })
@@ -273,7 +273,7 @@ fn integer(rest: &mut &[u8], bits: u32) -> Result<usize, Malformed> {
 }
 
 /// Decodes a string literal, with or without Huffman coding.
-fn text(rest: &mut &[u8]) -> Result<Vec<u8>, Malformed> {
+fn decode_string(rest: &mut &[u8]) -> Result<Vec<u8>, Malformed> {
     let is_huffman = rest.first().is_some_and(|first| first & 0x80 != 0);
     let length = integer(rest, 7)?;
     let (text, after) =
@@ -352,9 +352,9 @@ mod tests {
         let mut encoder = Encoder::new("127.0.0.1:2379".into());
         let mut decoder = Decoder::default();
         for _ in 0..2 {
-            for (number, path) in ["/a/Put", "/a/Range"].into_iter().enumerate() {
+            for (path_id, path) in ["/a/Put", "/a/Range"].into_iter().enumerate() {
                 let mut block = Vec::new();
-                encoder.block(number, path, &mut block);
+                encoder.block(path_id, path, &mut block);
                 decoder.block(&block).unwrap();
             }
         }

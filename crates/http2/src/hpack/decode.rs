@@ -10,14 +10,14 @@ use super::{Undecodable, huffman, integer};
 pub(crate) struct Decoder {
     table: Table,
     /// The additional header names that the application reads ([`crate::Options::names`]). Each has its own [`Name`].
-    listed: &'static [&'static str],
+    extra_names: &'static [&'static str],
     /// Buffer for the literal field that is being decoded: its name, followed by its value. Empty between fields.
     literal: Vec<u8>,
 }
 
 impl Decoder {
-    pub(crate) fn new(listed: &'static [&'static str]) -> Self {
-        Self { table: Table::new(), listed, literal: Vec::new() }
+    pub(crate) fn new(extra_names: &'static [&'static str]) -> Self {
+        Self { table: Table::new(), extra_names, literal: Vec::new() }
     }
 
     /// Decodes a complete header block. Replaces the content of `fields`.
@@ -35,16 +35,18 @@ impl Decoder {
                 // An index into the static or the dynamic table, in a prefix of 7 bits.
                 0x80.. => {
                     let index = integer::decode(first, 7, &mut block)?;
-                    let row = self.table.get(index)?;
-                    // The static table is constant, so it has `Name::OTHER` even for a name in `listed`. Names in the
-                    // dynamic table were resolved when they were inserted.
+                    let entry = self.table.get(index)?;
+                    // `Name::OTHER` marks a name without an identifier of its own. The static table is constant, so it
+                    // uses `Name::OTHER` for `extra_names` too, and their identifiers must be looked up here. Names in
+                    // the dynamic table were resolved when they were inserted.
                     let is_static = index <= STATIC_LEN;
                     let name = if is_static {
-                        self.resolve_listed(row.name, row.name_text)
+                        self.resolve_extra_name(entry.name, entry.name_text)
                     } else {
-                        row.name
+                        entry.name
                     };
-                    fields.push(name, row.legal, row.name_text, row.value);
+                    // `legal` is true if the value has only valid characters.
+                    fields.push(name, entry.legal, entry.name_text, entry.value);
                 }
                 // A literal that is added to the dynamic table.
                 0x40.. => self.literal(first, 6, &mut block, fields)?,
@@ -75,11 +77,11 @@ impl Decoder {
         // The index 0 means that the name follows as a string.
         let name = if index == 0 {
             decode_string(block, &mut self.literal)?;
-            Name::of(&self.literal, self.listed)
+            Name::of(&self.literal, self.extra_names)
         } else {
-            let row = self.table.get(index)?;
-            self.literal.extend_from_slice(row.name_text);
-            self.resolve_listed(row.name, row.name_text)
+            let entry = self.table.get(index)?;
+            self.literal.extend_from_slice(entry.name_text);
+            self.resolve_extra_name(entry.name, entry.name_text)
         };
         let name_len = self.literal.len();
         decode_string(block, &mut self.literal)?;
@@ -94,11 +96,11 @@ impl Decoder {
         Ok(())
     }
 
-    /// If `name` is [`Name::OTHER`] and `self.listed` contains `text`, returns the identifier of that listed name.
+    /// If `name` is [`Name::OTHER`] and `extra_names` contains `text`, returns the identifier of that extra name.
     /// Otherwise, returns `name` unchanged.
-    fn resolve_listed(&self, name: Name, text: &[u8]) -> Name {
-        let listed = if name == Name::OTHER { self.listed } else { &[] };
-        let position = listed.iter().position(|listed| listed.as_bytes() == text);
+    fn resolve_extra_name(&self, name: Name, text: &[u8]) -> Name {
+        let candidates = if name == Name::OTHER { self.extra_names } else { &[] };
+        let position = candidates.iter().position(|candidate| candidate.as_bytes() == text);
         position.map_or(name, Name::listed)
     }
 
@@ -123,6 +125,7 @@ fn decode_string(block: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Undecodable
     huffman::decode(encoded, out)
 }
 
+// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Maximum capacity in bytes that the decoder's buffer keeps after a literal field. Usual fields are shorter, so
     /// they need no new allocation.

@@ -50,7 +50,7 @@ fn link_heartbeats_match_etcds_wire_format() {
         0x4a, 8, 0x12, 6, 0x0a, 0, 0x10, 0, 0x18, 0, 0x50, 0, 0x58, 0, 0x68, 0,
     ];
     let mut old = BytesMut::from(old);
-    // Set the length in the header to the actual length.
+    // The header of 8 bytes contains the length of the body. The computed length equals the 30 in the bytes above.
     let announced = old.len() - 8;
     old[7] = u8::try_from(announced).expect("the length fits in one byte");
     let decoded =
@@ -67,20 +67,21 @@ fn appends_are_encoded_as_full_messages_or_continuations() {
     let mut out = BytesMut::new();
     // The first append cannot be a continuation.
     encoder.encode(&mut out, &append(1, 1, 4, 4, vec![entry(1, 5, "a")]));
-    // Expected: kind 2, the length of the message, its fields from type to index (`full`, 12 bytes), the tag and length
-    // of the entry (`3a09`), the entry (`one`, 9 bytes), and the commit index (`4004`).
-    let full = "080310021801200128013004";
-    let one = "08001001180522016 1".replace(' ', "");
-    assert_eq!(hex(&out), format!("02{:016x}{full}3a09{one}4004", 12 + 2 + 9 + 2));
+    // Expected: kind 2, the length of the message, its fields from type to index (12 bytes), the tag and length of the
+    // entry (`3a09`), the entry with index 5 (9 bytes), and the commit index (`4004`).
+    let leading_fields = "080310021801200128013004";
+    // The space is not part of the encoding: the last byte is `61`, the data `a`.
+    let entry_5 = "08001001180522016 1".replace(' ', "");
+    assert_eq!(hex(&out), format!("02{:016x}{leading_fields}3a09{entry_5}4004", 12 + 2 + 9 + 2));
     out.clear();
     // The second append continues the first, and an empty one continues the second.
     encoder.encode(&mut out, &append(1, 1, 5, 5, vec![entry(1, 6, "b")]));
     encoder.encode(&mut out, &append(1, 1, 6, 6, vec![]));
-    // Expected for each: kind 1, the number of entries, each entry after its length, and the commit index. `two` is the
-    // encoded entry with index 6. `zero` pads a digit to 8 bytes.
-    let two = "080010011806220162";
-    let zero = "0".repeat(15);
-    let want = format!("01{zero}1{zero}9{two}{zero}5{end}", end = format_args!("01{zero}0{zero}6"));
+    // Expected for each: kind 1, the number of entries, each entry after its length, and the commit index. `pad`
+    // extends a hex digit to 8 bytes.
+    let entry_6 = "080010011806220162";
+    let pad = "0".repeat(15);
+    let want = format!("01{pad}1{pad}9{entry_6}{pad}5{end}", end = format_args!("01{pad}0{pad}6"));
     assert_eq!(hex(&out), want);
     out.clear();
     // An append after a gap or with a new term is not a continuation.
@@ -96,15 +97,15 @@ fn appends_are_encoded_as_full_messages_or_continuations() {
 
 /// Returns appends as a leader sends them: most continue the previous one, some do not.
 fn appends() -> impl Strategy<Value = Vec<Message>> {
-    // For each append: its kind (0 starts a new term, 1 leaves a gap, others continue), its number of entries, and its
-    // commit index.
+    // For each append: its relation to the previous one (0 starts a new term, 1 leaves a gap, others continue), its
+    // number of entries, and its commit index.
     let step = (0..4u8, 0..4usize, 0..5u64);
     prop::collection::vec(step, 1..20).prop_map(|steps| {
         let (mut term, mut index) = (1, 0);
         let mut log_term = 0;
         let mut messages = Vec::new();
-        for (kind, count, commit) in steps {
-            match kind {
+        for (relation, count, commit) in steps {
+            match relation {
                 0 => term += 1,
                 1 => index += 7,
                 _ => {}

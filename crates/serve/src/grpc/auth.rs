@@ -1,8 +1,9 @@
 //! The gRPC service Auth: users, roles and logins.
 //!
 //! Requests go through the log, and are evaluated when they are applied, with the same result on
-//! every member. Only the password of a login is checked by one member. For a request that reads
-//! users or roles, the result is read from this member's state after the request was applied.
+//! every member. The password check of a login is not replicated: only the member that receives
+//! the login runs it. For a request that reads users or roles, the result is read from this
+//! member's state after the request was applied.
 
 use crate::grpc::call::Call;
 use crate::grpc::fill_revision;
@@ -33,8 +34,8 @@ async fn propose(call: Call<'_>, request: InternalRaftRequest) -> Result<(), Sta
 }
 
 /// Returns the hash of a password in base64, and clears `password`, so that the log contains only
-/// the hash. If the cluster may have members of etcd 3.4, `password` is kept, because they ignore
-/// the hash.
+/// the hash. While the cluster's version is below 3.5 (`has_older_members`), `password` is kept,
+/// because a member may run etcd 3.4, which ignores the hash.
 async fn take_password_hash(call: Call<'_>, password: &mut String) -> Result<String, Status> {
     let for_older_members = call.server().has_older_members().then(|| password.clone());
     let hash = call.server().hash_password(std::mem::take(password)).await.map_err(status)?;
@@ -78,7 +79,8 @@ header_only! {
 }
 
 /// Returns whether authentication is enabled, and the auth revision. Compat: as in etcd, the
-/// request goes through the log although it changes nothing, unless a member may run etcd 3.4.
+/// request goes through the log although it changes nothing. If a member may run etcd 3.4, the
+/// request is not proposed.
 pub(crate) async fn auth_status(
     call: Call<'_>,
     request: AuthStatusRequest,

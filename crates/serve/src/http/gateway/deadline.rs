@@ -18,7 +18,7 @@ impl Deadline {
     /// Reads the header of a request that has just arrived.
     ///
     /// # Errors
-    /// The header is not a number with a unit, or the number is negative, which counts as an expired deadline.
+    /// `InvalidArgument` if the header is not a number with a unit. `DeadlineExceeded` if the number is negative.
     pub(super) fn read(headers: &HeaderMap) -> Result<Self, Status> {
         let Some(value) = headers.get(HEADER).filter(|value| !value.is_empty()) else {
             return Ok(Self(None));

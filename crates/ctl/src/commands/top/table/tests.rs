@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 fn row(client: &str, prefix: &'static [u8], load: f64, read_bytes: f64) -> Row {
     let mut rates = Rates::default();
+    // In the order of `FIGURES`, rate 1 is `reads` and rate 3 is `read-bytes`. The rate of reads equals the load.
     (rates[LOAD], rates[1], rates[3]) = (load, load, read_bytes);
     let (user, prefix) = (String::new(), Bytes::from_static(prefix));
     Row { rates, client: client.to_owned(), user, prefix }
@@ -33,7 +34,7 @@ fn columns_with_only_zeros_are_omitted() {
         " 25   2%     25         0 B  (other)        -",
     ];
     assert_eq!(table(&snapshot, Group::Client, None).lines(), want);
-    // Two columns fit besides the names.
+    // A width of 60 has space for only two columns with rates, in addition to `CLIENT` and `PREFIX`.
     let narrow = table(&snapshot, Group::Client, Some(60)).lines();
     assert_eq!(narrow[0], "    LOAD  READS  CLIENT         PREFIX");
     let sort = SortColumn::parse("read-bytes").expect("the column exists");
