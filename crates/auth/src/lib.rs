@@ -12,7 +12,14 @@
 //!   counter of these changes, separate from the revision of the keys. A request whose user was authenticated at an
 //!   older auth revision is rejected.
 //!
-//! Tokens are not part of this crate, because each member has its own.
+//! The constant `REVISION` is the key under which the bucket `auth` stores the auth revision. Passwords are stored as
+//! bcrypt hashes, and a new password has at most `PASSWORD_MAX` bytes.
+//!
+//! Tokens are not part of this crate, because they are not stored in these buckets: each member has its own token
+//! provider. The crate has no access to the key-value store either. It only compares key ranges with permissions.
+//!
+//! `planted.rs` lists deliberate bugs that a unit test can enable, to prove that the tests detect a missing permission
+//! check. They cannot be enabled in other builds.
 //!
 //! Source: etcd `server/auth/store.go`, `server/auth/range_perm_cache.go`.
 

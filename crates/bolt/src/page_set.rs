@@ -10,7 +10,8 @@ pub(crate) struct PageSet {
 
 impl PageSet {
     /// Adds `pages` consecutive pages, starting with the id `first`. Stops and returns false at a page that is already
-    /// in the set. `mark` is bbolt's high-water mark: all valid page ids are below it.
+    /// in the set. `mark` is bbolt's high-water mark: all valid page ids are below it. It determines the size of the
+    /// set, and `meta.rs` has checked it against the length of the file.
     pub(crate) fn insert(&mut self, first: u64, pages: u64, mark: u64) -> bool {
         assert!(first + pages <= mark, "the caller checks pages against the mark");
         let words = usize::try_from(mark.div_ceil(64)).expect("the set fits in memory");

@@ -19,7 +19,7 @@ impl Client {
     /// Grants a lease with a time to live in seconds. The server can choose a longer time.
     ///
     /// # Errors
-    /// Only the errors that any call can return, for example if no member is reachable.
+    /// `Error::Refused` if `ttl` is too large, and the errors that any call can return.
     pub async fn grant(&self, ttl: i64) -> Result<pb::LeaseGrantResponse> {
         self.grant_request(pb::LeaseGrantRequest { ttl, id: 0 }).await
     }
@@ -35,6 +35,7 @@ impl Client {
         let method = if request.id == 0 { GRANT } else { GRANT_WITH_ID };
         let sent_at = Instant::now();
         let response = self.caller().unary(method, &request).await?;
+        // Record when the lease expires. `keep_alive` uses this time as the deadline for its first renewal.
         self.renewals().add_grant(&response, sent_at);
         Ok(response)
     }
@@ -42,7 +43,8 @@ impl Client {
     /// Revokes a lease, and deletes the keys that are attached to it.
     ///
     /// # Errors
-    /// [`Error::Refused`](crate::Error::Refused), if there is no such lease.
+    /// [`Error::Refused`](crate::Error::Refused), if there is no such lease. This can also follow a successful
+    /// revocation, if its response was lost and the client has repeated the call.
     pub async fn revoke(&self, id: i64) -> Result<pb::LeaseRevokeResponse> {
         self.caller().unary(REVOKE, &pb::LeaseRevokeRequest { id }).await
     }
@@ -74,7 +76,7 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`](crate::Error::Refused), if there is no such lease.
     pub async fn keep_alive_once(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
-        // After this renewal, the expiry that was computed from the grant would be too early for `keep_alive`.
+        // This renewal extends the lease, so the expiry that `grant_request` has recorded for `keep_alive` is outdated.
         self.renewals().remove_grant(id);
         self.caller().with_timeout(keep_alive::renew_once(self.caller(), id)).await
     }

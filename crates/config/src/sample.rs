@@ -1,5 +1,5 @@
-//! Generates the sample configuration file that the command `quorate files` writes. For each setting that has an effect
-//! and a key in the file, the sample contains the description and the default, commented out.
+//! Generates the sample configuration file that the command `quorate files` writes. It contains the description and
+//! the default of each setting, commented out. Settings that have no effect or no YAML key are omitted.
 
 use super::kind::Kind;
 use super::table::{Effect, FLAGS, Flag};
@@ -63,8 +63,8 @@ fn write_maps(text: &mut String, flags: &[Flag], set: &[(Flag, &str)]) {
         for depth in written.count()..maps.len() {
             let prefix = format!("{}.", maps[..=depth].join("."));
             let is_set = set.iter().any(|(flag, _)| flag.row().key.starts_with(&prefix));
-            let sign = if is_set { "" } else { "# " };
-            let _ = writeln!(text, "{}{sign}{}:", "  ".repeat(depth), maps[depth]);
+            let comment_prefix = if is_set { "" } else { "# " };
+            let _ = writeln!(text, "{}{comment_prefix}{}:", "  ".repeat(depth), maps[depth]);
         }
         write_setting(text, *flag, set, &"  ".repeat(maps.len()), name);
         previous_maps = maps;
@@ -75,10 +75,10 @@ fn write_maps(text: &mut String, flags: &[Flag], set: &[(Flag, &str)]) {
 /// the flag.
 fn write_setting(text: &mut String, flag: Flag, set: &[(Flag, &str)], indent: &str, name: &str) {
     let value = set.iter().find(|(other, _)| *other == flag).map(|(_, value)| *value);
-    let sign = if value.is_some() { "" } else { "# " };
+    let comment_prefix = if value.is_some() { "" } else { "# " };
     let value = yaml_value(flag, value.unwrap_or(flag.row().default));
     let help = flag.row().help;
-    let _ = write!(text, "{indent}# {help}.\n{indent}{sign}{name}: {value}\n");
+    let _ = write!(text, "{indent}# {help}.\n{indent}{comment_prefix}{name}: {value}\n");
 }
 
 /// Formats the value of a flag for the file.
@@ -94,6 +94,7 @@ fn yaml_value(flag: Flag, value: &str) -> String {
         Kind::Switch | Kind::Uint | Kind::Uint64 | Kind::Uint32 | Kind::Int | Kind::Int64 => {
             value.to_owned()
         }
+        // These kinds are strings. `Exact` is text from which the parser removes no surrounding spaces or quotes.
         Kind::Text
         | Kind::Exact
         | Kind::Path

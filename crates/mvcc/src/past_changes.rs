@@ -39,7 +39,7 @@ pub struct PastChanges {
     pub next: Option<i64>,
 }
 
-/// The hash of a part of the past changes.
+/// The hash of the changes in a range of revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastHash {
     /// CRC-32C of the stored key and record of each change, in order.
@@ -57,6 +57,8 @@ impl View {
     /// [`Error::Compacted`] if some of the changes are no longer readable, [`Error::FutureRev`] if some do not exist
     /// yet, and errors of the store.
     pub fn hash_history(&self, from: i64, to: i64, limit: usize) -> Result<PastHash> {
+        // Unlike `history`, reject the compact revision itself. A compaction keeps only the last change of each key in
+        // that revision, so the hash could differ from that of a member that has not compacted it.
         if from <= self.compact_revision() {
             return Err(Error::Compacted);
         }
@@ -97,24 +99,24 @@ impl View {
         if from < compact_revision {
             return Err(Error::Compacted);
         }
-        let mut first = FirstChanges {
+        let mut collector = FirstChanges {
             changes: Vec::new(),
             to: to.min(revision),
             limit,
             shrink_above: limit.saturating_mul(2),
         };
-        let requested_to = first.to;
+        let requested_to = collector.to;
         let _ = index.visit(range, from, |key, history| {
-            first.add(key, history, from, compact_revision);
-            first.shrink();
+            collector.add(key, history, from, compact_revision);
+            collector.shrink();
             ControlFlow::Continue(())
         });
         // During the visit, the list could have twice the limit. Now cut it to the limit itself.
-        first.shrink_above = first.limit;
-        first.shrink();
-        first.changes.sort_unstable_by_key(|change| change.revision);
-        let next = (first.to < requested_to).then_some(first.to + 1);
-        Ok(PastChanges { changes: first.changes, next })
+        collector.shrink_above = collector.limit;
+        collector.shrink();
+        collector.changes.sort_unstable_by_key(|change| change.revision);
+        let next = (collector.to < requested_to).then_some(collector.to + 1);
+        Ok(PastChanges { changes: collector.changes, next })
     }
 }
 
@@ -130,9 +132,9 @@ struct FirstChanges {
 }
 
 impl FirstChanges {
-    /// Adds the changes of a key from revision `from` on. Stops at the first end of a transaction after `limit` changes
-    /// of this key, and lowers `to` to that revision. Without this stop, a watcher that reads a million revisions of a
-    /// key in many parts would read all remaining ones for each part.
+    /// Adds the changes of a key from revision `from` on. After `limit` changes of this key, stops at the next
+    /// transaction boundary, and lowers `to` to the last added revision. Otherwise, a watcher that catches up on a
+    /// million revisions of a key would read all remaining revisions again for each batch.
     fn add(&mut self, key: &[u8], history: History<'_>, from: i64, compact_revision: i64) {
         // Of the revisions up to the compact revision, include only those that a compaction keeps.
         // Otherwise, the result would depend on whether the compaction in progress has already
@@ -151,8 +153,8 @@ impl FirstChanges {
                 return;
             }
             let key = shared_key.get_or_insert_with(|| Bytes::copy_from_slice(key)).clone();
-            let readable = item.main() > compact_revision;
-            let previous = history.before(item.main()).filter(|_| readable);
+            let is_previous_readable = item.main() > compact_revision;
+            let previous = history.before(item.main()).filter(|_| is_previous_readable);
             self.changes.push(PastChange {
                 key,
                 revision: item.revision(),
@@ -190,9 +192,10 @@ mod tests {
     fn read(from: i64, to: i64, limit: usize) -> (Vec<i64>, i64) {
         let change = |main, sub| Item::put(Revision { main, sub }, 1, 1, Location::default());
         let items: Vec<_> = (1..=50).flat_map(|main| [change(main, 0), change(main, 3)]).collect();
-        let mut first = FirstChanges { changes: Vec::new(), to, limit, shrink_above: 2 * limit };
-        first.add(b"key", History::new(&items, None), from, -1);
-        (first.changes.iter().map(|change| change.revision.main).collect(), first.to)
+        let mut collector =
+            FirstChanges { changes: Vec::new(), to, limit, shrink_above: 2 * limit };
+        collector.add(b"key", History::new(&items, None), from, -1);
+        (collector.changes.iter().map(|change| change.revision.main).collect(), collector.to)
     }
 
     #[test]
@@ -208,13 +211,13 @@ mod tests {
     #[test]
     fn changes_of_other_keys_do_not_count_for_the_limit_of_a_key() {
         let change = |main| Item::put(Revision { main, sub: 0 }, 1, 1, Location::default());
-        let mut first = FirstChanges { changes: Vec::new(), to: 9, limit: 2, shrink_above: 4 };
+        let mut collector = FirstChanges { changes: Vec::new(), to: 9, limit: 2, shrink_above: 4 };
         for (key, mains) in [(b"a", [7, 8, 9]), (b"b", [4, 5, 6]), (b"c", [1, 2, 3])] {
-            first.add(key, History::new(&mains.map(change), None), 1, -1);
+            collector.add(key, History::new(&mains.map(change), None), 1, -1);
         }
-        let mains: Vec<_> = first.changes.iter().map(|change| change.revision.main).collect();
-        assert_eq!((mains, first.to), (vec![7, 8, 4, 5, 1, 2], 2));
-        first.shrink();
-        assert_eq!((first.changes.len(), first.to), (2, 2));
+        let mains: Vec<_> = collector.changes.iter().map(|change| change.revision.main).collect();
+        assert_eq!((mains, collector.to), (vec![7, 8, 4, 5, 1, 2], 2));
+        collector.shrink();
+        assert_eq!((collector.changes.len(), collector.to), (2, 2));
     }
 }

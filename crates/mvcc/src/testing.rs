@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use vfs::MemFs;
 
-/// A store in memory that publishes each change at once.
+/// The storage of one member, without raft or a cluster: an MVCC store in memory that publishes each commit at once.
 pub(crate) struct Member {
     pub mvcc: Mvcc,
     pub store: Store,

@@ -2,9 +2,9 @@
 //! connections.
 //!
 //! If a connection supports vectored writes, `h2` writes each message of 256 bytes or more separately, together with
-//! the data that waits before it. With many calls on one connection, this is a system call per message. [`Gather`]
-//! reports that it does not support vectored writes. `h2` then joins messages of up to a kilobyte, and `Gather` keeps
-//! them until the next flush.
+//! the bytes that are already in its buffer. With many calls on one connection, this is a system call per message.
+//! [`Gather`] reports that it does not support vectored writes. `h2` then joins messages of up to a kilobyte, and
+//! `Gather` keeps them until the next flush.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -53,6 +53,7 @@ impl Verifier {
             None => Roots::System,
         };
         if let Some(path) = &options.crl_file {
+            // Only check that the revocation list parses. `acceptor.rs` rejects revoked clients after the handshake.
             check_file(path)?;
         }
         let hints = match &roots {
@@ -61,6 +62,7 @@ impl Verifier {
             }
             Roots::System => Vec::new(),
         };
+        // `TlsOptions::check` has rejected options that have both lists.
         let allowed = match (&*options.allowed_cns, &*options.allowed_hostnames) {
             ([], []) => Allowed::All,
             ([], hosts) => Allowed::Hosts(hosts.to_vec()),
@@ -80,6 +82,7 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), Error> {
         let leaf = Certificate::parse(presented.0)?;
+        // Check the validity period and the critical extensions, and then the size of an RSA key.
         valid(&leaf, now)?;
         check_public(&leaf.key_algorithm, &leaf.key).map_err(|reason| {
             CertificateError::Other(OtherError(Arc::new(io::Error::other(reason))))
@@ -87,14 +90,18 @@ impl Verifier {
         if let Some(host) = host
             && !is_valid_for(&leaf, &host.to_str())
         {
-            let presented = match host {
+            let leaf_names = match host {
                 ServerName::IpAddress(_) => {
                     leaf.ip_addresses.iter().map(ToString::to_string).collect()
                 }
                 _ => leaf.dns_names,
             };
             let expected = host.to_owned();
-            return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
+            return Err(CertificateError::NotValidForNameContext {
+                expected,
+                presented: leaf_names,
+            }
+            .into());
         }
         ChainBuilder::new(&self.roots, presented.1, self.algorithms, purpose, now)?.run(&leaf)?;
         let allowed = match &self.allowed {
@@ -115,13 +122,13 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let leaf = Certificate::parse(certificate)?;
         let mapped = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signature.scheme);
-        let (_, possible) =
+        let (_, candidate_algorithms) =
             mapped.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        let mut signed = possible
+        let mut results = candidate_algorithms
             .iter()
             .filter(|algorithm| algorithm.public_key_alg_id().as_ref() == leaf.key_algorithm)
             .map(|algorithm| algorithm.verify_signature(&leaf.key, message, signature.signature()));
-        match signed.any(|signed| signed.is_ok()) {
+        match results.any(|result| result.is_ok()) {
             true => Ok(HandshakeSignatureValid::assertion()),
             false => Err(CertificateError::BadSignature.into()),
         }

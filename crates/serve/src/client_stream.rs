@@ -7,13 +7,13 @@
 //! header fields starts with its first byte.
 //!
 //! Scripts such as `printf 'GET /metrics HTTP/1.0\r\n\r\n' | nc -N localhost 2379` close their side of the connection
-//! after the request. hyper would then drop the response. So this stream reports the end of the input to hyper only
-//! after the response to a GET was sent. For other methods, it reports the end immediately: the client has probably
+//! after the request. hyper would then drop the response. So this stream reports the end of the input (EOF) to hyper
+//! only after the response to a GET was sent. For other methods, it reports EOF immediately: the client has probably
 //! gone, and a call that waits, for example for a lock, must be cancelled.
 //!
-//! hyper stops reading once it has received more than the request, for example a line feed that a script appends. It
-//! would then not notice that the client disconnects. So in this case, the stream reads ahead whenever hyper flushes
-//! it.
+//! hyper stops reading if bytes follow the end of the request, for example a line feed that a script appends. It would
+//! then not notice that the client disconnects. So in this case, the stream reads ahead whenever hyper flushes it. If
+//! it finds EOF in this way, it aborts the request only after `HALF_CLOSED_TIMEOUT`, regardless of the method.
 
 use crate::body::{Body, BoxError, Response};
 use crate::budget::Connection;
@@ -52,12 +52,12 @@ pub(crate) struct ClientStream {
     buffered: BytesMut,
     /// Whether the HTTP server has attempted a read since the last flush, and waits for input. If so, this stream does
     /// not have to read ahead.
-    server_reads: bool,
-    /// Whether reading ahead has reached the end of the input.
-    has_ended: bool,
+    is_read_pending: bool,
+    /// Whether reading ahead has reached EOF.
+    has_reached_eof: bool,
     /// Limits the time for header fields; only for HTTP/1.
     header_timeout: Option<HeaderTimeout>,
-    /// Limits the time for a response after the end of the input; only for HTTP/1.
+    /// Limits the time for a response after EOF; only for HTTP/1.
     half_closed_timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -67,8 +67,8 @@ impl ClientStream {
             stream,
             connection,
             buffered: BytesMut::new(),
-            server_reads: false,
-            has_ended: false,
+            is_read_pending: false,
+            has_reached_eof: false,
             header_timeout: None,
             half_closed_timer: None,
         }
@@ -82,13 +82,13 @@ impl ClientStream {
         requests
     }
 
-    /// Delays the end of the input. Returns `Ready` when the end may be reported to the HTTP server: during an HTTP/1
-    /// GET, after the response or `HALF_CLOSED_TIMEOUT`; otherwise at once.
-    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Returns `Ready` when EOF may be reported to the HTTP server. During an HTTP/1 GET, EOF is delayed until the
+    /// response is sent or `HALF_CLOSED_TIMEOUT` expires. Otherwise, there is no delay.
+    fn poll_eof(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(HeaderTimeout { requests, .. }) = &self.header_timeout else {
             return Poll::Ready(());
         };
-        requests.0.end_waker.register(context.waker());
+        requests.0.eof_waker.register(context.waker());
         if !requests.is_response_expected() {
             return Poll::Ready(());
         }
@@ -101,14 +101,14 @@ impl ClientStream {
     }
 
     /// Reads ahead while an HTTP/1 request is processed and the HTTP server does not read. Returns `Ready` if the
-    /// client has disconnected: at once after a read error, or `HALF_CLOSED_TIMEOUT` after the end of the input.
+    /// client has disconnected: at once after a read error, or `HALF_CLOSED_TIMEOUT` after EOF.
     fn poll_disconnected(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let server_reads = std::mem::take(&mut self.server_reads);
+        let is_read_pending = std::mem::take(&mut self.is_read_pending);
         let requests = self.header_timeout.as_ref().map(|timeout| &timeout.requests);
-        if server_reads || !requests.is_some_and(RequestCounter::is_in_progress) {
+        if is_read_pending || !requests.is_some_and(RequestCounter::is_in_progress) {
             return Poll::Pending;
         }
-        while !self.has_ended {
+        while !self.has_reached_eof {
             if self.buffered.len() >= READ_AHEAD_BYTES_MAX.get() {
                 return Poll::Pending;
             }
@@ -118,7 +118,7 @@ impl ClientStream {
                 return Poll::Ready(());
             }
             self.buffered.extend_from_slice(buffer.filled());
-            self.has_ended = buffer.filled().is_empty();
+            self.has_reached_eof = buffer.filled().is_empty();
             // The HTTP server may be waiting for this input.
             context.waker().wake_by_ref();
         }
@@ -145,8 +145,8 @@ struct Requests {
     is_get: AtomicBool,
     /// The connection was upgraded to a WebSocket, which reads all input.
     is_upgraded: AtomicBool,
-    /// Wakes the HTTP server, which waits for the end of the input, after the response.
-    end_waker: AtomicWaker,
+    /// Wakes the HTTP server when the request ends, so that it receives a delayed EOF.
+    eof_waker: AtomicWaker,
 }
 
 /// A guard for a request that is being processed. Dropping it ends the request.
@@ -197,7 +197,7 @@ impl Drop for OpenRequest {
         if !self.requests.0.is_upgraded.load(Ordering::Relaxed) {
             self.requests.0.count.fetch_add(1, Ordering::Relaxed);
         }
-        self.requests.0.end_waker.wake();
+        self.requests.0.eof_waker.wake();
     }
 }
 
@@ -230,8 +230,8 @@ impl http_body::Body for ResponseBody {
 /// Limits the time for the header fields of a request.
 struct HeaderTimeout {
     requests: RequestCounter,
-    /// The value of [`RequestCounter`] when the first byte of the header fields arrived, and the timer that started
-    /// then. `None` while no header fields are being received.
+    /// The pair `(start_count, timer)`. The timer starts with the first byte of the header fields, and `start_count` is
+    /// the value of [`RequestCounter`] at that time. `None` while no header fields are being received.
     timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
@@ -239,12 +239,11 @@ impl HeaderTimeout {
     /// Updates the timer after a read. `has_data` is true if the read returned data. The result is
     /// ready when the time has expired.
     fn poll(&mut self, has_data: bool, context: &mut Context<'_>) -> Poll<()> {
-        let requests = self.requests.count();
+        let count = self.requests.count();
         // A new count means that the header fields were received.
-        self.timer.take_if(|(old_requests, _)| *old_requests != requests);
-        if has_data && requests.is_multiple_of(2) && self.timer.is_none() {
-            self.timer =
-                Some((requests, Box::pin(tokio::time::sleep(REQUEST_HEADER_TIMEOUT.get()))));
+        self.timer.take_if(|(start_count, _)| *start_count != count);
+        if has_data && count.is_multiple_of(2) && self.timer.is_none() {
+            self.timer = Some((count, Box::pin(tokio::time::sleep(REQUEST_HEADER_TIMEOUT.get()))));
         }
         match &mut self.timer {
             Some((_, timer)) if !has_data => timer.as_mut().poll(context),
@@ -259,7 +258,7 @@ impl AsyncRead for ClientStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.server_reads = true;
+        self.is_read_pending = true;
         let (before, has_space) = (buffer.filled().len(), buffer.remaining() > 0);
         let read = if self.buffered.is_empty() {
             Pin::new(&mut self.stream).poll_read(context, buffer)
@@ -269,10 +268,10 @@ impl AsyncRead for ClientStream {
             Poll::Ready(Ok(()))
         };
         if has_space && matches!(read, Poll::Ready(Ok(()))) && buffer.filled().len() == before {
-            ready!(self.poll_end(context));
+            ready!(self.poll_eof(context));
             return read;
         }
-        self.server_reads = read.is_pending();
+        self.is_read_pending = read.is_pending();
         if let Some(header_timeout) = &mut self.header_timeout
             && header_timeout.poll(read.is_ready(), context).is_ready()
         {
@@ -361,7 +360,7 @@ mod tests {
 
     /// A slow client must not lose its connection while others wait for memory.
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_reads_slowly_is_not_stalled() {
+    async fn a_client_that_reads_slowly_does_not_count_as_stalled() {
         for is_vectored in [false, true] {
             let (budget, need) = (Budget::new(1 << 20), MemoryNeed::Whole(1 << 30));
             let connection = Arc::<Connection>::default();

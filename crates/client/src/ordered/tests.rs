@@ -5,7 +5,7 @@ use crate::testing::connect;
 use crate::{Compare, EtcdError, Put, Txn};
 use fake_server::{FakeServer, Outcome};
 
-/// A member executes a transaction without the leader if all its operations are serializable reads, or if it has none.
+/// A member executes a transaction without the leader if it has only serializable reads or only conditions.
 #[test]
 fn transactions_that_a_member_executes_alone_become_linearizable() {
     let read = || Get::new("a").serializable();
@@ -17,6 +17,7 @@ fn transactions_that_a_member_executes_alone_become_linearizable() {
     let expected = Txn::new().when(condition()).then(Get::new("a")).or_else(Get::new("a"));
     let conditions = Txn::new().when(condition()).into_request();
     assert_eq!(linearizable(&conditions), Some(expected.into_request()));
+    // An empty transaction reads nothing, and one with a put is already linearizable. Neither needs a copy.
     for txn in [Txn::new(), Txn::new().then(read()).or_else(Put::new("a", "1"))] {
         assert_eq!(linearizable(&txn.into_request()), None);
     }
@@ -45,29 +46,31 @@ async fn only_repeated_old_responses_make_a_read_linearizable() {
         let revision = server.put("a", "1");
         store.get("a").await.expect("the server responds");
         // The flags of all expected range requests. The read above was linearizable.
-        let mut all = vec![false];
+        let mut expected_flags = vec![false];
         // The revision stays the same in all three rounds. A response with the highest known revision is not old.
         for _ in 0..3 {
             lag(&server, revision - 1, old_responses);
             let found = store.get("a").serializable().await.expect("the server responds");
             assert_eq!(found.kvs[0].value, "1");
-            all.extend(expected);
+            expected_flags.extend(expected);
             let condition = store.txn().when(Compare::value("a").equal("2"));
             let compared = condition.await.expect("the server responds");
             assert!(!compared.succeeded && compared.responses.is_empty());
         }
         let reads = server.requests::<pb::RangeRequest>("Range");
         let reads: Vec<bool> = reads.iter().map(|read| read.serializable).collect();
-        assert_eq!(reads, all);
+        assert_eq!(reads, expected_flags);
         let txns = server.requests::<pb::TxnRequest>("Txn");
-        // A member executes the attempts without the added read locally. There are at most 2 of them per round.
+        // Only the linearizable attempt has an added read. A member executes the other attempts locally, and there are
+        // at most 2 of them per round.
         let local = txns.iter().filter(|txn| txn.success.is_empty()).count();
         assert_eq!((txns.len(), local), (3 * expected.len(), 3 * (old_responses + 1).min(2)));
     }
 }
 
+/// An error ends the retries of a stale read. The results of writes and watches reach the caller unchanged.
 #[tokio::test]
-async fn retries_of_stale_reads_stop_at_an_error_and_other_requests_pass_through() {
+async fn errors_and_results_reach_the_caller() {
     let _limit = STALE_READS_MAX.set(1);
     let server = FakeServer::default();
     let store = Ordered::new(connect(&server));
@@ -109,6 +112,7 @@ async fn no_read_returns_older_data_than_any_response() {
         let server = FakeServer::default();
         let store = Ordered::new(connect(&server));
         let before = server.put("a", "1");
+        // This view uses another client, and shares the highest known revision with `store`.
         let other_view = store.of(connect(&server));
         let response = match kind {
             Kind::Put => store.put("a", "2").await.map(|response| response.header),

@@ -65,11 +65,11 @@ async fn changes_between(
                 continue;
             }
         };
-        let received = response.header.unwrap_or_default().revision;
+        let response_revision = response.header.unwrap_or_default().revision;
         // A response without events reports that all events up to its revision were sent.
         let is_progress = response.events.is_empty();
         events.extend(response.events);
-        if is_progress && received >= last {
+        if is_progress && response_revision >= last {
             events.retain(|event| revision(event) <= last);
             return Ok(events);
         }
@@ -97,7 +97,7 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
         _ => return Err(Exit::bad_args("revert requires a key, and accepts a revision")),
     };
     let client = call.connect().await?;
-    let present = client.get(&key[..]).await?.kvs.into_iter().next();
+    let current = client.get(&key[..]).await?.kvs.into_iter().next();
     // The value to restore, or `None` if the key must be deleted.
     let target: Option<KeyValue> = match to {
         Some(to) => client.get(&key[..]).revision(to).await?.kvs.into_iter().next(),
@@ -111,13 +111,13 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
             }
         }
     };
-    let present_revision = present.as_ref().map_or(0, |kv| kv.mod_revision);
-    let is_unchanged = Compare::mod_revision(&key[..]).equal(present_revision);
-    let (txn, done) = match target {
+    let current_revision = current.as_ref().map_or(0, |kv| kv.mod_revision);
+    let is_unchanged = Compare::mod_revision(&key[..]).equal(current_revision);
+    let (txn, success_message) = match target {
         Some(target) => {
             let mut put = Put::new(&key[..], &target.value[..]);
-            if present.is_some() {
-                // The key keeps its present lease.
+            if current.is_some() {
+                // The key keeps its current lease.
                 put = put.ignore_lease();
             }
             (
@@ -125,7 +125,8 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
                 format!("Restored the value of revision {}", target.mod_revision),
             )
         }
-        None if present.is_none() => {
+        // The key did not exist at the target revision and does not exist now, so there is nothing to change.
+        None if current.is_none() => {
             return call.io.print("The key does not exist, as at this revision\n");
         }
         None => (
@@ -140,7 +141,7 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
             "another client has changed the key at the same time, so nothing was restored",
         ));
     }
-    call.io.print(done + "\n")
+    call.io.print(success_message + "\n")
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //! that of the protocol's messages.
 //!
 //! Compat: in the format `protobuf`, these responses consist of their header only.
+//!
+//! All of these responses support the format `fields`, so each method `fields` returns true.
 
 use super::{Json, Printable, TextOutput};
 use api::etcdserverpb as pb;
@@ -9,7 +11,7 @@ use go::quote;
 use prost::Message as _;
 
 /// Returns the output for the format `protobuf`, which is the encoded header.
-fn encoded(header: Option<pb::ResponseHeader>) -> Option<Vec<u8>> {
+fn encoded_header(header: Option<pb::ResponseHeader>) -> Option<Vec<u8>> {
     Some(header.unwrap_or_default().encode_to_vec())
 }
 
@@ -38,7 +40,7 @@ impl Printable for GrantedLease {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        encoded(self.0.header)
+        encoded_header(self.0.header)
     }
 }
 
@@ -66,7 +68,7 @@ impl Printable for RenewedLease {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        encoded(self.0.header)
+        encoded_header(self.0.header)
     }
 }
 
@@ -119,7 +121,7 @@ impl Printable for TimeToLive {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        encoded(self.response.header)
+        encoded_header(self.response.header)
     }
 }
 
@@ -154,6 +156,6 @@ impl Printable for LeaseList {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        encoded(self.0.header)
+        encoded_header(self.0.header)
     }
 }

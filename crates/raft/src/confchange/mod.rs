@@ -32,8 +32,8 @@ pub enum ChangeError {
     /// The new configuration would have no voters.
     #[error("removed all voters")]
     RemovedAllVoters,
-    /// A stored configuration that is inconsistent: an id has two roles or is listed twice, or only some fields of a
-    /// joint configuration are set.
+    /// An inconsistent configuration in a stored `ConfState`: an id has two roles or is listed twice, or only some
+    /// fields of a joint configuration are set.
     #[error("no cluster can have this configuration: {0}")]
     Contradiction(Box<ConfStateMismatch>),
     /// A type of change that this version does not support.

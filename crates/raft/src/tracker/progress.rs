@@ -4,13 +4,15 @@
 //!             rejected, unreachable            snapshot needed
 //!   Replicate ---------------------> Probe ---------------------> Snapshot
 //!      ^                             |  ^                            |
-//!      +-------- an append matched --+  +--- sent, failed or matched-+
+//!      +-------- an append matched --+  +------ snapshot ended ------+
 //! ```
 //!
 //! - Probe: the follower's last matching index is a guess. The leader sends one append at a time until one is
 //!   acknowledged.
 //! - Replicate: the leader sends appends without waiting for acknowledgements, limited by the in-flight window.
-//! - Snapshot: the follower needs compacted entries. The leader sends no appends until the snapshot is received.
+//! - Snapshot: the follower needs compacted entries. The leader sends no appends until the snapshot ends. It ends when
+//!   the transport reports its success or failure, or when the follower acknowledges an index from which the leader's
+//!   log can continue.
 //!
 //! Invariant: `matched < next`.
 
@@ -84,7 +86,7 @@ impl Progress {
         }
     }
 
-    /// Switches to state Probe. Probing starts after the last index that the member is known to have.
+    /// Switches to state Probe. Probing starts after `matched`, or after the pending snapshot if its index is higher.
     pub fn become_probe(&mut self) {
         // Assume that the member has received the pending snapshot. If it has not, it rejects the probe.
         let sent = if self.state == ProgressState::Snapshot { self.pending_snapshot } else { 0 };

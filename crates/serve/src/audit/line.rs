@@ -1,7 +1,9 @@
 //! Formats a line of the audit log: a JSON object.
 //!
-//! Invariant: a line contains no line break, however a client has chosen its keys and names. Text that is not valid
-//! UTF-8 is written in base64, in a field whose name ends with `_base64`.
+//! Invariant: no key or name from a client can put a line break into a line.
+//!
+//! A key that is not valid UTF-8 is written in base64, in a field whose name ends with `_base64`. User names are always
+//! written as text: each invalid byte becomes a character of a private use area (see `push_user`).
 //!
 //! The lines of puts are formatted on the thread that applies entries, so formatting must be fast. The functions that
 //! format keys allocate no memory except to grow the buffer, and copy text without special characters in one piece.
@@ -15,7 +17,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(super) struct Fields<'a>(&'a mut Vec<u8>);
 
 impl<'a> Fields<'a> {
-    /// Continues an object that already has a field.
+    /// Continues the object at the end of `out`, usually after its first field. The object may also be empty: commas
+    /// are added only where they are needed.
     pub(super) fn after_first(out: &'a mut Vec<u8>) -> Self {
         Self(out)
     }
@@ -41,7 +44,8 @@ impl<'a> Fields<'a> {
         self
     }
 
-    /// Adds a field with an id as a string of hexadecimal digits, as `etcdctl` prints it.
+    /// Adds a field with an id as a string of hexadecimal digits without leading zeros. `etcdctl` prints member ids in
+    /// this form, but pads lease ids to 16 digits.
     pub(super) fn id(&mut self, name: &str, id: u64) -> &mut Self {
         self.text(name, &format!("{id:x}"))
     }
@@ -152,8 +156,8 @@ fn push_plain(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
 }
 
-/// Adds a JSON string. Besides the characters that JSON requires, all other control characters and line separators are
-/// escaped, because some programs end a line there.
+/// Adds a JSON string. In addition to the escapes that JSON requires, all other control characters and the Unicode line
+/// and paragraph separators are escaped, because some programs treat them as line breaks.
 pub(super) fn push_string(out: &mut Vec<u8>, text: &str) {
     if is_plain(text.as_bytes()) {
         return push_plain(out, text.as_bytes());

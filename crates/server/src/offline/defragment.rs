@@ -52,13 +52,15 @@ fn defragment_store(
         }
         machine.commit_local_changes();
     }
-    // The compactor never rewrites the last file of the store. So that file is ended below, and a commit creates the
-    // next one. An earlier attempt may have ended the last file without creating the next one, for example on a full
-    // disk. Then all files have a footer (`unsealed_bytes` is 0), and only the commit is needed.
-    let lacks_next_file = usage.unsealed_bytes == 0 && usage.live_bytes < usage.file_bytes;
+    // The compactor never rewrites the last segment (file) of the store. So that segment must be sealed, which means
+    // that it accepts no more records, and a commit must create the next one.
+    //
+    // An earlier attempt may have sealed the last segment without creating the next one, for example on a full disk.
+    // Then `unsealed_bytes` is 0, and only the commit is needed. It is skipped if the store has no unused space.
+    let needs_next_segment = usage.unsealed_bytes == 0 && usage.live_bytes < usage.file_bytes;
     let (_, store) = machine.mvcc_and_store();
-    // The last file ends if at least 1 byte and `THOROUGH_PERCENT` percent of it are unused.
-    if store.end_segment(1, THOROUGH_PERCENT) || lacks_next_file {
+    // `end_segment` marks the last segment for sealing if at least 1 byte and `THOROUGH_PERCENT` percent are unused.
+    if store.end_segment(1, THOROUGH_PERCENT) || needs_next_segment {
         machine.commit_local_changes();
     }
     flusher.sync()?;
@@ -71,6 +73,7 @@ fn defragment_store(
             // a running server.
             Step::Waiting => match metrics.store_error() {
                 Some(error) => return Err(Fatal::disk(&dirs.store)(error)),
+                // The only other reason to wait is an unsynced store, and the store was synced above.
                 None => break,
             },
             Step::Working | Step::Done { .. } => {}
@@ -129,22 +132,22 @@ mod tests {
             let dirs = Dirs { fs, store_fs, ..Dirs::new(&config, &metrics) };
             defragment_store(&config, &dirs, &metrics, &mut |_| ())
         };
-        let whole = disk.duplicate();
-        let (before, after) = defragment(&whole).expect("the disk is not full");
+        let healthy_disk = disk.duplicate();
+        let (before, after) = defragment(&healthy_disk).expect("the disk is not full");
         assert!(after < before - 1900, "{before} {after}");
         let mut errors = 0;
         // Each operation on the disk fails once.
-        for operation in 1..=whole.operations() {
+        for operation in 1..=healthy_disk.operations() {
             let full = disk.duplicate();
             full.fail_nth_with(operation, io::ErrorKind::StorageFull);
             match defragment(&full) {
                 // If the defragmentation tolerates the failure, it must still free all unused space.
-                Ok((_, left)) => assert_eq!(left, after, "operation {operation}"),
+                Ok((_, size)) => assert_eq!(size, after, "operation {operation}"),
                 Err(_) => errors += 1,
             }
             // Only one operation has failed, so a second defragmentation must succeed.
-            let (_, left) = defragment(&full).expect("the data is complete");
-            assert!(left <= after, "operation {operation}: {left}, not {after}");
+            let (_, size) = defragment(&full).expect("the data is complete");
+            assert!(size <= after, "operation {operation}: {size}, not {after}");
             let single = SingleMember::start_on(Arc::new(full), config.clone());
             let query = RangeQuery { key: "key".into(), ..RangeQuery::default() };
             let range =

@@ -3,6 +3,9 @@
 //!
 //! A *step* is one iteration of [`run`]: it writes the records that are due, handles at most one request, and runs a
 //! part of a rewrite.
+//!
+//! A record is *writable* once its entry is applied and is durable in the log. The flusher writes records in batches: a
+//! writable record is *due* when its batch is old or large enough. A *segment* is a file of the store.
 
 use crate::Fatal;
 use crate::shared::Shared;
@@ -32,14 +35,15 @@ limits::limit! {
     const REWRITE_STEP_BYTES: u64 = 256 << 10, random_min 1;
 }
 
-/// The store stage, which owns the writing parts of the store.
+/// The store stage. It owns the flusher, which writes new records, and the compactor, which rewrites segments.
 pub(crate) struct StoreStage {
     pub flusher: Flusher,
     pub compactor: Compactor,
     /// Determines which revisions a rewrite must keep.
     pub views: mvcc::Views,
     pub shared: Arc<Shared>,
-    /// Index up to which the log's files equal raft's log. It decreases before entries are replaced.
+    /// The highest index up to which the log on disk matches raft's log in memory. It decreases before a new leader's
+    /// entries replace earlier ones.
     pub durable: Arc<AtomicU64>,
     /// Whether more segments may need a rewrite, so that the next step follows soon.
     pub is_rewriting: bool,
@@ -111,7 +115,7 @@ impl StoreStage {
         if is_complete && !self.rewrite_waits { IDLE_PERIOD } else { RETRY_PERIOD }
     }
 
-    /// Writes the records that are due.
+    /// Writes the writable records if their batch is due.
     pub(crate) fn write(&mut self) -> Result<(), Fatal> {
         // Read `applied` first: if log entries are replaced, `durable` decreases before the new entries are applied.
         let applied = self.shared.applied_index();
@@ -131,7 +135,8 @@ impl StoreStage {
         Ok(())
     }
 
-    /// Writes and syncs all records that may be written. Returns the index up to which the store is durable.
+    /// Writes and syncs all records that were writable at the last call of `write`, even if they are not due. Returns
+    /// the index up to which the store is durable.
     pub(crate) fn sync(&mut self) -> Result<u64, Fatal> {
         self.flusher.sync()?;
         Ok(self.flusher.synced_index())
@@ -197,12 +202,11 @@ impl StoreHandle for WakingSender<StoreRequest> {
     }
 }
 
-/// Runs the stage until all senders of requests are dropped. Before it returns, it syncs all records that may be
-/// written.
+/// Runs the stage until all senders of requests are dropped. Before it returns, it syncs all writable records.
 ///
-/// The apply stage sends a notification to `nudges` when it adds records. The thread only takes the notification during
-/// a pause longer than `RETRY_PERIOD`. During shorter pauses, the channel stays full, so further batches do not wake
-/// the thread.
+/// The apply stage wakes the thread through the channel `nudges` when it adds records. A wakeup is only needed during a
+/// pause longer than `RETRY_PERIOD`. During shorter pauses, the thread leaves the channel full on purpose: the apply
+/// stage then cannot send, and does not wake the thread for each batch of entries.
 pub(crate) fn run(
     mut stage: StoreStage,
     (requests, nudges): (&Receiver<StoreRequest>, &Receiver<()>),
@@ -342,8 +346,8 @@ mod tests {
         assert_eq!([rewrite_steps(2, 0), rewrite_steps(2, 1)], [6, 5]);
     }
 
-    /// The compactor only rewrites files before the last synced one, so a defragmentation must start with a sync even
-    /// if no record is unwritten.
+    /// The compactor only rewrites segments before the last synced one, so a defragmentation must start with a sync
+    /// even if no record is unwritten.
     #[test]
     fn a_defragmentation_without_recent_writes_includes_the_newest_file() {
         let mut single = SingleMember::start(Config::default());

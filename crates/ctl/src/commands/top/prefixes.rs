@@ -1,17 +1,17 @@
 //! Selects the prefixes that `top` shows, so that a few rows explain most of the load.
 //!
-//! A prefix with a small share has no row: its load is added to its parent, so `/app/users/1/` to `/app/users/`. No load
-//! is counted twice, and the sum of all rows stays the same. (These are hierarchical heavy hitters.)
+//! A prefix with a small share has no row: its load is added to its parent, so `/app/users/1/` to `/app/users/`. No
+//! load is counted twice, and the sum of all rows stays the same. (These are hierarchical heavy hitters.)
 
 use super::figures::LOAD;
 use super::sum::Sum;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The smallest share of a row in all rows, in percent.
+/// The percentage of the total that a prefix needs to get its own row.
 const PERCENT_MIN: f64 = 2.0;
 
-/// The smallest share of a Kubernetes namespace in the rows of its resource, in percent.
+/// The percentage of its resource's total that a Kubernetes namespace also needs to get its own row.
 const NAMESPACE_PERCENT_MIN: f64 = 50.0;
 
 /// The first parts of Kubernetes' keys: the default of `--etcd-prefix`, and those of OpenShift.
@@ -25,7 +25,7 @@ fn parent(prefix: &Bytes) -> Bytes {
 }
 
 /// Returns the prefix of a Kubernetes resource that contains `prefix`: `/registry/pods/`, or with an API group
-/// `/registry/example.com/widgets/`. After it follows the namespace, if the resource has one.
+/// `/registry/example.com/widgets/`. If the resource has namespaces, they are the next level of the key.
 fn kubernetes_resource(prefix: &Bytes) -> Option<Bytes> {
     let start = KUBERNETES.iter().find(|start| prefix.starts_with(start))?.len();
     let first = prefix[start..].iter().position(|byte| *byte == b'/')?;
@@ -38,29 +38,29 @@ fn kubernetes_resource(prefix: &Bytes) -> Option<Bytes> {
     Some(prefix.slice(..end))
 }
 
-/// Adds the sums of prefixes with a small share to their parents. `figure` is the position of the rate that determines
-/// the share.
-pub(super) fn roll_up(mut sums: BTreeMap<Bytes, Sum>, figure: usize) -> Vec<(Bytes, Sum)> {
-    let total = |figure: usize| sums.values().map(|sum| sum.rates[figure]).sum::<f64>();
-    let figure = if total(figure) > 0.0 { figure } else { LOAD };
-    let least = total(figure) * PERCENT_MIN / 100.0;
+/// Adds the sums of prefixes with a small share to their parents. `rate_index` selects the rate in `Sum::rates` that
+/// determines the share. If that rate is 0 for all prefixes, the load determines it.
+pub(super) fn roll_up(mut sums: BTreeMap<Bytes, Sum>, rate_index: usize) -> Vec<(Bytes, Sum)> {
+    let total = |rate_index: usize| sums.values().map(|sum| sum.rates[rate_index]).sum::<f64>();
+    let rate_index = if total(rate_index) > 0.0 { rate_index } else { LOAD };
+    let threshold = total(rate_index) * PERCENT_MIN / 100.0;
     let mut resources: BTreeMap<Bytes, f64> = BTreeMap::new();
     for (prefix, sum) in &sums {
         if let Some(resource) = kubernetes_resource(prefix) {
-            *resources.entry(resource).or_default() += sum.rates[figure];
+            *resources.entry(resource).or_default() += sum.rates[rate_index];
         }
     }
-    let least_of = |prefix: &Bytes| match kubernetes_resource(prefix) {
+    let threshold_of = |prefix: &Bytes| match kubernetes_resource(prefix) {
         Some(resource) if resource != prefix => {
             let all = resources.get(&resource).copied().unwrap_or_default();
-            least.max(all * NAMESPACE_PERCENT_MIN / 100.0)
+            threshold.max(all * NAMESPACE_PERCENT_MIN / 100.0)
         }
-        _ => least,
+        _ => threshold,
     };
     let mut selected = Vec::new();
     // A parent sorts before its children, so `pop_last` returns it after them.
     while let Some((prefix, sum)) = sums.pop_last() {
-        if prefix.is_empty() || sum.rates[figure] >= least_of(&prefix) {
+        if prefix.is_empty() || sum.rates[rate_index] >= threshold_of(&prefix) {
             selected.push((prefix, sum));
         } else {
             sums.entry(parent(&prefix)).or_default().merge(sum);

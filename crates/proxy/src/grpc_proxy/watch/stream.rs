@@ -31,9 +31,9 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 pub(in super::super) async fn serve(
     watches: Arc<Watches>,
     mut requests: Messages,
-    mut to: SendResponse<Bytes>,
+    mut responder: SendResponse<Bytes>,
 ) {
-    let Some(mut stream) = messages::start_response(&mut to) else { return };
+    let Some(mut stream) = messages::start_response(&mut responder) else { return };
     let (sender, mut frames) = channel(PROXY_WATCH_QUEUE_MAX.get());
     let mut stream_watches = StreamWatches::new(watches, sender);
     let result = loop {
@@ -55,22 +55,24 @@ pub(in super::super) async fn serve(
 
 /// The watches of a stream, each of which belongs to a group.
 struct StreamWatches {
-    watches: Arc<Watches>,
+    /// The groups that this stream shares with all clients that have the same token.
+    shared_groups: Arc<Watches>,
     /// The queue of messages to the client.
     sender: Sender<Bytes>,
-    /// The watches by the ids that the client uses.
+    /// The watches of this stream, by the ids that the client uses.
     memberships: HashMap<i64, Membership>,
     /// The next id that the proxy assigns.
     next_id: i64,
-    /// A counter that increases when a watch of this stream starts or falls behind its group. A pending progress
-    /// request then gets no response, because the response would confirm events that this watch has yet to send.
+    /// A generation counter, which never decreases. It increases when the client creates a watch on this stream, and
+    /// when such a watch falls behind its group. A pending progress request then gets no response, because the response
+    /// could confirm events that this watch has yet to send.
     lagging_watches: LaggingWatches,
 }
 
 impl StreamWatches {
-    fn new(watches: Arc<Watches>, sender: Sender<Bytes>) -> StreamWatches {
+    fn new(shared_groups: Arc<Watches>, sender: Sender<Bytes>) -> StreamWatches {
         let (memberships, lagging_watches) = (HashMap::new(), LaggingWatches::default());
-        StreamWatches { watches, sender, memberships, next_id: 0, lagging_watches }
+        StreamWatches { shared_groups, sender, memberships, next_id: 0, lagging_watches }
     }
 
     fn handle(&mut self, request: Option<RequestUnion>) {
@@ -136,6 +138,7 @@ impl StreamWatches {
             wants_progress: request.progress_notify,
             is_created: false,
             sender: self.sender.clone(),
+            // No slot in the queue of `sender` is reserved yet. A watch reserves one after it has found the queue full.
             space: None,
         };
         self.lagging_watches.add();
@@ -144,7 +147,7 @@ impl StreamWatches {
         // Copy the keys: as slices, they would keep the whole read buffer of the client's connection in memory.
         let [key, end] = [key, &request.range_end].map(Bytes::copy_from_slice);
         let range = WatchRange { key, end, prev_kv: request.prev_kv };
-        let commands = self.watches.send(&range, Command::Join(watch));
+        let commands = self.shared_groups.send(&range, Command::Join(watch));
         self.memberships.insert(id, Membership { commands, number, has_ended });
     }
 
@@ -159,10 +162,10 @@ impl StreamWatches {
         if self.memberships.is_empty() {
             // Without watches, the client has received all events, so the latest revision is the response. The header
             // of any read contains that revision.
-            let client = self.watches.client.clone();
+            let client = self.shared_groups.client.clone();
             tokio::spawn(boxed(async move {
-                if let Ok(now) = client.get([0]).await {
-                    let revision = now.header.unwrap_or_default().revision;
+                if let Ok(range_response) = client.get([0]).await {
+                    let revision = range_response.header.unwrap_or_default().revision;
                     progress.min_revision.store(revision, Ordering::Relaxed);
                 }
             }));
