@@ -38,9 +38,9 @@ impl StateMachine {
         let is_over_quota = quota::needs_space(request) && !self.has_space(request);
         let reply = self.route(request, has_waiting_client)?;
         if is_over_quota {
-            // Compat: as in etcd, the change remains applied, although the client receives an error. Each member has
-            // its own quota and store size, so they must not affect the replicated state. `no_space` makes this member
-            // raise a NOSPACE alarm, after which all members reject such requests.
+            // Compat: as in etcd, the change remains applied, although the client receives an error. The quota and the
+            // store size differ between members, so this check must not affect the replicated state. `no_space` makes
+            // this member raise a NOSPACE alarm, after which all members reject such requests.
             self.no_space = true;
             return Err(Error::NoSpace.into());
         }
@@ -56,27 +56,27 @@ impl StateMachine {
     ) -> Result<Reply, Failure> {
         if let Some(put) = &request.put {
             let has_waiting_client = put.prev_kv && has_waiting_client();
-            return self.write(|txn, lessor, total| {
+            return self.write(|txn, lessor, counters| {
                 let mut operations = Operations::default();
                 let checked = kv::check_put(txn, lessor, put, &mut operations);
                 let reply =
                     checked.and_then(|()| kv::put(txn, put, has_waiting_client, &mut operations));
-                total.add_txn(operations);
+                counters.add_txn(operations);
                 reply.map(Reply::Put)
             });
         }
         if let Some(request) = &request.txn {
             let has_waiting_client = has_waiting_client();
-            return self.write(|txn, lessor, total| {
-                txn::apply(txn, lessor, request, has_waiting_client, total).map(Reply::Txn)
+            return self.write(|txn, lessor, counters| {
+                txn::apply(txn, lessor, request, has_waiting_client, counters).map(Reply::Txn)
             });
         }
         if let Some(delete) = &request.delete_range {
             let has_waiting_client = delete.prev_kv && has_waiting_client();
-            return self.write(|txn, _, total| {
+            return self.write(|txn, _, counters| {
                 let mut operations = Operations::default();
                 let reply = kv::delete_range(txn, delete, has_waiting_client, &mut operations);
-                total.add_txn(operations);
+                counters.add_txn(operations);
                 reply.map(Reply::DeleteRange)
             });
         }
@@ -84,8 +84,8 @@ impl StateMachine {
             if !has_waiting_client() {
                 return Ok(Reply::Done);
             }
-            return self.write(|txn, _, total| {
-                total.add_txn(Operations { ranges: 1, ..Operations::default() });
+            return self.write(|txn, _, counters| {
+                counters.add_txn(Operations { ranges: 1, ..Operations::default() });
                 kv::range(txn, range).map(Reply::Range)
             });
         }
@@ -108,19 +108,20 @@ impl StateMachine {
             self.set_attributes(attributes)?;
         } else if let Some(downgrade) = &request.downgrade_info_set {
             self.set_downgrade(downgrade)?;
-        } else if !self.change_users(request)? && request.downgrade_version_test.is_none() {
+        } else if !self.apply_auth(request)? && request.downgrade_version_test.is_none() {
             // The request is of no known kind. `downgrade_version_test` is known, but changes nothing.
             return Err(Failure::Unknown);
         }
         Ok(Reply::Done)
     }
 
-    /// Applies a request about users and roles; returns `false` for other requests. For a request that only reads users
-    /// or roles, the gRPC service builds the response from [`StateMachine::auth`] afterwards.
-    fn change_users(&mut self, request: &InternalRaftRequest) -> Result<bool, Error> {
+    /// Applies a login, or a request that reads or changes users, roles or the state of authentication. Returns `false`
+    /// for other requests. For a read, the gRPC service builds the response from [`StateMachine::auth`] afterwards.
+    fn apply_auth(&mut self, request: &InternalRaftRequest) -> Result<bool, Error> {
         if let Some(login) = &request.authenticate {
             self.auth.check_login(&login.name)?;
         }
+        // `reads_users` is also true for a login. Neither a read nor a login changes the auth store.
         if permission::reads_users(request) {
             return Ok(true);
         }
@@ -174,9 +175,8 @@ impl StateMachine {
             if change.tombstone {
                 self.lessor.detach(&change.key);
             } else {
-                // A record can contain the id of a lease that does not exist. The key is then
-                // attached to no lease (id 0). `is_ignored` is true only if a test has enabled this
-                // deliberate bug (`planted.rs`).
+                // `change.lease` can be the id of a lease that does not exist. The key is then attached to no lease
+                // (id 0). `is_ignored` is true only if a test has enabled this deliberate bug (`planted.rs`).
                 let is_ignored = planted::is(Bug::NewKeyNotAttached) && change.version == 1;
                 let exists = self.lessor.contains(change.lease) && !is_ignored;
                 self.lessor.attach(&change.key, if exists { change.lease } else { 0 });

@@ -1,6 +1,10 @@
-//! The footer of a segment (a file of the store). A segment is *sealed* with a footer when no more frames (commits)
-//! will be written to it. The footer has one entry for each revision in the segment, with the data that the index of
-//! `mvcc` needs. So a starting member can build that index without reading the records.
+//! The footer of a file of the store. A file is *sealed* with a footer when no more frames (commits) will be written to
+//! it. The footer has one entry for each revision in the file, with the data that the index of `mvcc` needs. So a
+//! starting member can build that index without reading the records.
+//!
+//! The store appends frames to numbered *segments*, and creates one file for each segment. A rewrite can later merge
+//! consecutive segments into one file, which has a single footer. In this module, a parameter `segment` is the number
+//! of the first segment in the file.
 //!
 //! ```text
 //! frames | "QFTR" | count u32 | entries len u64 | index u64 | term u64 | revision bytes u64
@@ -18,10 +22,8 @@
 //! - the lease, if the flag is set
 //! - offset and size of the record
 //!
-//! Entries are sorted by key and revision, so that [`crate::Restored`] merges the footers of all segments without
+//! Entries are sorted by key and revision, so that [`crate::Restored`] merges the footers of all files without
 //! sorting.
-//!
-//! A parameter `segment` is the number of the first segment in a file: after a rewrite, a file can contain several.
 
 use crate::frame::{FOOTER_MAGIC, RaftPosition, u32_at, u64_at, usize_of};
 use crate::kv::{KeyValue, push_varint, varint};
@@ -54,8 +56,8 @@ const _: () = assert!(HEAD_BYTES == 64 && END_BYTES == 16, "they are part of the
 /// Maximum size of the encoded fields of an entry in a [`FooterBuilder`]: a byte with their size, and eight varints of
 /// at most ten bytes.
 const FIELDS_BYTES_MAX: usize = 1 + 8 * 10;
-/// Number of entries that [`FooterBuilder::entries`] loads from memory together.
-const GROUP: usize = 32;
+/// Number of entries that [`FooterBuilder::entries`] prefetches into the processor's cache in one batch.
+const PREFETCH_ENTRIES: usize = 32;
 const TOMBSTONE: u8 = 1;
 const WITH_LEASE: u8 = 2;
 
@@ -73,7 +75,7 @@ pub(crate) struct Footer {
     pub entries: Entries,
 }
 
-/// The encoded entries of a segment.
+/// The encoded entries of a footer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {
     bytes: Vec<u8>,
@@ -117,9 +119,11 @@ impl Footer {
         }))
     }
 
-    /// Returns true if a footer that [`Footer::read`] has rejected starts at `frames_end` in a file of `len` bytes:
-    /// either the head there has a valid CRC, or the end of the footer contains this offset. The caller then knows that
-    /// only the footer is damaged, and that no frame is missing.
+    /// Returns true if a damaged footer starts at `frames_end`. `len` is the size of the file.
+    ///
+    /// The caller uses this after [`Footer::read`] has rejected the footer. One of two signs is sufficient: the head at
+    /// `frames_end` has a valid CRC, or the end of the footer contains this offset. The caller then knows that only the
+    /// footer is damaged, and that no frame is missing.
     ///
     /// # Errors
     /// Disk errors.
@@ -174,7 +178,7 @@ fn head_crc(segment: u32, frames_end: u64, head: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, &frames_end.to_le_bytes())
 }
 
-/// Collects the entries of a segment in the order of its records, and sorts them once.
+/// Collects the entries of a file in the order of its records, and sorts them once.
 ///
 /// `bytes` contains for each entry: a byte with the size of the encoded fields, the fields, and the key. The fields and
 /// the key are adjacent to reduce cache misses, because the entries are accessed in random order after sorting.
@@ -215,8 +219,10 @@ impl FooterBuilder {
                 }
             }
         }
-        let number = |at: usize| u32::try_from(at).map_err(|_| "more keys than a segment holds");
-        let (start, key_len) = (number(self.bytes.len())?, number(kv.key.len())?);
+        // `Item` stores offsets and lengths in 32 bits, which limits the entries to 4 GiB.
+        let to_u32 =
+            |bytes: usize| u32::try_from(bytes).map_err(|_| "more keys than a segment holds");
+        let (start, key_len) = (to_u32(self.bytes.len())?, to_u32(kv.key.len())?);
         self.items.push(Item { start, key_len });
         // Encode on the stack first, so that the vector grows once and not for each byte.
         let mut fields = EntryFields { bytes: [0; FIELDS_BYTES_MAX], len: 1 };
@@ -267,7 +273,7 @@ impl FooterBuilder {
         }
         let mut bytes = Vec::with_capacity(self.bytes.len() + 2 * order.len());
         let mut previous_key: &[u8] = &[];
-        for group in order.chunks(GROUP) {
+        for group in order.chunks(PREFETCH_ENTRIES) {
             // Prefetch: the sorted entries are scattered in memory. Reading two bytes of each entry of a group first
             // lets the processor overlap the cache misses. `black_box` prevents the removal of these reads.
             let touch = |sum, (_, item): &(u64, Item)| {
@@ -285,6 +291,8 @@ impl FooterBuilder {
                 previous_key = key;
             }
         }
+        // `push` has checked that the offset of each entry fits in a `u32`. Each entry has several bytes, so the number
+        // of entries fits too.
         let count = u32::try_from(order.len())
             .expect("the start of the last entry fits, so their number does");
         Entries { bytes, count }
@@ -349,7 +357,7 @@ fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Reads the entries of a segment in order.
+/// Reads the entries of a footer in order.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     entries: Entries,
@@ -392,7 +400,8 @@ impl Cursor {
     /// Moves to the next entry. Returns false at the end.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] with `path` if an entry is invalid, although the CRC of the entries was correct.
+    /// [`Error::Corrupt`] with `path` if an entry is invalid, although the CRC of the entries was correct. The
+    /// offset in the error is relative to the start of the entries, not of the file.
     pub(crate) fn advance(&mut self, path: &Path) -> Result<bool> {
         if self.remaining == 0 {
             return Ok(false);

@@ -34,7 +34,7 @@ struct Gate {
 enum Effect {
     /// The setting is applied.
     Applied,
-    /// The setting has no effect, for this reason.
+    /// The setting has no effect, for this reason. In these texts, "here" means "in Quorate".
     Ignored(&'static str),
 }
 

@@ -1,6 +1,6 @@
 //! Parses the command line and environment variables, with Go's syntax and error messages.
 //!
-//! A configuration file replaces both (`file.rs`). Like etcd, warnings go to the log.
+//! A configuration file replaces both (`file.rs`). Warnings are written to the log, as in etcd.
 //!
 //! Source: etcd `server/etcdmain/config.go`, `pkg/flags/flag.go`, Go's `flag` package.
 
@@ -55,7 +55,8 @@ pub fn parse<T: Into<OsString>>(
     match path_in_args.or(path_in_env.as_ref()).filter(|path| !path.is_empty()) {
         Some(path) => file::read_file(Path::new(path)),
         None => {
-            // Apply a requested format now, so that warnings from the next steps already use it.
+            // If the user has set a log format or a logger, the next steps must not log Quorate's sentences for
+            // terminals. They log JSON, even with `--log-format=console`: `log::configure` applies the value later.
             let is_set = |name| env.get(name).is_some_and(|value: &OsString| !value.is_empty());
             let flags = [Flag::LogFormat, Flag::Logger];
             if flags.iter().any(|flag| collected.flags.contains_key(flag))
@@ -157,8 +158,8 @@ fn read_args(
 
 /// Reads the environment variables of flags. `variables_of_set_flags` has those whose flags are on the command line.
 ///
-/// Compat: of several invalid values, the last one is reported. A variable in `variables_of_set_flags` is reported
-/// instead of any invalid value.
+/// Compat: of several invalid values, the last one is reported. Two errors are returned immediately, and so take
+/// precedence: a variable whose flag is also on the command line, and a value that is not UTF-8.
 fn apply_variables(
     collected: &mut CollectedSettings,
     variables_of_set_flags: &BTreeSet<String>,
@@ -259,6 +260,7 @@ mod tests {
         check("--unsafe-no-fsync=F", Flag::UnsafeNoFsync, "false");
         check("--v2-deprecation=gone", Flag::V2Deprecation, "gone");
         check("--client-cert-auth=false", Flag::ClientCertAuth, "false");
+        // These two flags are in `IGNORED`: they are accepted, and have no effect.
         check("--snapshot=3 --force=1", Flag::Name, "default");
         check("--snapshot-count=0x10", Flag::SnapshotCount, "16");
         check("--compaction-sleep-interval=1h", Flag::CompactionSleepInterval, "1h0m0s");

@@ -5,7 +5,7 @@
 use crate::error::ParseError;
 use crate::quote::quote;
 
-/// The reason why a text is no number.
+/// The reason why a text is not a valid number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reason {
     Syntax,
@@ -76,14 +76,14 @@ fn magnitude(text: &[u8], base: u32) -> Result<u64, Reason> {
         (0, _) => (0, 10),
         (base, _) => (0, base),
     };
-    let digits = &lower[prefix_len..];
+    let after_prefix = &lower[prefix_len..];
     // An underscore is also valid between the prefix and the first digit.
-    let separated = digits.strip_prefix(b"_").filter(|_| prefix_len > 0).unwrap_or(digits);
-    if separated.split(|byte| *byte == b'_').any(<[u8]>::is_empty) {
+    let digits = after_prefix.strip_prefix(b"_").filter(|_| prefix_len > 0).unwrap_or(after_prefix);
+    if digits.split(|byte| *byte == b'_').any(<[u8]>::is_empty) {
         return Err(Syntax);
     }
     let mut number: u64 = 0;
-    for digit in separated {
+    for digit in digits {
         if *digit == b'_' && base == 0 {
             continue;
         }

@@ -4,8 +4,8 @@ use crate::version::{InvalidVersion, Version};
 use bytes::Bytes;
 
 /// The reason why a membership change in the log has no effect. Every member rejects the same changes, provided
-/// that all have the same `--max-learners`. In place of a rejected change, the caller passes one with node id 0 to
-/// raft, which then treats the change as completed. The texts are etcd's
+/// that all have the same `--max-learners`. The caller replaces a rejected change with a change for node id 0, and
+/// passes that to raft. Raft then treats the rejected change as completed. The texts are etcd's
 /// (`server/etcdserver/api/membership/errors.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {
@@ -123,7 +123,7 @@ pub enum UrlError {
         /// The URL.
         url: String,
     },
-    /// The URL has a path. A single `/` counts as one.
+    /// The URL has a path. Even a single `/` is a path.
     #[error("URL must not contain a path: {url}")]
     Path {
         /// The URL.

@@ -8,6 +8,9 @@
 //! work with etcd are accepted. The process's own certificates and keys, and the revocation lists, are read again for
 //! every handshake, so that renewed files are used without a restart. The trusted CA certificates are read only once.
 //!
+//! The crate also has two helpers: `boxed` turns a future into a `Boxed` future, which reduces compile time, and
+//! `Gather` combines small writes to a connection.
+//!
 //! Start reading at [`Incoming::open`].
 
 mod acceptor;
@@ -50,6 +53,7 @@ pub use pem::{PemBlock, pem_blocks};
 pub use self_signed::self_signed;
 pub use stream::{ClientCertificate, Stream};
 pub use text::{decode as decode_text, decode_bom};
+// Returns true if a certificate chain is accepted. It is exported only for the fuzz tests (`tests/fuzz`).
 #[doc(hidden)]
 pub use verify::is_accepted;
 

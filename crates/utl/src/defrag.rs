@@ -13,10 +13,10 @@ use std::path::Path;
 pub(crate) fn defrag(call: &mut Call) -> Result<(), Exit> {
     let data_dir = call.text("data-dir").to_owned();
     let done = rewrite(call, &data_dir);
-    let why = |exit: Exit| {
+    let add_context = |exit: Exit| {
         exit.map_text(|why| format!("Failed to defragment etcd data[{data_dir}] ({why})"))
     };
-    done.map_err(why)
+    done.map_err(add_context)
 }
 
 /// Defragments the store in a data directory of Quorate, or the database file in a data directory of etcd.
@@ -25,6 +25,7 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
     if is_quorate_dir(&data_dir) {
         let timeout = call.duration("timeout");
         let mut log_progress = progress_logger(call);
+        // If a server has locked the directory, retry until it releases the lock or `timeout` expires.
         let sizes =
             wait_for_server(timeout, || server::offline::defragment(&data_dir, &mut log_progress));
         drop(log_progress);
@@ -35,7 +36,8 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
     let db = etcd_database_path(&data_dir);
     check_exists(&db)?;
     clean_up_on_signals().map_err(|error| error_exit(&error))?;
-    // `true` requests an exclusive lock, because the file will be replaced.
+    // `true` requests an exclusive lock, because the file will be replaced. If the file is damaged, `with_remedy` adds
+    // advice for the recovery to the error.
     let mut reader = open_file(call, &db, true).map_err(|error| with_remedy(&db, error))?;
     let before = std::fs::metadata(&db).map_or(0, |metadata| metadata.len());
     let used = reader.used_bytes();

@@ -39,10 +39,10 @@ pub(crate) struct Pool {
     /// For each connection: whether its socket buffer was full at the last write.
     full: Vec<bool>,
     /// Tokens and errors of calls that failed outside of `receive`. The next call of `receive` reports them.
-    ended: Vec<(u32, Failure)>,
+    failed: Vec<(u32, Failure)>,
 }
 
-/// An open call.
+/// A handle of a streaming call, which `Pool::open` has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamRef {
     conn: usize,
@@ -55,7 +55,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// The largest number of ready connections that one wait returns.
 const READY_MAX: usize = 1024;
 
-/// The token of the calls of [`Pool::call`], which do not belong to a load.
+/// The token of the calls of [`Pool::call`], which are not part of a *load* (a measured workload, such as `put`).
 const PREPARATION_TOKEN: u32 = u32::MAX;
 
 impl Pool {
@@ -63,7 +63,7 @@ impl Pool {
     pub(crate) fn connect(endpoints: &[String], count: usize, timeout: Duration) -> Result<Self> {
         ensure!(!endpoints.is_empty() && count > 0, "there are no endpoints");
         // Set the timer slack to 1 ns. By default, Linux can fire a timer 50 us late, which would distort the latencies
-        // of open loads (loads that send requests on a schedule, without waiting for responses).
+        // of loads that send requests on a schedule, without waiting for responses.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))
             .context("setting the timer slack")?;
         let mut pool = Self {
@@ -75,7 +75,7 @@ impl Pool {
             to_flush: Vec::new(),
             needs_flush: vec![false; count],
             full: vec![false; count],
-            ended: Vec::new(),
+            failed: Vec::new(),
         };
         let deadline = Instant::now() + timeout;
         for number in 0..count {
@@ -138,15 +138,16 @@ impl Pool {
         count_only: bool,
     ) {
         if let Some(lost) = &self.conns[conn].lost {
-            self.ended.push((token, lost.clone()));
+            self.failed.push((token, lost.clone()));
             return;
         }
         self.conns[conn].start(token, method, message, count_only);
         self.mark_for_flush(conn);
     }
 
-    /// Starts a call that can send more messages. Returns `None` if the connection is lost, or the server's limit of
-    /// concurrent streams is reached. In both cases, the next `receive` reports the failure as an event of the call.
+    /// Starts a streaming call, which can send more messages. Returns `None` if the connection is lost, or the server's
+    /// limit of concurrent streams is reached. In both cases, the next `receive` reports the failure as an event of the
+    /// call.
     pub(crate) fn open(
         &mut self,
         conn: usize,
@@ -164,17 +165,17 @@ impl Pool {
         self.mark_for_flush(conn);
         opened
             .map(|id| StreamRef { conn, id })
-            .map_err(|error| self.ended.push((token, error)))
+            .map_err(|error| self.failed.push((token, error)))
             .ok()
     }
 
-    /// Sends another message of an open call.
+    /// Sends another message of a streaming call.
     pub(crate) fn send(&mut self, stream: StreamRef, message: &[u8]) {
         self.conns[stream.conn].send(stream.id, message);
         self.mark_for_flush(stream.conn);
     }
 
-    /// Cancels an open call. Its end is not reported.
+    /// Cancels a streaming call. Its end is not reported.
     pub(crate) fn cancel(&mut self, stream: StreamRef) {
         self.conns[stream.conn].cancel(stream.id);
         self.mark_for_flush(stream.conn);
@@ -183,7 +184,7 @@ impl Pool {
     /// Waits until a connection is ready, for at most `timeout` (`None`: no limit). Returns the number of ready
     /// connections. The caller must then call `receive` with each `nth` below this number.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<usize> {
-        let timeout = if self.ended.is_empty() { timeout } else { Some(Duration::ZERO) };
+        let timeout = if self.failed.is_empty() { timeout } else { Some(Duration::ZERO) };
         let timeout = timeout.map(|timeout| Timespec {
             tv_sec: timeout.as_secs().try_into().unwrap_or(i64::MAX),
             tv_nsec: timeout.subsec_nanos().into(),
@@ -191,21 +192,21 @@ impl Pool {
         self.ready.clear();
         let spare = rustix::buffer::spare_capacity(&mut self.ready);
         match epoll::wait(&self.epoll, spare, timeout.as_ref()) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(self.ready.len().max(self.ended_calls())),
+            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(self.ready.len().max(self.ready_min())),
             Err(error) => Err(error).context("waiting for connections"),
         }
     }
 
-    /// Returns 1 if `ended` has failures to report, otherwise 0. `wait` returns at least this number, so that its
+    /// Returns 1 if `failed` has failures to report, otherwise 0. `wait` returns at least this number, so that its
     /// caller calls `receive` even if no connection is ready.
-    fn ended_calls(&self) -> usize {
-        usize::from(!self.ended.is_empty())
+    fn ready_min(&self) -> usize {
+        usize::from(!self.failed.is_empty())
     }
 
     /// Receives data from the nth ready connection, and replaces `events` with the result.
     pub(crate) fn receive(&mut self, nth: usize, events: &mut Events) {
         events.clear();
-        for (token, error) in self.ended.drain(..) {
+        for (token, error) in self.failed.drain(..) {
             events.push(token, Instant::now(), EventKind::Ended(Err(error)));
         }
         let Some(ready) = self.ready.get(nth).copied() else { return };
@@ -241,7 +242,7 @@ impl Pool {
             if let Err(error) = flushed {
                 let mut events = Events::default();
                 conn.close(&error.to_string(), &mut events);
-                self.ended.extend(events.list().iter().filter_map(|event| match &event.kind {
+                self.failed.extend(events.list().iter().filter_map(|event| match &event.kind {
                     EventKind::Ended(Err(error)) => Some((event.token, error.clone())),
                     _ => None,
                 }));
@@ -285,8 +286,8 @@ impl Pool {
                 self.receive(nth, &mut events);
                 for event in events.list().iter().filter(|event| event.token == PREPARATION_TOKEN) {
                     match &event.kind {
-                        EventKind::Message(from, to) => {
-                            response = events.message(*from, *to).to_vec()
+                        EventKind::Message(start, end) => {
+                            response = events.message(*start, *end).to_vec()
                         }
                         EventKind::Counted(_) => {}
                         EventKind::Ended(Ok(())) => return Ok(response),

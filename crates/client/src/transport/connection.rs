@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+// Tests can draw random values for these limits. `random_min` is the lowest such value.
 limits::limit! {
     /// HTTP/2 window of a response: the bytes that a server may send before the client has read them. With a smaller
     /// window, large responses would wait for round trips.
@@ -113,7 +114,8 @@ impl Connection {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    /// Sends a request message, and returns the response message.
+    /// Sends a request message, and returns the response message. If the stream or the connection fails after the
+    /// request was started, the result is `Failure::lost`: the member may have processed the request.
     pub(crate) async fn unary(
         &self,
         path: &'static str,

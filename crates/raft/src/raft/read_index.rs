@@ -1,5 +1,7 @@
 //! Linearizable reads (thesis section 6.4). The leader responds to a read request with its commit index at the time of
 //! the request, after a quorum has confirmed that there was no newer leader.
+//!
+//! `planted::is` returns true only if a test has enabled that deliberate bug (`planted.rs`).
 
 use super::{Raft, StateType, message_to};
 use crate::NONE;
@@ -15,8 +17,8 @@ impl<S: Storage> Raft<S> {
             self.start_read(request);
         } else {
             // A new leader does not know yet which entries its predecessors committed, so the read waits. etcd serves
-            // it immediately if the leader is the only voter. That is unsafe: a write that changes only the commit
-            // index is not synced, so after a crash the commit index can be lower than the index of an earlier read.
+            // it immediately if the leader is the only voter. That is unsafe: a new commit index alone is not synced to
+            // disk, so after a crash the commit index can be lower than the index of an earlier read.
             self.pending_reads.push(request);
         }
     }
@@ -34,7 +36,7 @@ impl<S: Storage> Raft<S> {
         let commit = self.log.committed;
         // A leader that is the only voter needs no confirmation. A leader that was removed from the voters needs one,
         // even if only one voter remains: that voter may already be the new leader, without this node knowing it.
-        // etcd serves the read immediately in this case too.
+        // etcd serves the read immediately in this case too. Lease-based reads never wait for a confirmation.
         let is_voter =
             self.tracker.config.voters.contains(self.id) || planted::is(Bug::ReadByRemovedLeader);
         let is_only_voter = self.tracker.is_singleton() && is_voter;
@@ -145,9 +147,9 @@ mod tests {
         let mut node = RawNode::new(config, storage).expect("the configuration is valid");
         // This starts term 2, which is later than that of the snapshot.
         node.campaign().expect("a voter may campaign");
-        served_reads(&mut node);
+        process_and_count_reads(&mut node);
         node.step(response(MessageType::MsgVoteResp, 0)).expect("the vote is accepted");
-        served_reads(&mut node);
+        process_and_count_reads(&mut node);
         node
     }
 
@@ -169,7 +171,7 @@ mod tests {
     }
 
     /// Processes all work of the node, and returns the number of reads that it served.
-    fn served_reads(node: &mut RawNode<MemoryStorage>) -> usize {
+    fn process_and_count_reads(node: &mut RawNode<MemoryStorage>) -> usize {
         let mut reads = 0;
         while node.has_ready() {
             let ready = node.ready();
@@ -186,11 +188,11 @@ mod tests {
         node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         remove(&mut node, 1);
         node.read_index("read".into());
-        assert_eq!(served_reads(&mut node), 0);
+        assert_eq!(process_and_count_reads(&mut node), 0);
         let context = Some(bytes::Bytes::copy_from_slice(&1u64.to_le_bytes()));
         let heartbeat = Message { context, ..response(MessageType::MsgHeartbeatResp, 0) };
         node.step(heartbeat).expect("the heartbeat response is accepted");
-        assert_eq!(served_reads(&mut node), 1);
+        assert_eq!(process_and_count_reads(&mut node), 1);
     }
 
     /// Reads are numbered from 1, and a heartbeat response contains the number in 8 bytes.
@@ -206,7 +208,7 @@ mod tests {
             let context = Some(bytes::Bytes::copy_from_slice(context));
             let heartbeat = Message { context, ..response(MessageType::MsgHeartbeatResp, 0) };
             node.step(heartbeat).expect("the heartbeat response is accepted");
-            served_reads(&mut node)
+            process_and_count_reads(&mut node)
         });
         assert_eq!(served, [0, 0, 0, 1]);
     }
@@ -216,9 +218,9 @@ mod tests {
         let mut node = leader_of_two();
         node.step(response(MessageType::MsgAppResp, 3)).expect("the append response is accepted");
         node.read_index("read".into());
-        assert_eq!(served_reads(&mut node), 0);
+        assert_eq!(process_and_count_reads(&mut node), 0);
         remove(&mut node, 2);
-        assert_eq!(served_reads(&mut node), 1);
+        assert_eq!(process_and_count_reads(&mut node), 1);
     }
 
     #[test]
@@ -227,9 +229,9 @@ mod tests {
         for context in ["one", "two", "three"] {
             node.read_index(context.into());
         }
-        assert_eq!(served_reads(&mut node), 0);
+        assert_eq!(process_and_count_reads(&mut node), 0);
         remove(&mut node, 2);
         assert_eq!(node.basic_status().hard_state.commit(), 3);
-        assert_eq!(served_reads(&mut node), 3);
+        assert_eq!(process_and_count_reads(&mut node), 3);
     }
 }

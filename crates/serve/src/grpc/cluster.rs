@@ -22,9 +22,11 @@ pub(crate) async fn member_add(
 ) -> Result<MemberAddResponse, Status> {
     let urls = check_urls(&request)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    // The id is computed from the URLs and the time, so a member that is removed and added again
-    // with the same URLs gets another id.
-    // The name is empty until the member publishes it, and only initial members use the cluster token.
+    // The id is computed from the URLs and the time in seconds. So a removed member gets another id if it is added
+    // again with the same URLs in a later second.
+    //
+    // The first `""` is the name, which the member publishes later. The second `""` is the cluster token, which only
+    // the ids of initial members depend on.
     let mut added = member::Member::new("", urls, "", Some(now.as_secs()));
     added.is_learner = request.is_learner;
     let cluster = call.server().add_member(&added).await.map_err(status)?;
@@ -45,6 +47,7 @@ pub(crate) async fn member_update(
     call: Call<'_>,
     MemberUpdateRequest { id, peer_urls }: MemberUpdateRequest,
 ) -> Result<MemberUpdateResponse, Status> {
+    // Compat: as in etcd, an update does not validate or sort the URLs.
     let updated = call.server().update_member(id, peer_urls).await;
     let members = list(&*updated.map_err(status)?);
     Ok(MemberUpdateResponse { header: header(call), members })
@@ -107,6 +110,7 @@ mod tests {
             vec![format!("http://{}", listener.local_addr().expect("the listener is bound"))];
         let request = MemberAddRequest { peer_urls: urls.clone(), is_learner: true };
         let call = member.call(&caller, Method::MemberAdd).await;
+        // A learner does not count for the quorum, so it can be added although it is not running.
         let added = member_add(call, request).await.expect("a learner needs no connection");
         let id = added.member.expect("the new member").id;
         // `None` computes the id from the URLs alone.

@@ -56,12 +56,14 @@ pub(super) fn redirect(method: &Method, path: &str, query: Option<&str>) -> Resp
 
 /// Escapes the path of a redirect.
 ///
-/// Compat: Go escapes a path that is already escaped, so `%20` becomes `%2520`. If the client has sent a character that
-/// is not valid in a path, such as `|`, Go escapes the path once more before that, so `|` becomes `%257C`.
+/// Compat: Go escapes in two steps.
+/// 1. It escapes the path of the request, but only if the path contains an invalid character. So `|` becomes `%7C`.
+/// 2. It always escapes the result for the redirect. So this `%7C` becomes `%257C`, and `%20` becomes `%2520`.
 fn escape_path(path: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte);
-    let is_escaped = path.bytes().all(|byte| is_plain(byte) || b"%!'()*[]".contains(&byte));
-    let percent = if is_escaped { "%" } else { "%25" };
+    let is_valid_path = path.bytes().all(|byte| is_plain(byte) || b"%!'()*[]".contains(&byte));
+    // An invalid path passes through both steps. The second step escapes each `%` that the first one has added.
+    let percent = if is_valid_path { "%" } else { "%25" };
     path.bytes()
         .map(|byte| match byte {
             b'%' => "%25".to_owned(),

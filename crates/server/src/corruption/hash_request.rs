@@ -1,4 +1,7 @@
 //! The request for the hash of another member's keys: `GET /members/hashkv` on its peer port.
+//!
+//! A `PeerHash` is the result of one request. It identifies the member, and contains either a `HashError` or a
+//! `MemberHash`, which is the hash together with the member's current revision.
 
 use super::{HashError, MemberHash, PeerHash};
 use crate::Server;
@@ -19,6 +22,7 @@ limits::limit! {
 pub(super) async fn request_hashes(server: &Server, revision: i64) -> Vec<PeerHash> {
     let cluster = server.cluster();
     let others = cluster.members().filter(|member| member.id != server.id());
+    // `join_few` is a smaller `join_all`. It does not limit the concurrency.
     join_few(others.map(|member| request_hash(server, member, revision))).await
 }
 
@@ -93,6 +97,7 @@ mod tests {
     use mvcc::KeyHash;
 
     fn parse(status: u16, body: &str) -> Result<MemberHash, HashError> {
+        // `quorate: false` means that the peer runs etcd, not Quorate.
         let reply =
             PeerResponse { status, body: Bytes::copy_from_slice(body.as_bytes()), quorate: false };
         parse_reply(&reply).map_err(|(kind, _)| kind)

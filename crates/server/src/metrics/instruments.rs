@@ -2,8 +2,8 @@
 //!
 //! They have no names and no text format: the crate `serve` adds both when it exports them.
 //!
-//! Invariant: an update takes no lock and allocates no memory. If a histogram is read during an update, its counts and
-//! its sum can differ by one observation.
+//! Invariant: an update takes no lock and allocates no memory. So reading a histogram is not atomic: a concurrent
+//! observation can be included in its counts but not in its sum, or the reverse.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -90,30 +90,34 @@ impl Histogram {
     /// Creates a histogram of durations that are exported in seconds. `start` is the upper bound of the first bucket,
     /// and each further bound is twice the previous one.
     pub fn seconds(start: Duration, buckets: usize) -> Self {
-        Self::new(nanos(start), SECOND, buckets)
+        Self::exponential(nanos(start), SECOND, buckets)
     }
 
     /// Like [`Histogram::seconds`], but the durations are exported in milliseconds.
     pub fn milliseconds(start: Duration, buckets: usize) -> Self {
-        Self::new(nanos(start), MILLISECOND, buckets)
+        Self::exponential(nanos(start), MILLISECOND, buckets)
     }
 
     /// Creates a histogram of integers, with the upper bounds `start`, `2 * start`, `4 * start` and so on.
     pub fn integers(start: u64, buckets: usize) -> Self {
-        Self::new(start, 1.0, buckets)
+        Self::exponential(start, 1.0, buckets)
     }
 
     /// Creates a histogram of durations that are exported in seconds, with these upper bounds in ascending order.
     pub fn seconds_up_to(bounds: &[Duration]) -> Self {
-        Self::of(bounds.iter().copied().map(nanos).collect(), false, SECOND)
+        Self::with_bounds(bounds.iter().copied().map(nanos).collect(), false, SECOND)
     }
 
-    fn new(start: u64, scale: f64, buckets: usize) -> Self {
+    /// Creates a histogram whose upper bounds begin at `start` and double with each bucket.
+    ///
+    /// # Panics
+    /// If `start` is 0.
+    fn exponential(start: u64, scale: f64, buckets: usize) -> Self {
         assert!(start > 0, "the first bucket is not empty");
-        Self::of((0..buckets).map(|at| start << at).collect(), true, scale)
+        Self::with_bounds((0..buckets).map(|at| start << at).collect(), true, scale)
     }
 
-    fn of(bounds: Box<[u64]>, is_exponential: bool, scale: f64) -> Self {
+    fn with_bounds(bounds: Box<[u64]>, is_exponential: bool, scale: f64) -> Self {
         let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
         Self { bounds, is_exponential, scale, counts, sum: AtomicU64::new(0) }
     }

@@ -1,5 +1,8 @@
 //! Logins: checks the password of a user, and returns a token for later requests. `passwords.rs` has the queue for the
 //! checks.
+//!
+//! `run_in_turn` runs expensive work through this queue, in which users take turns. The work starts on a thread that
+//! runs only while a processor is idle. After a timeout, it also starts on a thread with almost normal priority.
 
 use super::passwords::IDLE_PROCESSOR_TIMEOUT;
 use super::{AuthToken, tokens};
@@ -26,7 +29,8 @@ impl Server {
                 AuthToken::Simple => self.issue_token(name).await?,
                 AuthToken::Jwt(jwt) => {
                     let (jwt, user) = (jwt.clone(), name.to_owned());
-                    // A signature takes no longer than a put, so it need not wait for an idle processor (timeout 0).
+                    // Signing takes no longer than a put, but waiting for an idle processor could. So the timeout is 0,
+                    // which skips the thread with idle priority.
                     let sign = move || jwt.sign(&user, revision);
                     let signed =
                         self.shared.passwords.run_in_turn(name, Duration::ZERO, sign).await?;
@@ -45,15 +49,16 @@ impl Server {
 
     /// Issues a token through the log, so that every member knows it.
     async fn issue_token(&self, name: &str) -> Result<String, Error> {
-        let letters = tokens::random_letters().map_err(|error| Error::Other(error.to_string()))?;
+        // A simple token consists of this random prefix and the log index of the login.
+        let prefix = tokens::random_letters().map_err(|error| Error::Other(error.to_string()))?;
         let login = InternalAuthenticateRequest {
             name: name.to_owned(),
-            simple_token: letters.clone(),
+            simple_token: prefix.clone(),
             ..InternalAuthenticateRequest::default()
         };
         let request = InternalRaftRequest { authenticate: Some(login), ..Default::default() };
         self.propose(request).await?;
-        let token = self.shared.tokens.find_by_prefix(&letters);
+        let token = self.shared.tokens.find_by_prefix(&prefix);
         token.ok_or_else(|| api::Error::AuthFailed.into())
     }
 

@@ -1,7 +1,8 @@
 //! Linearizable reads: requests for the read index, and their results.
 //!
 //! The driver is member 1, a follower. The argument of `Input::Read` is the id of the read. `[0; 0]` is an empty list.
-//! The arguments of `append` are the index before the new entries, the number of entries, and the commit index.
+//! `follower()` returns a driver and the closure `append`, which creates a `MsgApp` from the leader. Its arguments are
+//! the index before the new entries, the number of entries, and the commit index.
 
 use super::*;
 use crate::stages::driver::read_index::read_context;
@@ -37,7 +38,7 @@ fn the_next_read_index_request_is_sent_when_the_previous_one_times_out() {
         requested(&step(&mut driver, Input::Tick)).contains(&8)
     });
     // Read 8 waits until the request for read 7 ends. That request gets no response, and times out after the request
-    // timeout of 7 s, which is 70 ticks.
+    // timeout of 7 s, which is 70 ticks. The next tick drops it, and sends the request for read 8.
     assert_eq!(next, Some(71));
 }
 
@@ -70,7 +71,7 @@ fn a_read_waits_until_its_index_is_applied() {
 }
 
 #[test]
-fn a_second_response_to_a_repeated_request_completes_no_later_read() {
+fn a_duplicate_response_does_not_complete_the_next_read() {
     let (mut driver, append) = follower();
     step(&mut driver, append(10, 0, 10));
     let completed_reads = |out: &Outbox| out.replies.iter().map(|(id, _)| *id).collect::<Vec<_>>();
