@@ -44,9 +44,10 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
     let mut part = file.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
+    // Handle signals before the file exists, so that no signal leaves it behind.
+    let stop = Stop::new()?;
     // The lock is kept until the file is renamed.
     let locked = create(&part)?;
-    let stop = Stop::new()?;
     let saving = download(&client, &locked);
     // A download can take long, so the default of `--command-timeout` does not apply.
     let timeout = call.is_set("command-timeout").then(|| call.duration("command-timeout"));
