@@ -47,6 +47,7 @@ pub fn parse<T: Into<OsString>>(
     let is_etcd_variable = |name: &OsString| name.as_encoded_bytes().starts_with(b"ETCD_");
     let env = env.into_iter().map(|(name, value)| (name.into(), value.into()));
     let env = env.filter(|(name, _)| is_etcd_variable(name));
+    let env = env.map(|(name, value)| (name, without_carriage_return(value)));
     let env: Env = env.map(|(name, value)| (name.to_string_lossy().into_owned(), value)).collect();
     let path_in_env =
         env.get("ETCD_CONFIG_FILE").map(|value| value_text("ETCD_CONFIG_FILE", value));
@@ -80,17 +81,21 @@ fn utf8(text: OsString) -> Result<String, FlagError> {
     text.into_string().map_err(|text| FlagError::Encoding(redact_args([text]).concat()))
 }
 
-/// Returns the value of a known variable, without the carriage return that Docker keeps from an
-/// `--env-file` with Windows line endings.
+/// Returns the value of a known variable as text.
 fn value_text(variable: &str, value: &OsString) -> Result<String, FlagError> {
     match value.to_str() {
-        Some(text) => Ok(text.trim_end_matches('\r').to_owned()),
+        Some(text) => Ok(text.to_owned()),
         None => {
             let value = value.to_string_lossy();
             let value = redact(&flag_name(variable), &value);
             Err(FlagError::Encoding(format!("{variable}={value}")))
         }
     }
+}
+
+/// Removes the carriage return that Docker keeps in a variable from an `--env-file` with Windows line endings.
+fn without_carriage_return(value: OsString) -> OsString {
+    value.into_string().map_or_else(|bytes| bytes, |text| text.trim_end_matches('\r').into())
 }
 
 /// The action that the arguments request, before variables and files are read.
@@ -381,6 +386,14 @@ mod tests {
             Ok(Action::Run(raw)) => {
                 assert_eq!((raw.get(Flag::DataDir), raw.is_on(Flag::PreVote)), ("d", false));
             }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_variable_with_only_a_carriage_return_is_empty() {
+        match run("", &[("ETCD_SNAPSHOT_COUNT", "\r"), ("ETCD_NAME", "\r")]) {
+            Ok(Action::Run(raw)) => assert!(!raw.has(Flag::SnapshotCount) && !raw.has(Flag::Name)),
             other => panic!("{other:?}"),
         }
     }
