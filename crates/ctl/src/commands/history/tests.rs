@@ -91,6 +91,14 @@ fn a_key_that_changes_during_a_revert_is_kept() {
 }
 
 #[test]
+fn a_revert_to_revision_zero_is_rejected() {
+    let test_server = TestServer::start();
+    test_server.server.put("a", "1");
+    let ended = test_server.run(&["revert", "a", "0"], "");
+    assert!(ended.code != 0 && ended.errors.contains("must be at least 1"), "{}", ended.errors);
+}
+
+#[test]
 fn a_reverted_key_keeps_its_lease() {
     // The earlier value had the same lease, or none.
     for flags in [&["--lease", "1"][..], &[]] {
