@@ -44,6 +44,7 @@ pub fn sample(set: &[(Flag, &str)]) -> String {
             write_setting(&mut text, *flag, set, "", key);
         }
     }
+    text.push_str("\n## Groups of settings\n");
     for (_, flags) in nested {
         text.push('\n');
         write_maps(&mut text, &flags, set);
