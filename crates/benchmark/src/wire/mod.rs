@@ -101,8 +101,7 @@ impl Pool {
     }
 
     fn add(&mut self, endpoint: &str, timeout: Duration) -> Result<()> {
-        let address = address(endpoint)?;
-        let socket = TcpStream::connect_timeout(&address, timeout.max(Duration::from_millis(1)))?;
+        let (address, socket) = connect(endpoint, timeout.max(Duration::from_millis(1)))?;
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
         let number = self.conns.len();
@@ -309,8 +308,9 @@ impl Pool {
 /// The time limit of [`Pool::call`]. It is long because such a call can list all keys from a slow disk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the address of an endpoint: `host:port`, optionally after `http://`.
-fn address(endpoint: &str) -> Result<SocketAddr> {
+/// Connects to the first address of an endpoint that accepts the connection. The endpoint is `host:port`, optionally
+/// after `http://`. `timeout` applies to each address.
+fn connect(endpoint: &str, timeout: Duration) -> Result<(SocketAddr, TcpStream)> {
     let host = endpoint.strip_prefix("http://").unwrap_or(endpoint).trim_end_matches('/');
     if host.contains("://") {
         let mut text = format!("{endpoint}: only http:// is supported");
@@ -319,6 +319,12 @@ fn address(endpoint: &str) -> Result<SocketAddr> {
         }
         bail!(text);
     }
-    let mut addresses = host.to_socket_addrs().with_context(|| format!("resolving {host}"))?;
-    addresses.next().with_context(|| format!("{host} has no address"))
+    let mut last_error = None;
+    for address in host.to_socket_addrs().with_context(|| format!("resolving {host}"))? {
+        match TcpStream::connect_timeout(&address, timeout) {
+            Ok(socket) => return Ok((address, socket)),
+            Err(error) => last_error = Some(error),
+        }
+    }
+    Err(last_error.with_context(|| format!("{host} has no address"))?.into())
 }
