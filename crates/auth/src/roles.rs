@@ -27,6 +27,7 @@ impl AuthStore {
         if name.is_empty() {
             return Err(Error::RoleEmpty);
         }
+        // This is the length limit at apply time. `check_name_length` enforces a separate limit before the proposal.
         check_applied_name_length(name)?;
         if self.role(name).is_some() {
             return Err(Error::RoleAlreadyExist);
@@ -66,7 +67,7 @@ impl AuthStore {
     /// Adds a permission to a role, or changes its type if the role already has a permission for the same range.
     ///
     /// # Errors
-    /// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty key or an empty range, `RoleNotFound`.
+    /// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty key or a range that contains no key, `RoleNotFound`.
     pub fn role_grant_permission(
         &mut self,
         store: &mut Store,
@@ -143,10 +144,10 @@ impl AuthStore {
     }
 }
 
-/// Returns the permission that a request grants.
+/// Validates the permission in a grant request, and returns it. This does not check the rights of any user.
 ///
 /// # Errors
-/// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty key or an empty range.
+/// `PermissionNotGiven`, `InvalidAuthMgmt` for an empty key or a range that contains no key, such as `[b, a)`.
 pub fn check_permission(request: &AuthRoleGrantPermissionRequest) -> Result<&Permission, Error> {
     let permission = request.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
     if is_valid_range(permission) { Ok(permission) } else { Err(Error::InvalidAuthMgmt) }

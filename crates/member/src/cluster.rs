@@ -50,7 +50,7 @@ const REMOVED: &[u8] = b"removed";
 
 const VERSION_KEY: &str = "clusterVersion";
 const DOWNGRADE_KEY: &str = "downgrade";
-const VALIDATED: &str = "a change is applied to the members it was validated against";
+const PANIC_MISSING_MEMBER: &str = "a change is applied to the members it was validated against";
 
 impl Cluster {
     /// Loads the cluster from a store.
@@ -163,10 +163,12 @@ impl Cluster {
         self.version
     }
 
-    /// Returns the storage version, which a database of etcd contains to show which servers can use it. It is equal to
-    /// the cluster version, so that servers of the previous version can use the data after a downgrade; if no cluster
-    /// version is set yet, it is this server's. Returns `None` below version 3.6, which does not store it (etcd
-    /// `UpdateStorageVersionIfNeeded`).
+    /// Returns the storage version, or `None` if the cluster version is below 3.6, because older databases have no
+    /// storage version (etcd `UpdateStorageVersionIfNeeded`).
+    ///
+    /// The storage version in a database of etcd determines which servers can use the database. It equals the cluster
+    /// version, so that servers of the previous version can use the data after a downgrade. If no cluster version is
+    /// set yet, the version of this server is used.
     #[must_use]
     pub fn storage_version(&self) -> Option<Version> {
         let cluster = self.version.unwrap_or(SERVER_VERSION).major_minor();
@@ -194,7 +196,8 @@ impl Cluster {
     /// Decodes and checks a membership change. A new learner is rejected if there are already `max_learners` learners.
     ///
     /// Compat: the limit only applies if the type of the change and its context (the member as JSON) both describe a
-    /// learner.
+    /// learner. If only one of them does, the limit is not checked, and the context decides whether the stored member
+    /// is a learner.
     ///
     /// # Errors
     /// [`Error::Rejected`] if the change conflicts with the current membership, and so has no effect. The caller must
@@ -253,19 +256,19 @@ impl Cluster {
                 self.members.insert(member.id, member);
             }
             ValidChange::Promote(id) => {
-                let member = self.members.get_mut(&id).expect(VALIDATED);
+                let member = self.members.get_mut(&id).expect(PANIC_MISSING_MEMBER);
                 member.is_learner = false;
                 save(store, member);
             }
             ValidChange::Remove(id) => {
-                self.members.remove(&id).expect(VALIDATED);
+                self.members.remove(&id).expect(PANIC_MISSING_MEMBER);
                 self.removed.insert(id);
                 let key = format_id(id);
                 store.delete(Bucket::Members, key.as_bytes());
                 store.set(Bucket::MembersRemoved, key.as_bytes(), REMOVED);
             }
             ValidChange::Update { id, peer_urls } => {
-                let member = self.members.get_mut(&id).expect(VALIDATED);
+                let member = self.members.get_mut(&id).expect(PANIC_MISSING_MEMBER);
                 member.peer_urls = peer_urls;
                 save(store, member);
             }
@@ -310,8 +313,8 @@ impl Cluster {
         store.set(Bucket::Cluster, DOWNGRADE_KEY.as_bytes(), downgrade.to_json().as_bytes());
     }
 
-    /// Returns true if a new voter can be added: the voters that have already started are a quorum even before the new
-    /// one starts. A member counts as started if it has a name. Checked before the change is proposed.
+    /// Returns true if a new voter can be added: the started voters are a quorum of the enlarged cluster, without the
+    /// help of the new voter. A member counts as started if it has a name. Checked before the change is proposed.
     ///
     /// Compat: a single started voter can always get a second one, for example after a backup was restored.
     #[must_use]
@@ -336,8 +339,8 @@ impl Cluster {
         started + 1 >= quorum(voters + 1)
     }
 
-    /// Returns the number of voters, and how many of them count as started, because they have a name. The member with
-    /// the id `without` is not counted.
+    /// Returns the number of voters, and how many of them count as started, because they have a name. Such a member
+    /// has started at least once, but may be down now. The member with the id `without` is not counted.
     fn count_voters(&self, without: Option<u64>) -> (usize, usize) {
         let counted = self.voters().filter(|member| Some(member.id) != without);
         counted.fold((0, 0), |(voters, started), member| {
@@ -358,10 +361,11 @@ impl Cluster {
 }
 
 /// Checks the form of a change before it enters the log. A change that passes cannot cause a fatal error in the members
-/// that apply it: depending on the membership at that point of the log, all members accept it, or all reject it.
+/// that apply it: depending on the membership at that point of the log, all members accept it, or all reject it. A
+/// change that fails this check must not enter the log, because it could stop every member that applies it.
 ///
 /// # Errors
-/// [`Error::UnknownType`], [`Error::BadContext`], [`Error::IdMismatch`]: a member that applies such a change stops.
+/// [`Error::UnknownType`], [`Error::BadContext`], [`Error::IdMismatch`].
 pub fn check_change(change: &ConfChange) -> Result<(), Error> {
     let number = change.r#type.unwrap_or_default();
     match ConfChangeType::try_from(number).map_err(|_| Error::UnknownType(number))? {

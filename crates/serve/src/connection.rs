@@ -6,7 +6,8 @@
 //! - hyper serves HTTP/1. It passes all requests to [`RequestRouter`].
 //!
 //! [`RequestRouter`] passes gRPC calls to `grpc/transport.rs`, and all other requests to `http`. A
-//! port serves gRPC, HTTP, or both, and closes connections with a protocol that it does not serve.
+//! port serves gRPC, HTTP, or both. A port without HTTP closes HTTP/1 connections. With TLS, such
+//! a port responds with 404 to HTTP/2 requests that are not gRPC calls.
 
 use crate::audit::{AuditLog, AuditedClient};
 use crate::body::{Body, BoxError, Response, whole};
@@ -38,6 +39,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use usage::Usage;
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Time in which a new client must send its first bytes, and acknowledge the settings of HTTP/2, as in Go's
     /// server.
@@ -83,6 +85,8 @@ impl Api {
     ) -> Self {
         let options = options(server.config().max_request_bytes, limits);
         let budget = Budget::default();
+        // `turns` limits how many large responses are produced at the same time, so that they do not delay small calls.
+        // The gRPC handlers and the HTTP/2 connections share this limit.
         let resources =
             Resources::new(server.clone(), budget, options.turns.clone(), metrics.usage.clone());
         Self::new(Some(GrpcService { resources, metrics }), None, options)
@@ -186,6 +190,7 @@ impl Api {
     ) {
         let is_traced = self.grpc.as_ref().is_some_and(|grpc| grpc.metrics.is_tracing());
         let local = if is_traced { stream.local_address() } else { None };
+        // The state that all requests of this connection share.
         let connection_state = Connection::from(client.address)
             .with_audit_log(self.audited_client(&client))
             .with_usage(self.usage().map(|usage| usage.connect(client.address)))
@@ -201,6 +206,7 @@ impl Api {
             Caller { connection: Arc::clone(&connection_state), credentials, needs_leader: false };
         let router = RequestRouter { api: self.clone(), caller, secure };
         let mut stream = ClientStream::new(stream, Arc::clone(&connection_state));
+        // After the preface, the HTTP/2 handshake has the same time again (`handshake_timeout`).
         let received = tokio::select! {
             received = tokio::time::timeout(FIRST_BYTES_TIMEOUT.get(), read_preface(&mut stream)) => received,
             _ = stopping.wait_for(|stopping| *stopping) => return,
@@ -219,6 +225,7 @@ impl Api {
         };
         tokio::select! {
             () = served => {}
+            // The client has stopped reading, and other responses wait for the memory that its responses occupy.
             () = connection_state.must_close() => {
                 tracing::warn!("closed a connection whose client does not take its answers");
             }
@@ -251,6 +258,7 @@ impl Api {
         });
         let service = move |request: http::Request<http2::Body>| router.clone().route(request);
         let serving = http2::serve(stream, first_bytes, options, calls, service, shutdown);
+        // `InlineTask` lets the raft driver's thread send responses itself, which saves waking a worker thread.
         let serving = InlineTask::new(boxed(async {
             if let Err(error) = serving.await {
                 tracing::debug!(%error, "a client's connection ended");
@@ -285,6 +293,8 @@ async fn serve_http1(
                 Some(response) => response,
                 None => response.await,
             };
+            // Discard the part of the body that the handler has not read. If the client still waits for "100 Continue",
+            // add `Connection: close` to the response instead.
             unread_body.receive(expects_continue, &mut response).await;
             Ok::<_, Infallible>(open_request.until_sent(response))
         }
@@ -321,6 +331,7 @@ fn options(max_request_bytes: usize, limits: Http2Limits) -> http2::Options {
         keepalive_timeout: limits.keepalive_timeout,
         ping_interval_min: limits.keepalive_min_time,
         handshake_timeout: FIRST_BYTES_TIMEOUT.get(),
+        // The header fields of a request that `fast_calls` reads.
         names: HEADER_FIELDS,
         ..http2::Options::default()
     }
@@ -369,7 +380,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
     use tokio::time::{Instant, sleep, timeout};
 
-    /// An API without gRPC and HTTP.
+    /// Returns an API with neither gRPC nor HTTP.
     fn api() -> Api {
         let limits = Http2Limits {
             max_concurrent_streams: u32::MAX,
@@ -387,11 +398,11 @@ mod tests {
         // acknowledgement of the server's settings.
         let settings = b"\0\0\0\x04\0\0\0\0\0";
         for sent in [b"".to_vec(), PREFACE[..20].to_vec(), [&PREFACE[..], settings].concat()] {
-            let (mut client, far) = duplex(1000);
+            let (mut client, server) = duplex(1000);
             client.write_all(&sent).await.expect("the pipe has space");
             let (_stop, stopping) = watch::channel(false);
             let (start, secure) = (Instant::now(), Client { secure: true, ..Client::default() });
-            let serving = tokio::spawn(async move { api().serve(far, secure, stopping).await });
+            let serving = tokio::spawn(async move { api().serve(server, secure, stopping).await });
             let mut response = Vec::new();
             client.read_to_end(&mut response).await.expect("the server closes the connection");
             assert_eq!(start.elapsed(), Duration::from_millis(900), "{} bytes", sent.len());
@@ -403,7 +414,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_without_requests_ends_with_the_client_or_the_server() {
         for stops in [false, true] {
-            let (client, far) = duplex(1000);
+            let (client, server) = duplex(1000);
             let (stop, stopping) = watch::channel(false);
             let (api, start) = (api(), Instant::now());
             let end = async {
@@ -412,7 +423,7 @@ mod tests {
                 // If the server does not stop, drop the client's end of the connection.
                 Some(client).filter(|_| stops)
             };
-            let (_client, ()) = tokio::join!(end, api.serve(far, Client::default(), stopping));
+            let (_client, ()) = tokio::join!(end, api.serve(server, Client::default(), stopping));
             assert_eq!(start.elapsed(), Duration::from_millis(100), "the server stops: {stops}");
         }
     }
@@ -456,11 +467,11 @@ mod tests {
             upgrade: websocket\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n\
             \x81\x8e\0\0\0\0{\"key\":\"YQ==\"}";
         for request in [json.to_vec(), grpc_range(), web_socket.to_vec()] {
-            let (mut client, far) = duplex(1000);
+            let (mut client, server) = duplex(1000);
             let (_stop, stopping) = watch::channel(false);
             let (api, free) = (api.clone(), budget.free());
             let serving =
-                tokio::spawn(async move { api.serve(far, Client::default(), stopping).await });
+                tokio::spawn(async move { api.serve(server, Client::default(), stopping).await });
             client.write_all(&request).await.expect("the pipe has space");
             let reserved = async {
                 while budget.free() == free {
@@ -468,7 +479,7 @@ mod tests {
                 }
             };
             timeout(Duration::from_secs(20), reserved).await.expect("a large response");
-            // Another connection requests the whole budget.
+            // Another connection reserves memory for a response of `u64::MAX` bytes, which needs the entire budget.
             let other = Arc::default();
             let all = budget.reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
             drop(all.expect("the client has lost its connection and its memory"));
@@ -486,11 +497,11 @@ mod tests {
         let watch_request = b"POST /v3/watch HTTP/1.1\r\nhost: a\r\ncontent-length: 33\r\n\r\n\
             {\"create_request\":{\"key\":\"YQ==\"}}";
         for (request, has_response) in [(&watch_request[..], true), (b"GET / HT", false)] {
-            let (mut client, far) = duplex(1000);
+            let (mut client, server) = duplex(1000);
             let (stop, stopping) = watch::channel(false);
             let api = api.clone();
             let serving =
-                tokio::spawn(async move { api.serve(far, Client::default(), stopping).await });
+                tokio::spawn(async move { api.serve(server, Client::default(), stopping).await });
             client.write_all(request).await.expect("the pipe has space");
             if has_response {
                 let mut status = [0; 12];
@@ -504,11 +515,12 @@ mod tests {
         member.server.stop().await;
     }
 
-    /// The server stops after 100 ms. The HTTP/2 client keeps the connection open, so the server waits the full 600 ms.
+    /// The server stops after 100 ms. The client sends no request, but keeps the connection open. So the server waits
+    /// for the full stop timeout of 600 ms.
     #[tokio::test(start_paused = true)]
-    async fn a_stopping_server_waits_for_open_requests() {
+    async fn a_stopping_server_closes_an_http2_connection_after_the_stop_timeout() {
         let _limit = CLIENT_STOP_TIMEOUT.set(Duration::from_millis(600));
-        let (mut client, far) = duplex(1000);
+        let (mut client, server) = duplex(1000);
         // The preface, an empty SETTINGS frame, and the acknowledgement of the server's settings.
         let start = [&PREFACE[..], b"\0\0\0\x04\0\0\0\0\0", b"\0\0\0\x04\x01\0\0\0\0"].concat();
         client.write_all(&start).await.expect("the pipe has space");
@@ -519,7 +531,7 @@ mod tests {
             sleep(Duration::from_millis(100)).await;
             stop.send(true).expect("the client is served");
         };
-        tokio::join!(api.serve(far, secure, stopping), stopped);
+        tokio::join!(api.serve(server, secure, stopping), stopped);
         assert_eq!(start.elapsed(), Duration::from_millis(700));
     }
 

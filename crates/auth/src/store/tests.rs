@@ -1,4 +1,5 @@
-//! Tests of the permission checks. The last test verifies that these tests notice each planted bug (`planted.rs`).
+//! Tests of the permission checks. The last test enables each deliberate bug of `planted.rs` in turn, and verifies that
+//! `unexpected_results` detects it.
 
 use super::{AuthInfo, AuthStore, ROOT};
 use crate::planted::{Bug, plant};
@@ -124,6 +125,7 @@ fn users_have_the_permissions_of_their_roles() {
     assert_eq!(unexpected_results(), [""; 0]);
 }
 
+/// The result `Ok(None)` means that all keys are readable.
 #[test]
 fn the_readable_ranges_are_those_of_the_permissions() {
     let (mut auth, mut store) = (AuthStore::default(), store());

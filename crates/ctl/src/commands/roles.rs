@@ -39,21 +39,22 @@ pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     call.show(&RoleList(roles))
 }
 
-/// Returns the key and the range end of a permission. `words` contains the key, and optionally the range end. An empty
-/// range end in the result means a single key.
-fn range(call: &Call, words: &[Word]) -> Result<(Word, Word), Exit> {
+/// Returns the key and the range end of a permission. `args` contains the command-line arguments for the key, and
+/// optionally for the range end. An empty range end in the result means a single key. A `Word` is a string of bytes.
+fn range(call: &Call, args: &[Word]) -> Result<(Word, Word), Exit> {
     let (prefix, from_key) = (call.switch("prefix"), call.switch("from-key"));
-    if prefix && from_key && (words.len() == 1 || words[0].is_empty()) {
+    // Both flags together are always an error. With a non-empty key and a range end, the error below takes precedence.
+    if prefix && from_key && (args.len() == 1 || args[0].is_empty()) {
         return Err(Exit::bad_args("--from-key and --prefix flags are mutually exclusive"));
     }
-    let key = words[0].clone();
+    let key = args[0].clone();
     if key.is_empty() {
         // Compat: as in etcdctl, an empty key becomes `\0`, the first possible key, and the argument for the range end
         // is ignored.
         let end = if prefix || from_key { NO_END.to_vec() } else { Vec::new() };
         return Ok((b"\0".to_vec(), end));
     }
-    let end = match words.get(1) {
+    let end = match args.get(1) {
         Some(_) if prefix => {
             return Err(Exit::bad_args("unexpected endkey argument with --prefix flag"));
         }
@@ -68,6 +69,7 @@ fn range(call: &Call, words: &[Word]) -> Result<(Word, Word), Exit> {
     Ok((key, end))
 }
 
+/// Runs `role grant-permission`. `GRANT` is its error message for a wrong number of arguments.
 pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let [role, kind, keys @ ..] = &call.args[..] else { return Err(Exit::bad_args(GRANT)) };
     if !(1..=2).contains(&keys.len()) {
@@ -98,6 +100,7 @@ pub(crate) async fn revoke(call: &mut Call) -> Result<(), Exit> {
     let (key, end) = range(call, keys)?;
     let what = match &end[..] {
         [] => format!("key {shown}"),
+        // Compat: etcdctl prints no closing bracket here.
         NO_END => format!("range [{shown}, <open ended>"),
         end => format!("range [{shown}, {})", String::from_utf8_lossy(end)),
     };

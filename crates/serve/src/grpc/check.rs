@@ -131,16 +131,16 @@ mod tests {
         check(vec![txn_op(vec![put_op("a")], vec![]), put_op("a")], false);
         check(vec![txn_op(vec![delete_op("a", "")], vec![]), put_op("a")], false);
         check(vec![txn_op(vec![put_op("a")], vec![]), delete_op("a", "")], false);
-        // A put with `ignore_value` is rejected after such a deletion of its key, because etcd would panic when it
-        // applies the put.
-        let keep = |key: &'static str| {
+        // A put with `ignore_value` is rejected after a deletion that includes its key and has the range end `\0`,
+        // because etcd would panic when it applies the put.
+        let put_ignoring_value = |key: &'static str| {
             let put = PutRequest { key: key.into(), ignore_value: true, ..Default::default() };
             RequestOp { request: Some(Request::RequestPut(put)) }
         };
-        check(vec![delete_op("b", "\0"), keep("b")], false);
-        check(vec![txn_op(vec![], vec![delete_op("b", "\0")]), keep("c")], false);
-        check(vec![keep("b"), delete_op("b", "\0")], true);
-        check(vec![delete_op("b", "\0"), keep("a")], true);
+        check(vec![delete_op("b", "\0"), put_ignoring_value("b")], false);
+        check(vec![txn_op(vec![], vec![delete_op("b", "\0")]), put_ignoring_value("c")], false);
+        check(vec![put_ignoring_value("b"), delete_op("b", "\0")], true);
+        check(vec![delete_op("b", "\0"), put_ignoring_value("a")], true);
         let two = vec![txn_op(vec![put_op("a")], vec![]), txn_op(vec![], vec![put_op("a")])];
         check(two, false);
     }

@@ -12,16 +12,16 @@ use api::etcdserverpb::{
 use member::{Member, Rejected};
 
 fn grant(id: i64, ttl: i64) -> InternalRaftRequest {
-    request(|its| its.lease_grant = Some(LeaseGrantRequest { id, ttl }))
+    request(|request| request.lease_grant = Some(LeaseGrantRequest { id, ttl }))
 }
 
 fn revoke(id: i64) -> InternalRaftRequest {
-    request(|its| its.lease_revoke = Some(LeaseRevokeRequest { id }))
+    request(|request| request.lease_revoke = Some(LeaseRevokeRequest { id }))
 }
 
 /// Returns a put of `key`. The lease 0 means none.
 fn put_with_lease(key: &'static str, lease: i64) -> InternalRaftRequest {
-    request(|its| its.put = Some(PutRequest { lease, ..put(key) }))
+    request(|request| request.put = Some(PutRequest { lease, ..put(key) }))
 }
 
 fn apply_all(machine: &mut StateMachine, requests: impl IntoIterator<Item = InternalRaftRequest>) {
@@ -44,6 +44,7 @@ fn changed_keys(machine: &mut StateMachine) -> Vec<Bytes> {
 #[test]
 fn a_revocation_deletes_only_the_keys_whose_last_put_had_the_lease() {
     let mut machine = machine();
+    // The key "renewed" is put again with `ignore_lease`, so it keeps its lease. No lease is renewed.
     let keys = ["detached", "moved", "kept", "deleted", "renewed"];
     apply_all(&mut machine, [grant(1, 60), grant(2, 60)]);
     apply_all(&mut machine, keys.map(|key| put_with_lease(key, 1)));
@@ -54,8 +55,8 @@ fn a_revocation_deletes_only_the_keys_whose_last_put_had_the_lease() {
         [
             put_with_lease("detached", 0),
             put_with_lease("moved", 2),
-            request(|its| its.delete_range = Some(delete)),
-            request(|its| its.put = Some(keep_lease)),
+            request(|request| request.delete_range = Some(delete)),
+            request(|request| request.put = Some(keep_lease)),
         ],
     );
     machine.take_changes();
@@ -80,7 +81,7 @@ fn grants_checkpoints_and_revocations_emit_lease_events() {
         [
             grant(1, 60),
             grant(2, 1),
-            request(|its| its.lease_checkpoint = Some(checkpoint)),
+            request(|request| request.lease_checkpoint = Some(checkpoint)),
             revoke(1),
         ],
     );
@@ -102,7 +103,7 @@ fn grants_checkpoints_and_revocations_emit_lease_events() {
 /// A checkpoint records the remaining seconds of a lease. It always takes effect in memory, but is stored only with
 /// `persist_checkpoints`, and not below cluster version 3.6. A checkpoint of 0 always removes the stored one.
 #[test]
-fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
+fn checkpoints_are_stored_from_cluster_version_3_6_on_and_a_zero_removes_them() {
     let stored = |machine: &StateMachine| {
         let (lessor, _) =
             Lessor::load(machine.store.buckets(), 1, []).expect("the stored leases are valid");
@@ -115,12 +116,18 @@ fn checkpoints_are_stored_from_cluster_version_3_6_on_and_always_removed() {
         machine.settings.persist_checkpoints = persist;
         let checkpoint = |remaining_ttl| {
             let checkpoints = vec![LeaseCheckpoint { id: 1, remaining_ttl }];
-            request(|its| its.lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints }))
+            request(|request| {
+                request.lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints })
+            })
         };
         let set_version = Some(ClusterVersionSetRequest { ver: version.to_owned() });
         apply_all(
             &mut machine,
-            [request(|its| its.cluster_version_set = set_version), grant(1, 60), checkpoint(40)],
+            [
+                request(|request| request.cluster_version_set = set_version),
+                grant(1, 60),
+                checkpoint(40),
+            ],
         );
         assert_eq!(stored(&machine), expected, "{version} {persist}");
         assert_eq!(machine.lessor().get(1).expect("lease 1 exists").remaining_ttl, 40);
@@ -171,12 +178,13 @@ fn add_user(name: &str) -> AuthUserAddRequest {
 fn enable_auth() -> [InternalRaftRequest; 4] {
     let root = || "root".to_owned();
     [
-        request(|its| its.auth_user_add = Some(add_user("root"))),
-        request(|its| its.auth_user_add = Some(add_user("ann"))),
-        request(|its| {
-            its.auth_user_grant_role = Some(AuthUserGrantRoleRequest { user: root(), role: root() })
+        request(|request| request.auth_user_add = Some(add_user("root"))),
+        request(|request| request.auth_user_add = Some(add_user("ann"))),
+        request(|request| {
+            request.auth_user_grant_role =
+                Some(AuthUserGrantRoleRequest { user: root(), role: root() })
         }),
-        request(|its| its.auth_enable = Some(AuthEnableRequest {})),
+        request(|request| request.auth_enable = Some(AuthEnableRequest {})),
     ]
 }
 
@@ -189,7 +197,7 @@ fn tokens_are_assigned_and_revoked_by_entries() {
     let login = |name: &str, simple_token: &str| {
         let (name, simple_token) = (name.to_owned(), simple_token.to_owned());
         let login = InternalAuthenticateRequest { name, simple_token, ..<_>::default() };
-        request(|its| its.authenticate = Some(login))
+        request(|request| request.authenticate = Some(login))
     };
     let header = |machine: &StateMachine| {
         let (username, auth_revision) = ("root".to_owned(), machine.auth().revision());
@@ -198,18 +206,19 @@ fn tokens_are_assigned_and_revoked_by_entries() {
     let change = AuthUserChangePasswordRequest { name: name(), ..<_>::default() };
     let delete = AuthUserDeleteRequest { name: name() };
     let revoked = || vec![TokenEvent::Revoked { username: name() }];
-    // A token ends with the index of the entry before the login: `enable_auth` has four entries.
+    // A simple token consists of the random text in `simple_token`, a dot, and the index of the entry before the login.
+    // That index is 4, because `enable_auth` has four entries.
     let assigned = TokenEvent::Assigned { username: name(), token: "random.4".to_owned() };
     for (request, is_applied, expected) in [
         (login("ann", "random"), true, vec![assigned]),
-        // Members with signed tokens propose no random part.
+        // A member that issues JWTs leaves `simple_token` empty, and the state machine assigns no token.
         (login("ann", ""), true, vec![]),
         (login("eve", "random"), false, vec![]),
-        (request(|its| its.auth_user_change_password = Some(change)), true, revoked()),
-        (request(|its| its.auth_user_delete = Some(delete.clone())), true, revoked()),
-        (request(|its| its.auth_user_delete = Some(delete)), false, vec![]),
+        (request(|request| request.auth_user_change_password = Some(change)), true, revoked()),
+        (request(|request| request.auth_user_delete = Some(delete.clone())), true, revoked()),
+        (request(|request| request.auth_user_delete = Some(delete)), false, vec![]),
         (
-            request(|its| its.auth_disable = Some(AuthDisableRequest {})),
+            request(|request| request.auth_disable = Some(AuthDisableRequest {})),
             true,
             vec![TokenEvent::AllRevoked],
         ),
@@ -235,7 +244,7 @@ fn installing_a_snapshot_replaces_users_and_alarms() {
     let alarm = |kind: AlarmType| {
         // The action 1 activates the alarm.
         let (action, alarm) = (1, kind.into());
-        request(|its| its.alarm = Some(AlarmRequest { action, member_id: 1, alarm }))
+        request(|request| request.alarm = Some(AlarmRequest { action, member_id: 1, alarm }))
     };
     apply_all(&mut follower, [alarm(AlarmType::Nospace)]);
     let mut published = None;
@@ -256,7 +265,7 @@ fn an_alarm_of_one_member_remains_when_that_of_another_is_deactivated() {
     let mut machine = machine();
     let alarm = |action, member_id| {
         let alarm = AlarmType::Nospace.into();
-        request(|its| its.alarm = Some(AlarmRequest { action, member_id, alarm }))
+        request(|request| request.alarm = Some(AlarmRequest { action, member_id, alarm }))
     };
     // The action 1 activates an alarm, and 2 deactivates it.
     apply_all(&mut machine, [alarm(1, 5), alarm(1, u64::MAX), alarm(2, 5)]);
@@ -272,20 +281,24 @@ fn the_id_in_the_header_overrides_the_id_in_the_request() {
     // `request` sets the id 7 in the request itself. The id in a header takes precedence.
     let headers = [None, Some(RequestHeader { id: 9, ..RequestHeader::default() })];
     for (header, id) in headers.into_iter().zip([7, 9]) {
-        let txn = request(|its| (its.header, its.txn) = (header, Some(TxnRequest::default())));
+        let txn = request(|request| {
+            (request.header, request.txn) = (header, Some(TxnRequest::default()))
+        });
         let entry = machine.next_entry(txn.encode_to_vec());
-        let waiting = std::cell::Cell::new(0);
+        // `apply` passes the request id to the callback, which returns true if a client waits for this request.
+        let queried_id = std::cell::Cell::new(0);
         let applied = machine.apply(&entry, |id| {
-            waiting.set(id);
+            queried_id.set(id);
             true
         });
         let applied = applied.expect("the entry is valid").expect("the entry has a request");
-        assert_eq!((applied.id, waiting.get()), (id, id));
+        assert_eq!((applied.id, queried_id.get()), (id, id));
     }
 }
 
-/// The first version of Quorate did not check permissions, so its keys can differ from those of other members. Later
-/// versions write a mark to the bucket `meta`. A store with authentication and without the mark must be recognized.
+/// The first version of Quorate did not check permissions, so a member that ran it can have other keys than its peers.
+/// Later versions write a marker to the bucket `meta`. The state machine must detect a store that has authentication
+/// enabled and lacks the marker.
 #[test]
 fn a_store_with_auth_and_without_the_marker_may_lack_permission_checks() {
     let mut machine = machine();
@@ -294,11 +307,11 @@ fn a_store_with_auth_and_without_the_marker_may_lack_permission_checks() {
     apply_all(&mut machine, enable_auth());
     assert!(!machine.may_lack_permission_checks(), "all later requests are checked");
     let mut keys = machine.store.buckets().bucket(Bucket::Meta).keys();
-    let mark = keys
+    let marker = keys
         .find(|key| key.starts_with(b"quorate"))
         .cloned()
         .expect("the meta bucket has the marker");
-    machine.store.delete(Bucket::Meta, &mark);
+    machine.store.delete(Bucket::Meta, &marker);
     assert!(machine.may_lack_permission_checks());
     machine.mark_permissions_checked();
     assert!(!machine.may_lack_permission_checks());

@@ -40,8 +40,10 @@ impl Peer {
             bytes.extend_from_slice(payload);
         }
         self.server.write_all(&bytes).unwrap();
-        let (mut events, written) = (Events::default(), self.conn.out.len());
-        while self.conn.out.len() == written || !self.conn.out.ends_with(b"the last") {
+        let (mut events, len_before) = (Events::default(), self.conn.out.len());
+        // Wait until the client's output ends with the acknowledgement, which repeats the payload "the last". The
+        // output must also have grown, because it can still end with the acknowledgement of an earlier ping.
+        while self.conn.out.len() == len_before || !self.conn.out.ends_with(b"the last") {
             self.conn.receive(&mut [0; 1024], &mut events);
         }
         let event = |event: &Event| match &event.kind {
@@ -49,6 +51,7 @@ impl Peer {
                 let text = String::from_utf8_lossy(events.message(*from, *to));
                 format!("{}: {text}", event.token)
             }
+            // A message of which the client has kept only the length.
             EventKind::Counted(bytes) => format!("{}: {bytes} bytes", event.token),
             EventKind::Ended(Ok(())) => format!("{}: ended", event.token),
             EventKind::Ended(Err(failure)) => format!("{}: {}", event.token, failure.code_name()),
@@ -58,6 +61,7 @@ impl Peer {
 
     /// Starts a call. `token` identifies the call in events. The client sends `message` after gRPC's prefix of 5 bytes.
     fn start(&mut self, token: u32, message: &[u8]) {
+        // `count_only` is false, so the events contain the response messages, not only their lengths.
         self.conn.start(token, Method::Put, message, false);
     }
 

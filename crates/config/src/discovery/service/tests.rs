@@ -22,7 +22,9 @@ async fn start() -> (FakeServer, Service) {
         token: "t".to_owned(),
         dial_timeout: Duration::from_secs(9),
         request_timeout: Duration::from_secs(9),
+        // The interval and the timeout of pings.
         keepalive: (Duration::ZERO, Duration::from_secs(9)),
+        // The paths of the TLS files: none.
         files: Default::default(),
         insecure_transport: true,
         insecure_skip_verify: false,
@@ -73,7 +75,7 @@ async fn a_member_waits_for_the_others_and_repeats_failed_requests() {
         }
         server.put("/_etcd/registry/t/members/1", "b=http://b:1");
     };
-    // As in etcd, the user name can have the form `name:password`.
+    // `user` is a pair of name and password. As in etcd, the name can have the form `name:password`.
     service.user.0 = "root:secret".to_owned();
     let (cluster, ()) = tokio::join!(join(&service), others);
     assert_eq!(cluster.as_deref(), Ok("a=http://a:1,a=http://a:2,b=http://b:1"));
@@ -91,7 +93,7 @@ async fn a_restarted_member_registers_only_once_and_a_late_one_is_rejected() {
             tokio::task::yield_now().await;
         }
     };
-    // The first start ends before the other member has registered.
+    // Cancel the first `join` after `a` has registered, and before `b` has. This simulates a member that is stopped.
     tokio::select! {
         joined = join(&service) => panic!("{joined:?}"),
         () = registering => {}
@@ -158,16 +160,16 @@ async fn the_retry_delay_doubles_up_to_its_maximum() {
     let path = folder.path().join("socket");
     let listener = UnixListener::bind(&path).expect("the path is free");
     service.endpoints = vec![format!("unix://{}", path.display())];
-    let member = server.clone();
+    let discovery_server = server.clone();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let mut member = member.open();
-            tokio::spawn(async move { copy_bidirectional(&mut stream, &mut member).await });
+            let mut to_server = discovery_server.open();
+            tokio::spawn(async move { copy_bidirectional(&mut stream, &mut to_server).await });
         }
     });
     let begin = Instant::now();
     assert_eq!(join(&service).await.as_deref(), Ok("a=http://a:1,a=http://a:2"));
     let times = server.times("Range").into_iter().map(|time| (time - begin).as_millis());
-    // The pauses are 70 ms, 140 ms, and then twice the maximum of 150 ms.
+    // The four pauses are 70 ms, 140 ms, 150 ms and 150 ms, because the maximum is 150 ms.
     assert_eq!(times.take(5).collect::<Vec<_>>(), [0, 70, 210, 360, 510]);
 }

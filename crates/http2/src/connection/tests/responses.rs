@@ -45,7 +45,7 @@ fn a_small_message_does_not_overtake_a_large_one() {
         peer.connection.finish(key, ResponseEnd::NoTrailers);
         let first = data(&mut peer, 1);
         assert_eq!(first.len(), 37_004.min(window as usize));
-        // A WINDOW_UPDATE of 30,000 bytes for stream 1 permits the rest of the 37,004 bytes.
+        // The client sends a `WINDOW_UPDATE` of 30,000 bytes for stream 1, which permits the rest of the 37,004 bytes.
         peer.widen(1, 30_000);
         assert_eq!([first, data(&mut peer, 1)].concat(), messages.concat(), "window {window}");
         assert_eq!(peer.connection.streams_len(), 0);
@@ -108,8 +108,9 @@ fn queued_data_of_a_closed_stream_is_not_sent_on_a_stream_that_reuses_its_slot()
     assert_eq!(third.slot, second.slot);
     peer.connection.send_bytes(third, vec![3; 10].into());
     peer.connection.finish(third, ResponseEnd::NoTrailers);
+    // Discard the frames that the server has sent so far. `sent` is like `frames`, but omits `WINDOW_UPDATE` frames.
     peer.sent();
-    // The id 0 enlarges the window of the connection.
+    // The client sends a `WINDOW_UPDATE` for the connection (id 0).
     peer.widen(0, 100);
     peer.connection.fill_output();
     let frames = peer.sent();
@@ -136,6 +137,7 @@ fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
     connection.reopen_stream_window(cancelled, 20);
     connection.send_head(cancelled, b"\x88", true);
     connection.send_bytes(cancelled, b"late"[..].into());
+    // A message of 4 bytes, which is produced in parts of 4 bytes.
     let parts = SplitMessage { remaining: b"late"[..].into(), part: 4, fails_after: None };
     connection.send_parts(cancelled, PendingParts::new(Box::new(parts), 4));
     connection.send_part(cancelled, Buffer::default(), None);
@@ -145,8 +147,9 @@ fn the_response_to_a_cancelled_request_does_not_reach_the_next_stream() {
     let stream = connection.stream(open).expect("the new stream is still open");
     assert_eq!((stream.head_sent, stream.queued, stream.unconsumed), (false, 0, 10));
     assert_eq!(peer.sent(), []);
-    // A timeout of zero would exempt the new stream from the limit `cancelled_max`, which the first cancellation has
-    // used up.
+    // The first cancellation has used up `cancelled_max`, so another rapid reset is a connection error. A cancellation
+    // after half of a stream's timeout is not a rapid reset. So this one would succeed if `set_timeout` had applied
+    // its timeout of zero to the new stream.
     assert!(
         !cancel(&mut peer, 3),
         "the new stream has no timeout, so cancelling it is a rapid reset"

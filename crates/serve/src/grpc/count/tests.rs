@@ -25,7 +25,7 @@ fn nested(success: Vec<RequestOp>) -> RequestOp {
 }
 
 /// The success branch is counted, or the failure branch if the success branch changes nothing. The expected values are
-/// the common prefix of the changed keys, and the bytes of the keys and values in puts.
+/// the common prefix of the changed keys up to its last slash, and the bytes of the keys and values in puts.
 #[test]
 fn only_one_branch_of_a_transaction_is_counted() {
     let check = |success: Vec<RequestOp>, failure: Vec<RequestOp>, prefix, put_bytes| {
@@ -39,6 +39,8 @@ fn only_one_branch_of_a_transaction_is_counted() {
     check(vec![nested(vec![range("/a/1")])], vec![], None, None);
 }
 
+/// The deletion leaves the prefix `a/` as it is, but it is still a change. So the success branch of the inner
+/// transaction is counted, and the put of `b/z` in its failure branch is not.
 #[test]
 fn a_nested_deletion_within_the_prefix_counts_as_a_change() {
     for deletion in [delete("a/y"), nested(vec![delete("a/y")])] {

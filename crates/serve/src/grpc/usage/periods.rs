@@ -1,9 +1,10 @@
 //! The measurement periods of the statistics in [`Usage`]. There is one period at a time, because the statistics of
 //! each need memory.
 //!
-//! Requests share a period. Each request waits for the duration that it has requested, but the period can have started
-//! before the request. A new request ends the period if it is already long enough for all requests, and the waiting
-//! ones then return at once.
+//! Concurrent callers share a period, so a period can have started before a caller arrives. A caller normally waits for
+//! the duration that it has requested. But if a new caller arrives when the period is already long enough for all
+//! callers, including the new one, the period ends. The waiting callers then return at once, and the new caller starts
+//! the next period.
 
 use crate::budget::block_in_place;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,7 @@ use usage::Usage;
 #[derive(Debug, Default)]
 pub(crate) struct Periods {
     state: Mutex<State>,
-    /// Notified when the period ends, and when its last request has returned.
+    /// Notified when the period ends, and when its last caller has returned.
     changed: Notify,
 }
 
@@ -24,24 +25,24 @@ pub(crate) struct Periods {
 struct State {
     /// `None` before the first period.
     start: Option<Instant>,
-    /// The time that each caller has requested.
-    callers: Vec<Duration>,
-    /// All requests return now, and the next one starts a new period.
+    /// The duration that each current caller has requested.
+    durations: Vec<Duration>,
+    /// True if the period has ended. The current callers return, and new callers wait for the next period.
     is_ending: bool,
 }
 
 impl Periods {
-    /// Waits for `time`, and returns the result of `read`, which receives the length of the period. A period is at least
-    /// `time` long.
+    /// Waits for `duration`, or until a new caller ends the period. Returns the result of `read`, which receives the
+    /// length of the period. This length is at least `duration` in both cases.
     pub(super) async fn wait<T>(
         &self,
         usage: &Usage,
-        time: Duration,
+        duration: Duration,
         read: impl FnOnce(Duration) -> T,
     ) -> T {
-        let caller = self.join(usage, time).await;
+        let caller = self.join(usage, duration).await;
         tokio::select! {
-            () = sleep(time) => {}
+            () = sleep(duration) => {}
             () = self.ending() => {}
         }
         let length = caller.start.elapsed();
@@ -49,26 +50,26 @@ impl Periods {
     }
 
     /// Adds a caller to the current period, or to a new one.
-    async fn join(&self, usage: &Usage, time: Duration) -> CallerGuard<'_> {
+    async fn join(&self, usage: &Usage, duration: Duration) -> CallerGuard<'_> {
         loop {
             let changed = self.changed.notified();
-            if let Some(caller) = self.try_join(usage, time) {
+            if let Some(caller) = self.try_join(usage, duration) {
                 return caller;
             }
             changed.await;
         }
     }
 
-    fn try_join(&self, usage: &Usage, time: Duration) -> Option<CallerGuard<'_>> {
+    fn try_join(&self, usage: &Usage, duration: Duration) -> Option<CallerGuard<'_>> {
         let mut state = self.state();
         let length = state.start.map_or(Duration::MAX, |start| start.elapsed());
-        if state.callers.is_empty() {
+        if state.durations.is_empty() {
             block_in_place(|| usage.start_period());
             state.start = Some(Instant::now());
             state.is_ending = false;
         } else if !state.is_ending
-            && length >= time
-            && state.callers.iter().all(|time| length >= *time)
+            && length >= duration
+            && state.durations.iter().all(|requested| length >= *requested)
         {
             state.is_ending = true;
             self.changed.notify_waiters();
@@ -76,8 +77,8 @@ impl Periods {
         if state.is_ending {
             return None;
         }
-        state.callers.push(time);
-        Some(CallerGuard { periods: self, time, start: state.start? })
+        state.durations.push(duration);
+        Some(CallerGuard { periods: self, duration, start: state.start? })
     }
 
     /// Waits until the period ends.
@@ -97,10 +98,10 @@ impl Periods {
     }
 }
 
-/// A caller that waits, or reads the statistics. Dropping this removes it from [`State::callers`].
+/// A caller that waits, or reads the statistics. Dropping this removes its entry from [`State::durations`].
 struct CallerGuard<'a> {
     periods: &'a Periods,
-    time: Duration,
+    duration: Duration,
     /// The start of the period.
     start: Instant,
 }
@@ -108,9 +109,9 @@ struct CallerGuard<'a> {
 impl Drop for CallerGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.periods.state();
-        let position = state.callers.iter().position(|time| *time == self.time);
-        state.callers.swap_remove(position.expect("the caller was added"));
-        if state.callers.is_empty() {
+        let position = state.durations.iter().position(|requested| *requested == self.duration);
+        state.durations.swap_remove(position.expect("the caller was added"));
+        if state.durations.is_empty() {
             self.periods.changed.notify_waiters();
         }
     }
@@ -147,7 +148,8 @@ mod tests {
         );
     }
 
-    /// Otherwise, two callers that repeat their requests would share a period without an end.
+    /// If a period ended only after its last caller had left, two callers that repeat their requests at different times
+    /// would keep it running forever.
     #[tokio::test(start_paused = true)]
     async fn a_period_ends_once_it_is_long_enough_for_all_its_callers() {
         let periods = Periods::default();

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 /// learner before it rejects the promotion.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Requests the promotion of this member until it is no longer a learner, or stops. The leader accepts the request once
-/// the learner has nearly the whole log.
+/// Requests the promotion of this member, and retries after each failure. Returns when the member is no longer a
+/// learner, or when the server stops. The leader accepts the request once the learner has nearly the whole log.
 pub(crate) async fn promote_itself(server: Server) {
     if !server.ready().await {
         return;

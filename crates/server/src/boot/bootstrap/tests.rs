@@ -165,7 +165,7 @@ fn report(error: &Fatal) -> String {
     text
 }
 
-/// Runs all stages until none has work left.
+/// Runs the event-driven stages, which `Stage::WOKEN` lists, until none has work left.
 fn settle(member: &mut Member) -> Result<(), Fatal> {
     while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| member.has_work(*stage)) {
         if stage == Stage::Snapshot {
@@ -194,7 +194,8 @@ fn put(member: &mut Member, key: &str) {
     let put = Some(PutRequest { key, value, ..PutRequest::default() });
     let (sender, result) = sync_channel(1);
     let request = InternalRaftRequest { put, ..InternalRaftRequest::default() };
-    member.submit(request, Box::new(move |its| sender.send(its.answer).expect("the test waits")));
+    member
+        .submit(request, Box::new(move |reply| sender.send(reply.answer).expect("the test waits")));
     settle(member).expect("the disk works");
     result.try_recv().expect("the put was applied").expect("the put is valid");
 }
@@ -209,7 +210,8 @@ fn with_snapshots() -> Config {
     Config { snapshot_count: 5, snapshot_catch_up_entries: 1, max_wals: 1, ..Config::default() }
 }
 
-/// The log records a commit only with the next entry, so it lacks the commit of the last put.
+/// The log records a new commit index only together with the next entry, so its commit index is below the last put.
+/// The start must raise the commit index to the last entry in the store.
 #[test]
 fn all_entries_in_the_store_are_committed_after_a_restart() {
     let member = Directory::filled(Config::default()).start().expect("the directory is complete");
@@ -239,11 +241,13 @@ fn a_member_with_partial_data_never_starts_empty() {
             for (at, part) in parts.iter().enumerate() {
                 if is_kept(at) {
                     present.push(*part);
+                    // Each remaining part counts as data, except for a `snap` directory without snapshots.
                     has_data |= *part != "snap" || copy.names(part).iter().any(|name| name != "db");
                 } else {
                     copy.remove(part);
                 }
             }
+            // In etcd's directories, `snap` is not among the parts, so its snapshots always remain.
             has_data |= copy.names("snap").iter().any(|name| name.ends_with(".snap"));
             let case = format!("{name}, only {present:?}");
             let started = copy.start_twice(&case);
@@ -253,7 +257,7 @@ fn a_member_with_partial_data_never_starts_empty() {
         }
     }
     let with_all = outcomes.iter().filter(|outcome| outcome.ends_with("Ok(true)")).count();
-    // Not all starts may fail: a log that has all entries, a store, or a database is enough to recover the keys.
+    // A complete log, a store, or a database is enough to recover the keys, so most of the 24 cases must succeed.
     assert!(with_all >= 13, "{outcomes:#?}");
 }
 
@@ -301,19 +305,19 @@ fn an_import_recovers_from_a_crash_at_any_step() {
     let without_log = with_log.copy();
     without_log.remove("wal");
     for (name, directory) in [("with its log", with_log), ("without its log", without_log)] {
-        let whole = directory.copy();
-        stop(whole.start().expect("the disk works"));
-        let operations = whole.fs.operations();
+        let uninterrupted = directory.copy();
+        stop(uninterrupted.start().expect("the disk works"));
+        let operations = uninterrupted.fs.operations();
         assert!(operations > 20, "{operations}");
-        for at in 0..operations {
-            for seed in [0, at + 1] {
+        for crash_after in 0..operations {
+            for seed in [0, crash_after + 1] {
                 let mut copy = directory.copy();
-                copy.fs.fail_power_after(at);
+                copy.fs.fail_power_after(crash_after);
                 drop(copy.start());
                 // Seed 0 simulates a killed process, which loses none of its writes. Other seeds simulate a power
                 // failure, which may lose the writes that were not synced.
                 copy.fs = if seed == 0 { copy.fs.duplicate() } else { copy.fs.crash(seed) };
-                let case = format!("{name}, ended after {at} operations, seed {seed}");
+                let case = format!("{name}, ended after {crash_after} operations, seed {seed}");
                 assert_eq!(copy.start_twice(&case), Ok(true), "{case}");
             }
         }
@@ -432,8 +436,9 @@ fn an_old_log_is_rejected_after_the_member_has_written_without_it() {
     assert!(has(&member, "key-1") && has(&member, "late-19") && !has(&member, "new"));
 }
 
+/// Like the previous test, but `snap` keeps the raft snapshots that the member took after it had imported the database.
 #[test]
-fn the_error_for_an_old_log_with_later_snapshots_names_wal_dir() {
+fn an_old_log_is_also_rejected_if_snapshots_are_newer_than_the_database() {
     let config = Config { snapshot_count: 5, max_wals: 100, ..Config::default() };
     let mut directory = Directory::of_etcd(config);
     let database = directory.fs.read(Path::new(DATABASE)).unwrap();
@@ -557,15 +562,16 @@ fn the_installation_of_a_snapshot_is_completed_after_a_crash() {
     single.log_snapshot(&database, snapshot);
     drop(single);
     // A start without interruption completes the installation, and shows how many file operations it needs.
-    let whole = older.copy();
-    assert!(has(&whole.start().expect("the disk works"), "new"));
-    for at in 0..whole.fs.operations() {
+    let uninterrupted = older.copy();
+    assert!(has(&uninterrupted.start().expect("the disk works"), "new"));
+    for crash_after in 0..uninterrupted.fs.operations() {
         let mut copy = older.copy();
-        copy.fs.fail_power_after(at);
+        copy.fs.fail_power_after(crash_after);
         drop(copy.start());
         // Every third case simulates a killed process, which loses none of its writes, and the others a power failure.
-        copy.fs = if at % 3 == 0 { copy.fs.duplicate() } else { copy.fs.crash(at) };
-        let case = format!("ended after {at} operations");
+        copy.fs =
+            if crash_after % 3 == 0 { copy.fs.duplicate() } else { copy.fs.crash(crash_after) };
+        let case = format!("ended after {crash_after} operations");
         assert_eq!(copy.start_twice(&case), Ok(true), "{case}");
         assert!(has(&copy.start().expect("the disk works"), "new"), "{case}");
     }

@@ -3,7 +3,8 @@
 use raftpb::{Message, MessageType};
 
 /// Removes each `MsgApp` without entries that is followed by another `MsgApp` to the same member. Such a message only
-/// announces a commit index, and the later message contains the same or a higher one.
+/// announces a commit index or probes the member's log. The later message also probes the log, and contains the same
+/// or a higher commit index.
 pub(super) fn without_outdated_commits(mut messages: Vec<Message>) -> Vec<Message> {
     let is_append = |message: &Message| message.r#type() == MessageType::MsgApp;
     let mut later_receivers = Vec::new();
@@ -22,7 +23,10 @@ pub(super) fn without_outdated_commits(mut messages: Vec<Message>) -> Vec<Messag
 }
 
 /// Removes and returns this member's responses, including rejections, to the vote and pre-vote requests of other
-/// members.
+/// members. The driver sends them even while it installs a snapshot and defers all other responses, because the cluster
+/// could otherwise have no leader during that time.
+///
+/// The iterator removes a response only when it yields it, so the caller must consume it completely.
 pub(super) fn take_votes(
     responses: &mut Vec<Message>,
     own_id: u64,
