@@ -57,8 +57,8 @@ fn summary(exported: &Exported, new_dir: &Path, has_wal_dir: bool) -> String {
     let (new_dir, minor) = (new_dir.display(), release.minor);
     let except = if has_wal_dir { ", without --wal-dir" } else { "" };
     let mut text = format!(
-        "etcd 3.{minor} can start with --data-dir {new_dir} and the other flags of quorate{except}. The directory \
-         contains revision {revision} and {entries} later log entries\n"
+        "etcd 3.{minor} can start with --data-dir {new_dir} and those flags of quorate that it knows{except}. The \
+         directory contains revision {revision} and {entries} later log entries\n"
     );
     if let Some(from) = lowered_from.filter(|_| *members > 1) {
         text += &format!(
@@ -86,8 +86,8 @@ mod tests {
             entries: 5,
             members: 1,
         };
-        let first = "etcd 3.4 can start with --data-dir new and the other flags of quorate, without --wal-dir. The \
-                     directory contains revision 9 and 5 later log entries\n";
+        let first = "etcd 3.4 can start with --data-dir new and those flags of quorate that it knows, without \
+                     --wal-dir. The directory contains revision 9 and 5 later log entries\n";
         assert_eq!(summary(&alone, Path::new("new"), true), first);
         let text = summary(&Exported { members: 3, ..alone }, Path::new("new"), true);
         let second = "The cluster had version 3.7.0: export the directories of all 3 members to 3.4, and do not \

@@ -54,7 +54,7 @@ const GATES: [Gate; 9] = [
         "LeaseCheckpointPersist",
         Alpha,
         false,
-        Ignored("checkpoints of leases are always kept here"),
+        Ignored("checkpoints of leases are stored from cluster version 3.6 on"),
     ),
     gate("PriorityRequest", Alpha, false, Ignored("all requests have the same priority here")),
     gate("SetMemberLocalAddr", Alpha, false, Applied),

@@ -41,8 +41,8 @@ use usage::Usage;
 
 // `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
-    /// Time in which a new client must send its first bytes, and acknowledge the settings of HTTP/2, as in Go's
-    /// server.
+    /// Time in which a new client must send its first bytes, as in Go's server. An HTTP/2 client then has this time
+    /// again to acknowledge the settings.
     const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
     /// Time in which the open requests of a connection may finish when the server stops. Then the connection is closed.

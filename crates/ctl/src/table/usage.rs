@@ -17,7 +17,7 @@ pub(super) static TOP: Command = Command::leaf(
      and < and > the column by which the rows are sorted.\n\
      \n\
      All figures are rates per second. The load estimates the work of the members: a put of a small\n\
-     value is 1. In groups by prefix, a prefix with little load is added to the one above it. Only\n\
+     value is 1. In groups by prefix, a prefix with little load is added to its parent prefix. Only\n\
      members of Quorate have these figures. With authentication, only root may see them.",
 )
 .examples(&[
@@ -45,7 +45,7 @@ pub(super) static TOP: Command = Command::leaf(
         "user",
         "prefix",
     ]),
-    Flag::new("interval", Kind::Duration, "2s", "time between two updates, from 100ms to 10m"),
+    Flag::new("interval", Kind::Duration, "2s", "time between two updates, from 100ms to 10m; 0 only with --once"),
     Flag::number("limit", "maximum number of rows").default("20"),
     Flag::text("lease", "prints the clients that use the lease with this hexadecimal ID, and exits"),
     Flag::switch("once", "prints one table and exits, as without a terminal"),
