@@ -1,8 +1,12 @@
 //! Checks the TLS flags of the client ports and the peer ports.
 //!
-//! Error messages are etcd's (`embed/config.go: Validate`, `embed/etcd.go`, `client/pkg/transport`). So is the phase of
-//! each error, which determines the exit code and the output: etcd detects a `verification_error` while it verifies its
-//! flags, and a `start_error` while it starts the server. The files are not read here.
+//! Error messages are etcd's (`embed/config.go: Validate`, `embed/etcd.go`, `client/pkg/transport`).
+//!
+//! etcd detects an error in one of two phases: while it verifies its flags (`verification_error`), or while it starts
+//! the server (`start_error`). The phase determines the exit code and the output, so each error here has the same phase
+//! as in etcd.
+//!
+//! This module does not read the certificate and key files.
 
 use super::error::{ConfigError, start_error, verification_error};
 use super::raw_settings::RawSettings;
@@ -18,9 +22,9 @@ pub struct Tls {
     pub client: TlsOptions,
     /// The TLS settings of the peer ports, and of connections to other members.
     pub peer: TlsOptions,
-    /// Whether the server generates a certificate for clients, if none is configured.
+    /// Whether the server generates its own certificate for the client ports, if none is configured.
     pub client_auto: bool,
-    /// Whether the server generates a certificate for other members, if none is configured.
+    /// Whether the server generates its own certificate for the peer ports, if none is configured.
     pub peer_auto: bool,
     /// The validity of generated certificates, in years.
     pub self_signed_years: u32,
@@ -94,6 +98,7 @@ pub(super) fn tls(
         client_auto,
         peer_auto,
         self_signed_years: self_signed_years(raw)?,
+        // `--socket-reuse-address` has no effect, because listeners always set `SO_REUSEADDR`.
         sockets: SocketOptions { reuse_port: on(Flag::SocketReusePort) },
     })
 }

@@ -1,4 +1,4 @@
-//! The table of the console's files, and the responses with them.
+//! The table of the console's files, and the HTTP responses that serve them.
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -77,8 +77,8 @@ files! {
     "virtual.js"
 }
 
-/// Header fields of all responses. The policy permits only the console's own files, so that a key or value could not run a
-/// script even if a page showed it as HTML. No other site can show the console in a frame.
+/// Header fields of all responses. The policy permits only the console's own files, so that a key or value could not run
+/// a script even if a page showed it as HTML. No other site can show the console in a frame.
 const SECURITY: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -134,7 +134,7 @@ pub fn respond(request: &Parts) -> Response<Bytes> {
     with_fields(response, name)
 }
 
-/// Returns a response with a text for people.
+/// Returns a response with a plain-text body.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Bytes> {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
@@ -172,17 +172,18 @@ fn encode(text: &[u8]) -> Encoded {
     }
 }
 
-/// Files of a folder instead of those in the program, so that changes need no build.
+/// Reads the files from a folder, so that a developer can change them without rebuilding the program. They take
+/// precedence over the embedded files.
 #[cfg(debug_assertions)]
 mod development {
     use bytes::Bytes;
     use std::path::Path;
 
-    /// The variable with the path of the folder.
-    const FOLDER: &str = "QUORATE_CONSOLE_FILES";
+    /// The name of the environment variable that contains the path of the folder.
+    const FOLDER_VARIABLE: &str = "QUORATE_CONSOLE_FILES";
 
     pub(super) fn read(name: &str) -> Option<Bytes> {
-        let folder = std::env::var_os(FOLDER)?;
+        let folder = std::env::var_os(FOLDER_VARIABLE)?;
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
         let is_valid = !name.starts_with('.') && name.bytes().all(is_name);
         is_valid.then(|| std::fs::read(Path::new(&folder).join(name)).ok().map(Bytes::from))?

@@ -1,5 +1,6 @@
 //! Records the durations of reads, and logs slow reads and other slow requests. This module is used by the functions in
-//! `grpc/` that execute requests for keys, and by `metrics/counted_call.rs` for all other requests.
+//! `grpc/` that execute requests for keys, and by `metrics/counted_call.rs` for all other requests. `http/health.rs`
+//! uses it to record the read of a health check.
 //!
 //! Invariant: a fast request only costs one or two reads of the clock. The text of a log entry is
 //! created only for slow requests.
@@ -51,7 +52,7 @@ impl ReadTimer {
     }
 }
 
-/// Records the metrics of a range.
+/// Records the metrics of a range request that the caller has executed.
 pub(crate) fn range(server: &Server, elapsed: Durations, succeeded: bool) {
     let metrics = server.metrics();
     if let Some(reading) = elapsed.reading {
@@ -61,7 +62,7 @@ pub(crate) fn range(server: &Server, elapsed: Durations, succeeded: bool) {
     metrics.requests.of(Op::Range).record(succeeded, elapsed.total);
 }
 
-/// Records the metrics of a read-only transaction.
+/// Records the metrics of a read-only transaction that the caller has executed.
 pub(crate) fn read_only_txn(
     server: &Server,
     operations: &Operations,
@@ -131,13 +132,13 @@ impl SlowRequestLog {
         elapsed > self.threshold
     }
 
-    /// Logs a request if it was slow. `details` is called only then.
+    /// Logs a request if it was slow, without the times of stages. `details` is called only then.
     pub(crate) fn log(self, elapsed: Duration, details: impl FnOnce() -> RequestDetails) {
         self.log_write(elapsed, None, details);
     }
 
-    /// Logs a write if it was slow, with the time that it has spent in each stage of the member. If `stages` is `None`,
-    /// these fields are omitted.
+    /// Logs a request if it was slow. For a request that writes keys, `stages` is the time that it has spent in each
+    /// stage of the member. `log` passes `None` for all other requests, which omits these fields.
     pub(crate) fn log_write(
         self,
         elapsed: Duration,
@@ -162,6 +163,7 @@ impl SlowRequestLog {
             "start time" = log::timestamp_of(start),
             "time spent" = go::format_duration(elapsed),
             remote,
+            // Compat: etcd logs the path of the method under this name.
             "response type" = format!("/{}", self.method),
             "request count" = details.request_count,
             "request size" = details.request_size,

@@ -39,6 +39,7 @@ async fn only_started_voters_become_endpoints() {
         .set_endpoints(["http://c.test:1", "no-port"])
         .expect_err("the second endpoint has no port");
     assert_eq!(urls(&client), before);
+    // The client still uses the endpoints from the last `sync`.
     client.put("a", "1").await.expect("the client can use the new endpoints");
     let single = client.at("http://c.test:1").expect("a valid endpoint");
     assert_eq!((urls(&single), urls(&client)), (vec!["http://c.test:1".to_owned()], before));
@@ -102,6 +103,7 @@ async fn requests_about_members_contain_all_arguments() {
     }
     let list: MemberListRequest =
         request("MemberList", async |client: Client| client.members().await).await;
+    // A serializable read could return a stale member list.
     assert!(list.linearizable, "an old list could have members that were removed");
 }
 

@@ -1,5 +1,8 @@
 //! `check perf` and `check datascale`. Both write the load that `--load` selects, and then delete its keys. `perf`
 //! reports whether the cluster is fast enough, and `datascale` how much memory a member needs for the keys.
+//!
+//! A `Call` is one invocation of a command, not an RPC. `text` returns the value of a string flag, and `switch` the
+//! value of a boolean flag.
 
 mod load;
 
@@ -90,6 +93,7 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
         prefix: prefix.clone(),
         key_len: 256,
         value_len: 1024,
+        // The interval between two puts, counted across all writers.
         pause: Some(SECOND / rate),
         count,
     };
@@ -106,6 +110,8 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
         }
     }
     if let Some(signal) = stop.received() {
+        // The cleanup is finished. `Stop::end` terminates the process with the signal, or returns an exit status if
+        // that fails.
         return Err(Stop::end(signal));
     }
     let (lines, has_passed) = evaluate(&outcome, f64::from(rate));
@@ -181,7 +187,7 @@ async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(),
     let load = Load { prefix: prefix.clone(), key_len: 512, value_len: 512, pause: None, count };
     let stop = Stop::new()?;
     let outcome = put_all(load, clients, &stop).await;
-    // An error is returned only after the keys are deleted.
+    // If `memory_usage` fails, the keys must still be deleted. So its error is returned only after the cleanup.
     let after = memory_usage(call, "after").await;
     let deleted = client.delete(&prefix[..]).prefix().await?;
     compact_and_defragment(call, &client, deleted.header.unwrap_or_default().revision).await?;

@@ -30,6 +30,7 @@ struct Entry {
     start: usize,
     name_len: usize,
     value_len: usize,
+    /// The identifier of the name. The bytes of the name are in `texts`.
     name: Name,
     /// The value has only valid characters.
     legal: bool,
@@ -38,9 +39,11 @@ struct Entry {
 /// A field in one of the tables.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row<'a> {
+    /// The identifier of the name. Names that the server does not read share `Name::OTHER`.
     pub(super) name: Name,
     /// The value has only valid characters.
     pub(super) legal: bool,
+    /// The bytes of the name, such as `content-type`.
     pub(super) name_text: &'a [u8],
     pub(super) value: &'a [u8],
 }
@@ -105,8 +108,10 @@ impl Table {
             let oldest = self.entries.pop_back().expect("a table without entries has no size");
             self.size -= oldest.name_len + oldest.value_len + FIELD_OVERHEAD;
         }
-        let first_used =
-            self.entries.back().map_or(self.removed_bytes + self.texts.len(), |last| last.start);
+        let first_used = self
+            .entries
+            .back()
+            .map_or(self.removed_bytes + self.texts.len(), |oldest| oldest.start);
         let unused_bytes = first_used - self.removed_bytes;
         // Removing bytes from the start of `texts` moves all remaining bytes. So wait until more bytes are unused than
         // the table can hold. Then each byte is moved at most once.

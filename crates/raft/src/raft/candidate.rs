@@ -26,6 +26,7 @@ impl<S: Storage> Raft<S> {
             // Another node is already the leader of this term.
             MessageType::MsgApp | MessageType::MsgHeartbeat | MessageType::MsgSnap => {
                 self.become_follower(message.term(), message.from());
+                // This node is now a follower, and handles the message from the leader.
                 self.step_leader_message(message, kind);
             }
             // A pre-candidate counts only pre-votes, and a candidate only votes. A response of the other kind belongs

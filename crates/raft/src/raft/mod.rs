@@ -80,7 +80,7 @@ pub(crate) struct Raft<S> {
 impl<S: Storage> Raft<S> {
     pub(crate) fn new(config: Config, storage: S) -> Result<Raft<S>, ConfigError> {
         config.validate()?;
-        let or_if_zero = |limit: u64, zero: u64| if limit == 0 { zero } else { limit };
+        let or_if_zero = |limit: u64, fallback: u64| if limit == 0 { fallback } else { limit };
         // At least one entry must always be returned for applying, even if `max_size_per_msg` is 0.
         let applying_size_max =
             or_if_zero(config.max_committed_size_per_ready, config.max_size_per_msg).max(1);
@@ -268,15 +268,18 @@ impl<S: Storage> Raft<S> {
         }
         let kind = message.r#type();
         if matches!(kind, MsgVote | MsgVoteResp | MsgPreVote | MsgPreVoteResp) {
-            // These messages can refer to a term other than this node's.
+            // These messages can refer to a term other than this node's, so the caller must set the term.
             assert!(message.term() != 0, "{kind:?} is sent with its term");
         } else {
+            // The caller must not set the term, because this function sets it.
             assert!(message.term() == 0, "{kind:?} is sent with this node's term");
             // A forwarded request has no term.
             if !matches!(kind, MsgProp | MsgReadIndex) {
                 message.term = Some(self.term);
             }
         }
+        // `early_vote_requests` is an unsafe exception to the rule below. It sends vote requests immediately, as
+        // etcd-io/raft does, and exists for the test scripts of that library (see 0003 in `docs/decisions`).
         let early = self.config.early_vote_requests;
         if matches!(kind, MsgAppResp | MsgVoteResp | MsgPreVoteResp) || (kind == MsgVote && !early)
         {
@@ -313,7 +316,8 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Records that the entries up to `index` are applied. `size` is the encoded size in bytes of the newly applied
-    /// entries. A leader then proposes to leave a joint configuration, if that is automatic and due.
+    /// entries. A leader then proposes to leave a joint configuration, if `auto_leave` is set and all membership
+    /// changes are applied.
     fn applied_to(&mut self, index: u64, size: u64) {
         let applied = index.max(self.log.applied);
         self.log.applied_to(applied, size);

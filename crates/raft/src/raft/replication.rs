@@ -12,8 +12,8 @@ use raftpb::{Entry, MessageType};
 use tracing::debug;
 
 impl<S: Storage> Raft<S> {
-    /// Appends entries to this leader's log, in its term. Returns false and appends nothing if the entries that are not
-    /// yet applied would exceed `max_uncommitted_entries_size`.
+    /// Appends entries to this leader's log, in its term. Returns false and appends nothing if `unapplied_size` would
+    /// exceed `max_uncommitted_entries_size`. Despite its name, this limit counts an entry until it is applied.
     pub(super) fn append_entries(&mut self, mut entries: Vec<Entry>) -> bool {
         let last = self.log.last_index();
         for (entry, index) in entries.iter_mut().zip(last + 1..) {
@@ -67,7 +67,8 @@ impl<S: Storage> Raft<S> {
         self.log.maybe_commit(EntryId { term, index })
     }
 
-    /// Sends each follower that is not paused its next entries, or at least the commit index.
+    /// Sends an append to each follower that is not paused. If there are no entries to send, the append is empty, and
+    /// only transfers the commit index.
     pub(super) fn broadcast_append(&mut self) {
         let mut previous_id = 0;
         while let Some(id) = self.tracker.member_after(previous_id) {
@@ -78,7 +79,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Sends each follower that is not paused its next entries, if there are any.
+    /// Like `broadcast_append`, but sends no empty appends.
     pub(super) fn broadcast_entries(&mut self) {
         let mut previous_id = 0;
         while let Some(id) = self.tracker.member_after(previous_id) {
@@ -108,8 +109,8 @@ impl<S: Storage> Raft<S> {
         let Some(prev_term) = self.log.term(prev_index) else {
             return self.maybe_send_snapshot(id);
         };
-        // The window limits the appends in flight. If it is full, an append without entries still transfers the commit
-        // index.
+        // The window limits the appends in flight. A full window pauses the follower, but each heartbeat response ends
+        // the pause for one append. That append has no entries, and still transfers the commit index.
         let window_open = member.state != ProgressState::Replicate || !member.inflights.is_full();
         let entries = if window_open {
             match self.log.entries(member.next, self.config.max_size_per_msg) {
@@ -138,6 +139,7 @@ impl<S: Storage> Raft<S> {
 
     fn maybe_send_snapshot(&mut self, id: u64) -> bool {
         let member = self.tracker.member_mut(id);
+        // A snapshot is expensive, so the leader sends none to a member that has not responded recently.
         if !member.recent_active {
             debug!(
                 id = %Hex(self.id), to = %Hex(id),

@@ -69,10 +69,11 @@ struct UserAndRole {
 }
 
 impl Requester {
-    /// Returns a pending call, or `None` if the call has no line of its own.
+    /// Starts the audit record of a call, before the caller executes it. Returns `None` if the call has no line of its
+    /// own.
     ///
     /// # Errors
-    /// If the call changes something, and changes are rejected because the log cannot be written.
+    /// If the call changes something, and changes are rejected because the audit log cannot be written.
     pub(crate) fn call(
         self,
         method: Method,
@@ -80,6 +81,7 @@ impl Requester {
     ) -> Result<Option<PendingCall>, Status> {
         let Some(class) = class(method, request) else { return Ok(None) };
         if class == Class::Change {
+            // This checks the state of the audit log, not the client.
             self.client.check()?;
         }
         let lease =
@@ -109,8 +111,8 @@ impl PendingCall {
         self.add(result.as_ref().map(|result| || response(result)));
     }
 
-    /// Adds the line of this call, if the rules of the audit log select it. `Ok` has a function that encodes the
-    /// response.
+    /// Adds the line of this call, if the rules of the audit log select it. If the call has succeeded, `result`
+    /// contains a function that returns the encoded response.
     fn add(&self, result: Result<impl FnOnce() -> Vec<u8>, &Status>) {
         let identity = self.identity.clone().or_else(|| self.requester.identity());
         let identity = identity.unwrap_or_default();
@@ -124,7 +126,7 @@ impl PendingCall {
             class: self.class,
             is_denied: matches!(&result, Err(status) if is_denied(status)),
         };
-        let AuditedClient { log, fields: client } = &*self.requester.client;
+        let AuditedClient { log, fields: client_fields } = &*self.requester.client;
         let deleted = match &self.revocation {
             Some(revocation) if result.is_ok() => revocation.keys(),
             _ => Vec::new(),
@@ -149,7 +151,7 @@ impl PendingCall {
             && response.as_ref().err().is_none_or(|status| may_take_effect(status));
         let importance = if has_effect { Importance::High } else { Importance::Low };
         log.buffer.add(importance, |fields| {
-            fields.text("user", user).raw(client).text("method", subject.method);
+            fields.text("user", user).raw(client_fields).text("method", subject.method);
             fields.raw(b",\"request\":{");
             describe(self.method, &self.request, fields);
             fields.raw(b"}");
@@ -239,6 +241,8 @@ fn class(method: Method, request: &[u8]) -> Option<Class> {
         | Method::RoleDelete
         | Method::RoleGrantPermission
         | Method::RoleRevokePermission => Class::Change,
+        // This includes `ExploreUndo`, although it changes keys: its line covers only its read of the range. It writes
+        // with transactions, which `grpc/write.rs` checks and logs as changes, like those of a client.
         _ => Class::Read,
     })
 }
@@ -325,6 +329,7 @@ fn read_range(method: Method, request: &[u8]) -> Option<(Bytes, Bytes)> {
         Method::ExploreList => prefix_range(decode::<ListRequest>(request).prefix),
         Method::ExploreSearch => prefix_range(decode::<SearchRequest>(request).prefix),
         Method::ExploreHistory => (decode::<HistoryRequest>(request).key, Bytes::new()),
+        // An undo reads the earlier values of this range. The transactions that restore them have their own lines.
         Method::ExploreUndo => {
             let request: UndoRequest = decode(request);
             (request.key, request.range_end)

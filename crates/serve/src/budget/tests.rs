@@ -4,6 +4,9 @@
 //! records and for the encoded message, but at most the whole budget. So `Whole(1 << 30)` takes all of it. "The list"
 //! is `holders`, the connections that have a share or recently had one. A client is stalled if it reads nothing of a
 //! response that is ready (`prepared`).
+//!
+//! A part is a section of a large response that the server reads and encodes at once. A piece is the section of a body
+//! that the server passes to the transport at once, at most `RESPONSE_PIECE_BYTES`.
 
 use super::*;
 use futures_util::StreamExt as _;
@@ -34,7 +37,7 @@ async fn a_response_in_parts_reserves_two_parts() {
     let connection = Arc::default();
     let mut all = Vec::new();
     for _ in 0..4 {
-        // Each share is 1 MiB: two parts of 256 KiB, and the list of record locations.
+        // Each share is 1 MiB: two parts of 256 KiB, and 512 KiB for the locations of the records (`index_bytes`).
         let need = MemoryNeed::Parts { bytes: 1 << 30, index_bytes: 512 << 10 };
         all.push(budget.reserve(&connection, need).await.expect("the budget has free memory"));
     }
@@ -212,7 +215,7 @@ async fn a_reservation_is_rejected_if_the_budget_stays_exhausted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_has_read_one_of_two_responses_can_be_stalled() {
+async fn a_client_that_has_read_one_of_two_responses_is_detected_as_stalled() {
     let budget = Budget::new(1 << 20);
     let (stalled, need) = (Arc::<Connection>::default(), MemoryNeed::Whole(1 << 18));
     let shares = [
@@ -234,14 +237,14 @@ async fn a_client_that_has_read_one_of_two_responses_can_be_stalled() {
 
 /// A connection without a share is removed from the list. Its next large response must add it again.
 #[tokio::test(start_paused = true)]
-async fn a_client_can_be_stalled_after_it_was_removed_from_the_list() {
+async fn a_stalled_client_is_detected_after_it_was_removed_from_the_list() {
     let (budget, need) = (Budget::new(1 << 20), MemoryNeed::Whole(1 << 30));
     let (client, other) = (Arc::<Connection>::default(), Arc::default());
     drop(budget.reserve(&client, need).await.expect("the budget has free memory"));
     let in_preparation = budget.reserve(&other, need).await.expect("the budget has free memory");
     // A response that waits this long checks the list once, which removes `client`.
-    let check = STALLED_CLIENT_TIMEOUT.get() * 3 / 2;
-    let waiting = tokio::time::timeout(check, budget.reserve(&other, need)).await;
+    let wait_time = STALLED_CLIENT_TIMEOUT.get() * 3 / 2;
+    let waiting = tokio::time::timeout(wait_time, budget.reserve(&other, need)).await;
     assert!(waiting.is_err(), "there is no free memory");
     assert_eq!(lock(&budget.shared.holders).len(), 1, "the client has no share");
     drop(in_preparation);

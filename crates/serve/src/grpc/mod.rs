@@ -1,4 +1,5 @@
-//! Implements the calls of the client API, with one file for each service.
+//! Implements the calls of the client API. Each service has a module, such as `kv`, `lease` or `auth`. The other
+//! modules contain parts of these services, or code that several of them share.
 //!
 //! Each function validates the fields of its request, passes the request to the member, and completes the response
 //! header. The state machine (crate `apply`) implements the semantics of requests. `call.rs` implements the checks that
@@ -50,6 +51,7 @@ pub const OVERHEAD_BYTES: usize = 512 * 1024;
 /// Adds the cluster id, the member id and the raft term to a header from the state machine, which contains only the
 /// revision. A missing header is created with revision 0.
 pub(crate) fn complete_header(headers: &Headers, header: &mut Option<ResponseHeader>) {
+    // `headers` contains the ids and the term, and `at` creates a `ResponseHeader` from them and a revision.
     *header = Some(headers.at(header.as_ref().map_or(0, |header| header.revision)));
 }
 

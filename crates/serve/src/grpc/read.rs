@@ -50,7 +50,8 @@ impl Resources {
         caller: &Caller,
         done: impl FnOnce(Result<R::Response, Status>) + Send + 'static,
     ) {
-        // A single voter needs no other member to confirm that its state is recent.
+        // A single voter needs no other member to confirm that its state is recent. After a restart,
+        // `is_single_voter_leader` is false until the member has applied the entries that were committed before.
         if !serializable && !self.server.is_single_voter_leader() {
             return self.clone().read_after_index(read, caller.clone(), done);
         }
@@ -74,6 +75,8 @@ impl Resources {
         done: impl FnOnce(Result<R::Response, Status>) + Send + 'static,
     ) {
         let server = self.server.clone();
+        // `confirm` requests a read index. It calls the callback when this member has applied the entries up to that
+        // index, or when the request has failed. `outcome.answer` is `Ok` in the first case.
         server.confirm(Box::new(move |outcome| {
             let runtime = self.runtime.clone();
             // This callback runs in the thread that notifies all waiting reads. Reading here would delay the other

@@ -1,11 +1,11 @@
-//! Sets the data of a removed member aside when the member stops: its directories get the ending `.removed`. This
+//! Sets the data of a removed member aside when the member stops: its directories get the suffix `.removed`. This
 //! applies only to a member that can join a cluster by itself (`auto_join`). At its next start, the member has no data,
 //! and joins the cluster again.
 //!
 //! In Kubernetes, this is needed after a cluster was scaled down and up again: the pod returns with its old volume.
 //!
 //! If the log has a separate directory (`--wal-dir`), two directories must be renamed, and the process can be killed
-//! between them. So the log first gets the temporary ending `.removing`, then the data is renamed, and then the log
+//! between them. So the log first gets the temporary suffix `.removing`, then the data is renamed, and then the log
 //! gets its final name. A start that finds the temporary name completes the renaming. Otherwise, that start would find
 //! data without a log, and fail.
 
@@ -40,18 +40,18 @@ pub(crate) fn complete(fs: &dyn Fs, config: &Config) -> Result<()> {
     if is_incomplete { rename_all(fs, config) } else { Ok(()) }
 }
 
-/// Renames the data. Then gives a separate log, which must already have its temporary name, its final name.
+/// Renames the data, and then gives a separate log its final name. The log must already have its temporary name.
 fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
     let data = config.data_dir.join("member");
-    let log = config.wal_dir.as_deref().map(|log| (temporary_path(log), path_aside(log)));
-    for (path, aside) in [(data.clone(), path_aside(&data))].into_iter().chain(log) {
+    let log = config.wal_dir.as_deref().map(|log| (temporary_path(log), final_path(log)));
+    for (path, target) in [(data.clone(), final_path(&data))].into_iter().chain(log) {
         // A path can be missing: a killed process may have renamed the data already, and a log inside the directory of
         // the data has moved with that directory.
         if fs.exists(&path)? {
-            rename(fs, &path, &aside)?;
+            rename(fs, &path, &target)?;
             tracing::info!(
                 path = %path.display(),
-                aside = %aside.display(),
+                aside = %target.display(),
                 "set the data of the removed member aside, so that it can join the cluster again"
             );
         }
@@ -59,27 +59,27 @@ fn rename_all(fs: &dyn Fs, config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Renames the directory `path` to `aside`. First deletes an existing directory `aside`.
-fn rename(fs: &dyn Fs, path: &Path, aside: &Path) -> Result<()> {
-    if aside == path {
+/// Renames the directory `path` to `target`. If `target` exists, deletes it first.
+fn rename(fs: &dyn Fs, path: &Path, target: &Path) -> Result<()> {
+    if target == path {
         // The removal below would delete the data.
         let error =
             io::Error::new(io::ErrorKind::InvalidInput, "the path does not end with a name");
         return Err(vfs::Error::new(Operation::Rename, path, error));
     }
-    if fs.exists(aside)? {
-        fs.remove_dir_all(aside)?;
+    if fs.exists(target)? {
+        fs.remove_dir_all(target)?;
     }
-    fs.rename(path, aside)
+    fs.rename(path, target)
 }
 
-/// Returns the path beside `path` with the ending `.removed`. A slash at the end of `path` has no effect. A path
+/// Returns the path beside `path` with the suffix `.removed`. A slash at the end of `path` has no effect. A path
 /// without a name at its end, such as `.` or `..`, is returned unchanged.
-fn path_aside(path: &Path) -> PathBuf {
+fn final_path(path: &Path) -> PathBuf {
     path.with_added_extension("removed")
 }
 
-/// Like [`path_aside`], with the ending `.removing`. The log has this path until the data is renamed.
+/// Like [`final_path`], with the suffix `.removing`. The log has this path until the data is renamed.
 fn temporary_path(log: &Path) -> PathBuf {
     log.with_added_extension("removing")
 }
@@ -119,7 +119,7 @@ mod tests {
             assert!(lines.len() == 2 && lines[0].contains("data/member.removed"), "{lines:?}");
             for path in [&data, &log] {
                 assert!(!path.exists(), "{removal}: the member would not join again");
-                let kept = OsFs.read_dir(&path_aside(path)).expect("the data is set aside");
+                let kept = OsFs.read_dir(&final_path(path)).expect("the data is set aside");
                 assert_eq!(kept, [removal], "only the latest data is kept");
             }
         }

@@ -27,7 +27,8 @@ impl Unfinished {
     }
 
     /// Calls `rename`, which gives the finished files their final names, and removes the paths of this guard from the
-    /// list. The list stays locked in between, so a concurrent signal cannot remove any file of a finished result.
+    /// list. The list stays locked during both steps, so a concurrent signal cannot remove any file of a finished
+    /// result.
     pub(super) fn finish<T, E>(self, rename: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let mut paths = paths();
         let renamed = rename();
@@ -99,7 +100,7 @@ mod tests {
         remove_all(&listed());
         let remaining = fs::read_dir(dir.path())
             .expect("the directory is readable")
-            .map(|entry| entry.map(|its| its.path()));
+            .map(|entry| entry.map(|entry| entry.path()));
         assert_eq!(
             remaining.collect::<io::Result<Vec<_>>>().expect("the directory is readable"),
             [finished]

@@ -10,8 +10,11 @@
 //! | `auth_status` | a linearizable read |
 //! | `hashed_password` in `auth_user_add` and `auth_user_change_password` | sent together with `password` |
 //!
-//! A new cluster cannot start with members of both etcd 3.4 and Quorate: the cluster has no version yet, and members
-//! that have not started cannot report theirs. Start such a cluster with etcd only, and replace members afterwards.
+//! So in such a cluster, the raft log contains passwords in plain text, as it does with etcd 3.4 alone.
+//!
+//! Do not start a new cluster with members of both etcd 3.4 and Quorate. A new cluster has no version yet, so Quorate
+//! detects only the members of etcd 3.4 that report their version within `VERSION_TIMEOUT`. If it detects none, it
+//! proposes entries at which they panic. Start such a cluster with etcd only, and replace members afterwards.
 //!
 //! Every other request that Quorate proposes is known since etcd 3.4 or before. `downgrade_version_test`, introduced in
 //! etcd 3.6, is never proposed.
@@ -59,9 +62,10 @@ impl Server {
         self.cluster().version().filter(is_decided)
     }
 
-    /// Like [`Server::has_older_members`], but for a member that may not know the cluster's version yet. In that case,
-    /// this function waits until all committed entries are applied. If they contain no decided version, it requests the
-    /// versions of the other members.
+    /// Returns true if a member may run etcd 3.4. Unlike [`Server::has_older_members`], this also works if this member
+    /// does not know the cluster's version yet. In that case, it waits until all committed entries are applied. If they
+    /// contain no decided version, it requests the versions of the other members.
+    ///
     /// `joined_version` is the cluster's version that another member reported when this member joined.
     pub(crate) async fn find_older_members(
         &self,
@@ -131,7 +135,8 @@ mod tests {
         let path = "/0/members/8e9e05c52164694d/attributes".to_owned();
         let request = V2Request { id: 7, method: "PUT".to_owned(), path, value: "{}".to_owned() };
         let encoded = request.encode_to_vec();
-        // All releases first decode an entry as this type, and use the old form only if that fails.
+        // All releases first decode an entry as this type, and use the old form only if that fails. It fails
+        // because field 3 of this type is a nested message, and the text of `path` is not a valid one.
         InternalRaftRequest::decode(&encoded[..])
             .expect_err("the path is not a valid protobuf message");
     }

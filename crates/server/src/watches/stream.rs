@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
+// `random_min` is the lowest value that randomized tests choose for a limit.
 limits::limit! {
     /// Maximum number of responses that wait for the client of a watch stream. While the queue is full, the watchers of
     /// the stream lag: they receive no new events, and read them from the store later.
@@ -50,8 +51,8 @@ impl Server {
         WatchStream { handle: self.open_watch_stream(Box::new(outbox)), items, bytes, event_counts }
     }
 
-    /// Returns new counters for the events of one stream: the events that its outbox has accepted, and those that were
-    /// sent to the client.
+    /// Creates the event counters for one stream. They count the events that its outbox has accepted, and those that
+    /// were sent to the client.
     #[must_use]
     pub fn stream_events(&self) -> Arc<StreamEvents> {
         Arc::new(StreamEvents::new(&self.shared.metrics))
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_does_not_read_receives_no_more_responses_than_the_limit() {
+    fn the_queue_is_full_at_its_limit_of_responses() {
         let _limit = WATCH_ITEMS_MAX.set(3);
         let (mut outbox, mut items) = outbox();
         let accepted = [0, 7, 1, 0].map(|bytes| outbox.try_send(events(bytes)).is_ok());
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_does_not_read_receives_no_more_bytes_than_the_limit() {
+    fn the_queue_is_full_at_its_limit_of_bytes() {
         let _limit = WATCH_BYTES_MAX.set(10);
         let (mut outbox, _items) = outbox();
         assert!(outbox.try_send(events(4)).is_ok() && outbox.try_send(events(5)).is_ok());

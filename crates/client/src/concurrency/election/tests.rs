@@ -91,6 +91,7 @@ async fn a_candidate_that_stops_waiting_leaves_no_key() {
     let first = first.expect("there is no other candidate").0;
     let late = ready(CancelReason::DeadlineExceeded);
     let second = campaign(&client, &prefix, leases[1], "two".into(), late).await;
+    // `Error::Gone` means that the caller has cancelled the wait.
     assert!(matches!(second, Err(Error::Gone(CancelReason::DeadlineExceeded))), "{second:?}");
     let keys = client.get("e/").prefix().await.expect("the server responds").kvs;
     assert_eq!(keys.iter().map(|kv| &kv.key).collect::<Vec<_>>(), [&first.key]);
@@ -115,7 +116,7 @@ async fn a_candidate_whose_new_value_is_rejected_resigns() {
         .await
         .expect("there is no other candidate");
     // The first transaction of the campaign succeeds and finds the existing key. The second one, which replaces the
-    // value, fails.
+    // value, fails. `set_next_outcome` queues one outcome for each call, and a delay of zero lets a call run normally.
     server.set_next_outcome("Txn", Outcome::Delay(std::time::Duration::ZERO));
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
     let error = campaign(&client, &prefix, lease, "two".into(), never()).await;

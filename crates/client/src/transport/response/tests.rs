@@ -50,6 +50,7 @@ async fn read(mut snapshot: Snapshot) -> (Vec<Bytes>, Option<Error>) {
 #[tokio::test(start_paused = true)]
 async fn messages_are_reassembled_from_frames_of_any_size() {
     for seed in 0..200 {
+        // Sets all limits to random values that depend on the seed.
         let _limits = limits::draw(seed);
         let mut random = Rng::new(seed);
         let blobs: Vec<Bytes> = (0..random.below(8_usize))
@@ -111,8 +112,12 @@ async fn an_incomplete_response_is_an_error() {
         let (received, error) = read(snapshot).await;
         let error = error.map(|error| error.to_string());
         assert_eq!(received.len(), messages, "{bytes:?}");
-        let is_it = error.as_deref().is_none_or(|text| expected.is_some_and(|e| text.contains(e)));
-        assert!(is_it && error.is_some() == expected.is_some(), "{bytes:?}: {error:?}");
+        let has_no_wrong_error =
+            error.as_deref().is_none_or(|text| expected.is_some_and(|e| text.contains(e)));
+        assert!(
+            has_no_wrong_error && error.is_some() == expected.is_some(),
+            "{bytes:?}: {error:?}"
+        );
     }
 }
 
@@ -122,10 +127,10 @@ async fn an_incomplete_response_is_an_error() {
 async fn memory_for_an_announced_message_is_limited() {
     let _limit = RESPONSE_RESERVE_BYTES.set(500);
     for (announced, reserved) in [(500_u32, 500), (501, 500), (1 << 30, 500), (95, 95)] {
-        let (near, far) = tokio::io::duplex(1 << 16);
+        let (client_end, server_end) = tokio::io::duplex(1 << 16);
         let serving = tokio::spawn(async move {
             let mut connection =
-                h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+                h2::server::handshake(server_end).await.expect("the HTTP/2 handshake succeeds");
             let (_, mut respond) = connection
                 .accept()
                 .await
@@ -137,7 +142,7 @@ async fn memory_for_an_announced_message_is_limited() {
             while connection.accept().await.is_some() {}
         });
         let (mut sender, connection) =
-            h2::client::handshake(near).await.expect("the HTTP/2 handshake succeeds");
+            h2::client::handshake(client_end).await.expect("the HTTP/2 handshake succeeds");
         let connecting = tokio::spawn(connection);
         let request = Request::get("http://a.test/").body(()).expect("the request is valid");
         let response = sender.send_request(request, true).expect("the connection is open").0.await;
@@ -170,10 +175,10 @@ async fn reads_after_the_end_of_a_response_repeat_its_result() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_closes_before_the_status_is_an_error() {
-    let (near, far) = tokio::io::duplex(1 << 16);
+    let (client_end, server_end) = tokio::io::duplex(1 << 16);
     let serving = tokio::spawn(async move {
         let mut connection =
-            h2::server::handshake(far).await.expect("the HTTP/2 handshake succeeds");
+            h2::server::handshake(server_end).await.expect("the HTTP/2 handshake succeeds");
         let (_, mut respond) = connection
             .accept()
             .await
@@ -186,7 +191,7 @@ async fn a_connection_that_closes_before_the_status_is_an_error() {
         drop(connection);
     });
     let (mut sender, connection) =
-        h2::client::handshake(near).await.expect("the HTTP/2 handshake succeeds");
+        h2::client::handshake(client_end).await.expect("the HTTP/2 handshake succeeds");
     let connecting = tokio::spawn(connection);
     let request = Request::get("http://a.test/").body(()).expect("the request is valid");
     let response = sender.send_request(request, true).expect("the connection is open").0.await;
