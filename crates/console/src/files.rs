@@ -77,8 +77,8 @@ files! {
     "virtual.js"
 }
 
-/// Header fields of all responses. The policy permits only the console's own files, so that a key or value could not run
-/// a script even if a page showed it as HTML. No other site can show the console in a frame.
+/// Header fields of all responses. The policy permits only the console's own files, so that a key or value could not
+/// run a script even if a page showed it as HTML. No other site can show the console in a frame.
 const SECURITY: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
