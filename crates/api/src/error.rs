@@ -1,5 +1,6 @@
-//! The table of all errors that clients receive, with their status codes and texts. Both are the same as in etcd,
-//! because clients compare them (etcd `api/v3rpc/rpctypes/error.go`).
+//! The table of the predefined errors of the client API, with their status codes and texts. Both are the same as in
+//! etcd, because clients compare them (etcd `api/v3rpc/rpctypes/error.go`). A server can also send errors with other
+//! texts.
 
 use crate::Code;
 
@@ -35,10 +36,10 @@ macro_rules! errors {
     };
 }
 
-// Compat: for `TooManyRequests` and `MemberNotEnoughStarted`, etcd's server returns the error's client-side Go value
-// instead of its gRPC status. gRPC sends any error that is not a status with the code `Unknown`, so this table does
-// too. `NoPasswordUser` is missing in etcd's table, so it also has the code `Unknown`, and keeps its internal text with
-// the prefix `auth:`.
+// Compat: etcd defines each error twice: as a gRPC status for its server, and as a plain Go error for its clients. For
+// `TooManyRequests` and `MemberNotEnoughStarted`, its server returns the plain error. gRPC sends a plain error with the
+// code `Unknown`, so this table has that code too. `NoPasswordUser` is missing in etcd's table, so it also has the code
+// `Unknown`, and keeps its internal text with the prefix `auth:`.
 errors! {
     EmptyKey InvalidArgument "etcdserver: key is not provided",
     KeyNotFound InvalidArgument "etcdserver: key not found",

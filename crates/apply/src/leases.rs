@@ -49,10 +49,15 @@ impl StateMachine {
 
     /// Records the remaining time of leases, so that a new leader does not give them their full time again.
     pub(crate) fn lease_checkpoint(&mut self, request: &LeaseCheckpointRequest) {
-        // Compat: a checkpoint always takes effect in memory, but as in etcd, it is written to the store only from
-        // cluster version 3.6 on. A remaining time of 0 removes the checkpoint, and is always written. This cannot make
-        // the members' stores differ: the written record equals the one from the grant, which is what a member that
-        // stores no checkpoints has.
+        // A checkpoint always takes effect in memory. It is also written to the store if `persist_checkpoints` is set,
+        // as it always is in the server, and the cluster version is at least 3.6 or not known yet.
+        //
+        // Compat: below cluster version 3.6, etcd does not store checkpoints by default. If this member did, the hash
+        // of its store would differ from that of an etcd member.
+        //
+        // A remaining time of 0 removes the checkpoint, and is always written, because an earlier checkpoint may be in
+        // the store. The record is then the same as after the grant, so it equals that of a member that has stored no
+        // checkpoint.
         let stores_checkpoints = self.cluster.version().is_none_or(|version| version >= V3_6);
         let persist = self.settings.persist_checkpoints && stores_checkpoints;
         for checkpoint in &request.checkpoints {

@@ -1,5 +1,5 @@
-//! The body of a request that is passed to the service, the function that the caller of `serve` provides for ordinary
-//! HTTP requests. The connection's task adds received data to a [`BodyQueue`], and the service reads it from a
+//! The body of an ordinary HTTP request. The caller of `serve` provides a function for such requests, which is called
+//! the *service*. The connection's task adds received data to a [`BodyQueue`], and the service reads it from a
 //! [`Body`].
 //!
 //! - The stream's receive window is reopened when the service reads data, not when the data
@@ -242,10 +242,10 @@ mod tests {
 
     #[test]
     fn only_an_incomplete_body_ends_with_an_error() {
-        for (ends_before, expected) in [(true, None), (false, Some(Reason::CANCEL))] {
+        for (ends_before_abort, expected) in [(true, None), (false, Some(Reason::CANCEL))] {
             let (mut body, queue, _) = body(None);
             queue.push("data".into());
-            if ends_before {
+            if ends_before_abort {
                 queue.end(BodyEnd::NoTrailers);
             }
             // The stream is closed before the service has read the data.

@@ -29,6 +29,7 @@ pub(crate) fn check_public(algorithm: &[u8], key: &[u8]) -> Result<(), String> {
 
 /// Checks the size of a modulus. Accepts `None`, which stands for a key that is not RSA or cannot be parsed.
 fn check(modulus: Option<&[u8]>) -> Result<(), String> {
+    // Leading zero bytes and leading zero bits do not count towards the size.
     let bits = modulus
         .map(without_zeros)
         .and_then(|modulus| Some(modulus.len() * 8 - modulus.first()?.leading_zeros() as usize));
@@ -69,8 +70,8 @@ fn private_modulus<'k>(key: &'k PrivateKeyDer<'_>) -> Option<&'k [u8]> {
 mod tests {
     use super::*;
 
-    /// Returns a DER element with a length of two bytes. Tags: 2 is an integer, 4 an octet string, and 0x30 a sequence.
-    fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    /// Encodes a DER element with a length of two bytes. Tags: 2 is an integer, 4 an octet string, and 0x30 a sequence.
+    fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();
         let [high, low] = u16::try_from(content.len())
             .expect("the content length fits in two bytes")
@@ -80,14 +81,14 @@ mod tests {
 
     #[test]
     fn only_keys_of_2048_to_8192_bits_are_accepted() {
-        let version = element(2, &[&[0]]);
+        let version = encode(2, &[&[0]]);
         for (bytes, fine) in [(128, false), (255, false), (256, true), (1024, true), (1025, false)]
         {
-            let modulus = element(2, &[&[0], &vec![0x80; bytes]]);
-            let public = element(0x30, &[&modulus, &element(2, &[&[1, 0, 1]])]);
-            let pkcs1 = element(0x30, &[&version, &modulus]);
-            let algorithm = element(0x30, &[&RSA_ENCRYPTION, &[5, 0]]);
-            let pkcs8 = element(0x30, &[&version, &algorithm, &element(4, &[&pkcs1])]);
+            let modulus = encode(2, &[&[0], &vec![0x80; bytes]]);
+            let public = encode(0x30, &[&modulus, &encode(2, &[&[1, 0, 1]])]);
+            let pkcs1 = encode(0x30, &[&version, &modulus]);
+            let algorithm = encode(0x30, &[&RSA_ENCRYPTION, &[5, 0]]);
+            let pkcs8 = encode(0x30, &[&version, &algorithm, &encode(4, &[&pkcs1])]);
             for checked in [
                 check_private(&PrivateKeyDer::Pkcs1(pkcs1.into())),
                 check_private(&PrivateKeyDer::Pkcs8(pkcs8.into())),

@@ -25,8 +25,9 @@ pub(crate) enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// Returns true if the peer's process is probably not running: the connection was refused, or it was closed before
-    /// any response. A proxy in front of a stopped peer closes connections in this way.
+    /// Returns true if the peer's process is probably not running: the connection was refused, reset, or closed before
+    /// any response. A reset or a close counts as a refusal, because a proxy in front of a stopped peer accepts the
+    /// connection and then closes it.
     pub(crate) fn is_refused(&self) -> bool {
         let closed = |error: &std::io::Error| {
             use ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};

@@ -88,12 +88,12 @@ impl http_body::Body for Body {
     }
 }
 
-/// Returns a body with these bytes.
+/// Creates a `Body` from bytes that are all in memory.
 pub(crate) fn whole(bytes: impl Into<Bytes>) -> Body {
     Body(Kind::Whole(bytes.into()))
 }
 
-/// Returns a body that is sent in parts, as a stream produces them.
+/// Creates a `Body` from a stream. Each part is sent when the stream produces it.
 pub(crate) fn in_parts<E>(parts: impl Stream<Item = Result<Bytes, E>> + Send + 'static) -> Body
 where
     E: Into<BoxError> + 'static,

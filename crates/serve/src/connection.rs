@@ -7,7 +7,8 @@
 //!
 //! [`RequestRouter`] passes gRPC calls to `grpc/transport.rs`, and all other requests to `http`. A
 //! port serves gRPC, HTTP, or both. A port without HTTP closes HTTP/1 connections. With TLS, such
-//! a port responds with 404 to HTTP/2 requests that are not gRPC calls.
+//! a port responds with 404 to HTTP/2 requests that are not gRPC calls. A port without gRPC serves
+//! HTTP/2 only with TLS.
 
 use crate::audit::{AuditLog, AuditedClient};
 use crate::body::{Body, BoxError, Response, whole};
@@ -85,8 +86,8 @@ impl Api {
     ) -> Self {
         let options = options(server.config().max_request_bytes, limits);
         let budget = Budget::default();
-        // `turns` limits how many large responses are produced at the same time, so that they do not delay small calls.
-        // The gRPC handlers and the HTTP/2 connections share this limit.
+        // `turns` is a concurrency limit: only a few large responses are produced at the same time, so that they do not
+        // delay small calls. The gRPC handlers and the HTTP/2 connections share this limit.
         let resources =
             Resources::new(server.clone(), budget, options.turns.clone(), metrics.usage.clone());
         Self::new(Some(GrpcService { resources, metrics }), None, options)
@@ -190,7 +191,7 @@ impl Api {
     ) {
         let is_traced = self.grpc.as_ref().is_some_and(|grpc| grpc.metrics.is_tracing());
         let local = if is_traced { stream.local_address() } else { None };
-        // The state that all requests of this connection share.
+        // `budget::Connection` is not the socket, but the state that all requests of this connection share.
         let connection_state = Connection::from(client.address)
             .with_audit_log(self.audited_client(&client))
             .with_usage(self.usage().map(|usage| usage.connect(client.address)))
@@ -293,8 +294,8 @@ async fn serve_http1(
                 Some(response) => response,
                 None => response.await,
             };
-            // Discard the part of the body that the handler has not read. If the client still waits for "100 Continue",
-            // add `Connection: close` to the response instead.
+            // `receive` reads and discards the part of the request's body that the handler has not read. If the client
+            // still waits for "100 Continue", it adds `Connection: close` to the response instead.
             unread_body.receive(expects_continue, &mut response).await;
             Ok::<_, Infallible>(open_request.until_sent(response))
         }
@@ -331,7 +332,7 @@ fn options(max_request_bytes: usize, limits: Http2Limits) -> http2::Options {
         keepalive_timeout: limits.keepalive_timeout,
         ping_interval_min: limits.keepalive_min_time,
         handshake_timeout: FIRST_BYTES_TIMEOUT.get(),
-        // The header fields of a request that `fast_calls` reads.
+        // The names of the request header fields that `fast_calls` reads.
         names: HEADER_FIELDS,
         ..http2::Options::default()
     }
@@ -420,7 +421,8 @@ mod tests {
             let end = async {
                 sleep(Duration::from_millis(100)).await;
                 stop.send_replace(stops);
-                // If the server does not stop, drop the client's end of the connection.
+                // If the server stops, return the client's end of the connection, so that it stays open. Otherwise,
+                // `filter` drops it, which closes the connection.
                 Some(client).filter(|_| stops)
             };
             let (_client, ()) = tokio::join!(end, api.serve(server, Client::default(), stopping));

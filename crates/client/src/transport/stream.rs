@@ -77,6 +77,8 @@ impl Call {
                     return status.map(|()| None);
                 }
                 Response::Finished => return Ok(None),
+                // The first error can also come from a lost connection. `from_response` is safe for every error: it
+                // reports that the server may have processed the request.
                 Response::Failed(error) => return Err(Failure::from_response(error.clone())),
             }
         }

@@ -3,6 +3,10 @@
 //!
 //! A returned `Violation` ends the whole connection, whereas `reset` ends only one stream. The calls of `self.flood`
 //! count frames and requests that cause work without a result, and fail if there are too many (`flood.rs`).
+//! An *idle frame* is such a frame. The term is unrelated to the stream state "idle" of RFC 9113.
+//!
+//! The stream id 0 stands for the whole connection. In the texts of violations, a frame "of no stream" has the id 0 but
+//! needs another one, and a frame "of a stream" has another id but needs 0.
 
 use super::{Connection, Event, Phase, StreamData};
 use crate::error::{Reason, Violation};
@@ -118,12 +122,14 @@ impl<T: StreamData> Connection<T> {
             return Err(Violation::protocol("SETTINGS of a stream"));
         }
         if head.has(frame::ACK) {
+            // An acknowledgement must have no payload.
             if !payload.is_empty() {
                 return Err(Violation::frame_size("an acknowledgement with SETTINGS"));
             }
             self.timeouts.settings_acknowledged();
             return Ok(());
         }
+        // The payload must consist of complete settings, of six bytes each.
         if !payload.len().is_multiple_of(frame::SETTING_LEN) {
             return Err(Violation::frame_size("a part of a setting"));
         }
@@ -152,7 +158,8 @@ impl<T: StreamData> Connection<T> {
         match id {
             frame::SETTINGS_HEADER_TABLE_SIZE => {
                 // If the client reduces the size of the HPACK table, the server's next header block must start with a
-                // size update (RFC 7541, section 4.2). The server uses no table and announces 0, so once is enough.
+                // size update (RFC 7541, section 4.2). The flag below records that this update is pending. The server
+                // uses no table and announces the size 0, so one update is enough for the whole connection.
                 self.peer_settings.must_announce_unused_table |=
                     value < TABLE_BYTES_MAX && !self.peer_settings.unused_table_announced;
             }
@@ -174,7 +181,7 @@ impl<T: StreamData> Connection<T> {
     /// Changes the send windows of all streams by the difference between the new and the old
     /// initial window.
     fn set_initial_window(&mut self, window: u32) -> Result<(), Violation> {
-        // The largest window equals the largest stream id: 2^31 - 1.
+        // The largest permitted window is 2^31 - 1 bytes, the same number as the largest stream id.
         if window > frame::ID_MAX {
             return Err(Violation::flow_control("an initial window above the largest"));
         }
@@ -182,6 +189,7 @@ impl<T: StreamData> Connection<T> {
         self.peer_settings.initial_window = window;
         for key in self.streams.keys() {
             let stream = self.streams.get_mut(key).expect("each key belongs to an open stream");
+            // `adjust` fails if the window would exceed the largest permitted size.
             if !stream.send_window.adjust(difference) {
                 return Err(Violation::flow_control("a window above the largest"));
             }
@@ -237,8 +245,8 @@ impl<T: StreamData> Connection<T> {
         stream.request_ended = true;
         // A cancellation after the start of the response is legitimate, because the client has used
         // the server's work. For example, a client renews a lease once: it opens a stream, waits
-        // for one response, and cancels the stream. A cancellation from `rapid_until` on is legitimate too, because the
-        // client has waited for a response. All others count as rapid resets.
+        // for one response, and cancels the stream. A cancellation is also legitimate once the time `rapid_until` has
+        // passed, because the client has then waited for a response. All other cancellations count as rapid resets.
         let is_legitimate = stream.head_sent || stream.rapid_until <= self.now;
         self.remove(key, Some(Reason(frame::read_u32(payload))));
         if is_legitimate { Ok(()) } else { self.flood.useless_request(self.now) }
@@ -277,7 +285,8 @@ impl<T: StreamData> Connection<T> {
 
     /// Checks that a stream without an entry in `streams` may receive frames: the stream was
     /// closed, or it was not accepted because the client had not received the GOAWAY yet (RFC 9113,
-    /// section 6.8). Frames for streams that were never opened are an error. Clients can only open odd ids.
+    /// section 6.8). A frame for a stream that was never opened ("idle" in the RFC) is an error. Clients can only open
+    /// odd ids.
     fn check_was_opened(&self, id: u32) -> Result<(), Violation> {
         let is_known = id <= self.last_id || !self.shutdown.accepts(id);
         let was_opened = is_known && !id.is_multiple_of(2);

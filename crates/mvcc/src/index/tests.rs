@@ -34,7 +34,7 @@ fn item(main: i64, tombstone: bool) -> Item {
 }
 
 /// Returns the put that a read at revision `main` finds in the model, or `None` if the key is not live then.
-fn at(items: &[Item], main: i64) -> Option<Item> {
+fn put_at(items: &[Item], main: i64) -> Option<Item> {
     let floor = items.iter().rev().find(|item| item.main() <= main)?;
     (!floor.is_tombstone()).then_some(*floor)
 }
@@ -74,7 +74,7 @@ fn check(index: &Index, model: &Model, main: i64) {
             };
             let expected: Vec<_> = model
                 .iter()
-                .filter(|(key, items)| inside(&key.as_slice()) && at(items, rev).is_some())
+                .filter(|(key, items)| inside(&key.as_slice()) && put_at(items, rev).is_some())
                 .map(|(key, _)| key.clone())
                 .collect();
             assert_eq!(index.count(range, rev), i64::try_from(expected.len()).unwrap());
@@ -88,6 +88,7 @@ fn check(index: &Index, model: &Model, main: i64) {
             let _ = index.visit_live(
                 range,
                 rev,
+                // Skip no leaf.
                 |_, _| false,
                 |key, _| {
                     found.push(key.to_vec());
@@ -121,9 +122,9 @@ fn check_counts(child: &Child) -> usize {
             1
         }
         Node::Inner(inner) => {
-            let (live, children) = inner.counted();
-            assert_eq!(child.live, live);
-            assert!(children > 0);
+            let (live_keys, child_count) = inner.counted();
+            assert_eq!(child.live, live_keys);
+            assert!(child_count > 0);
             let depths: Vec<_> = inner.children().iter().map(check_counts).collect();
             assert!(depths.iter().all(|depth| *depth == depths[0]), "leaves are equally deep");
             assert!(inner.children().iter().all(|below| below.newest <= child.newest));
@@ -139,34 +140,34 @@ fn the_index_matches_a_map_model_after_random_changes() {
         let mut random = Rng::new(seed);
         let (mut index, mut model) = (Index::default(), Model::new());
         // Clones of earlier states, each with its model and its revision. Later changes must not affect them.
-        let mut held: Vec<(Index, Model, i64)> = Vec::new();
+        let mut clones: Vec<(Index, Model, i64)> = Vec::new();
         let keys = [3, 60, 700, 4000, 4000, 4000][usize::try_from(seed % 6).unwrap()];
         let end = if seed < 6 { 6000 } else { 1200 };
         for main in 1..end {
             let key = key(&mut random, keys);
-            let live = model.get(&key).is_some_and(|items| at(items, main).is_some());
+            let live = model.get(&key).is_some_and(|items| put_at(items, main).is_some());
             let tombstone = live && random.below(3) == 0;
             index.push(&key, item(main, tombstone));
             model.entry(key.clone()).or_default().push(item(main, tombstone));
             if main % 1000 == 0 {
-                let at = main - random.below(900);
-                compact(&mut index, &mut model, at);
+                let compact_revision = main - random.below(900);
+                compact(&mut index, &mut model, compact_revision);
                 check(&index, &model, main);
             }
             if random.below(700) == 0 {
-                held.push((index.clone(), model.clone(), main));
+                clones.push((index.clone(), model.clone(), main));
             }
             assert_eq!(index.get(&key).is_some(), model.contains_key(&key));
         }
         check(&index, &model, 6000);
-        held.iter().for_each(|(index, model, main)| check(index, model, *main));
+        clones.iter().for_each(|(index, model, main)| check(index, model, *main));
         let mut builder = IndexBuilder::default();
         model.iter().for_each(|(key, items)| builder.push(key, items));
         check(&builder.finish(), &model, 6000);
 
-        // Delete all keys and compact them.
-        let live: Vec<_> = model.keys().cloned().collect();
-        for (main, key) in (6000..).zip(&live) {
+        // Add a tombstone to every key, even if it is already deleted. The compaction must then remove all keys.
+        let all_keys: Vec<_> = model.keys().cloned().collect();
+        for (main, key) in (6000..).zip(&all_keys) {
             index.push(key, item(main, true));
             model.get_mut(key).unwrap().push(item(main, true));
         }
@@ -227,10 +228,10 @@ fn compact(index: &mut Index, model: &mut Model, main: i64) {
     for (key, items) in &mut *model {
         let before = dropped;
         let history = index.get(key).unwrap();
-        let has_dead = history.has_dead(main);
+        let has_removable_revisions = history.has_dead(main);
         index.prune(key, main, &mut |_| dropped += 1);
         assert_eq!(prune(items, main), dropped - before);
-        assert_eq!(has_dead, dropped > before);
+        assert_eq!(has_removable_revisions, dropped > before);
     }
     model.retain(|_, items| !items.is_empty());
 }
@@ -320,6 +321,7 @@ fn subtrees_without_live_keys_are_skipped() {
     let mut visited = 0;
     let _ = index.visit_unless(
         KeyRange::ALL,
+        // Skip each subtree that has no live key at this revision.
         |child, _| child.is_dead(20_000),
         |_, _| {
             visited += 1;
@@ -376,6 +378,7 @@ fn a_node_is_split_when_it_has_too_many_children_or_bytes() {
     let _limit = NODE_KEY_BYTES_MAX.set(4);
     assert_eq!(nodes(&["a", "b", "ca", "cb"]), (4, 1));
     assert_eq!(nodes(&["a", "ba", "bb", "bc"]), (4, 3));
+    // These separators exceed the limit too, but each half of a split node must have at least two children.
     assert_eq!(
         nodes(&["a", "baaaa", "baaab"]),
         (3, 1),

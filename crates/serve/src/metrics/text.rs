@@ -122,8 +122,8 @@ fn escape(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// Numbers from 1e6 on are written in exponential notation, as are numbers below 1e-4. Both limits are Go's.
-const EXPONENTIAL_FROM: i32 = 6;
+/// The decimal exponent from which Go writes a large number in exponential notation: 1e6 is written as `1e+06`.
+const LARGE_EXPONENT_MIN: i32 = 6;
 
 fn float(number: f64) -> String {
     if number.is_nan() {
@@ -135,7 +135,8 @@ fn float(number: f64) -> String {
     let shortest = format!("{number:e}");
     let (digits, exponent) = shortest.split_once('e').expect("`{:e}` writes an exponent");
     let exponent: i32 = exponent.parse().expect("an exponent is a number");
-    if (-4..EXPONENTIAL_FROM).contains(&exponent) {
+    // Go also uses exponential notation for numbers below 1e-4.
+    if (-4..LARGE_EXPONENT_MIN).contains(&exponent) {
         return format!("{number}");
     }
     let sign = if exponent < 0 { '-' } else { '+' };

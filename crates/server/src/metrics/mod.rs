@@ -3,6 +3,9 @@
 //! Each member has its own [`Metrics`], because a process can contain several members. The measured code updates them
 //! directly. The crate `serve` reads and exports them, and defines their names. It computes other metrics from the
 //! state of the member, such as the number of members.
+//!
+//! For disk metrics, `measured` returns a file system that records the writes and syncs of one `Part` of a member, such
+//! as its log or its store.
 
 mod disk;
 mod failpoint_fs;
@@ -33,8 +36,8 @@ use std::time::Duration;
 /// All metrics of a member. They can be updated on any thread.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Alarms that are active, or were active at any time since the start: member id and `AlarmType`. None is removed,
-    /// because an alarm that has ended is still exported, with the value 0.
+    /// Alarms that are active, or were active at any time since the start: member id and `AlarmType`. The set never
+    /// shrinks, because an alarm that has ended is still exported, with the value 0.
     alarms: Mutex<BTreeSet<(u64, i32)>>,
     /// Number of times that this member found a new leader.
     pub leader_changes: Counter,
@@ -46,7 +49,8 @@ pub struct Metrics {
     pub promotions: Counter,
     /// Number of failed promotions by this member as the leader, by the text of their error.
     promotions_failed: Mutex<BTreeMap<String, u64>>,
-    /// Read index requests that timed out.
+    /// Timeouts of read index requests, which etcd calls "slow read indexes". At most one is counted in each period of
+    /// the request timeout.
     pub reads_slow: Counter,
     /// Read index requests that failed.
     pub reads_failed: Counter,
@@ -205,13 +209,13 @@ pub struct Leases {
     pub receive_failures: Counter,
 }
 
-/// Number of buckets in most of etcd's histograms. Each is twice as wide as the previous one: from 1 ms to 8 s.
+/// Number of buckets in most of etcd's histograms. Their upper bounds double, from 1 ms to 8 s.
 const BUCKETS: usize = 14;
 
-/// Number of buckets for applied entries: from 0.1 ms to 52 s.
+/// Number of buckets for applied entries. Their upper bounds double, from 0.1 ms to 52 s.
 const APPLY_BUCKETS: usize = 20;
 
-/// Returns a histogram of durations with `BUCKETS` buckets, of which the first ends at `millis` milliseconds.
+/// Creates a histogram of durations with `BUCKETS` buckets, whose upper bounds start from `millis` milliseconds.
 fn from_millis(millis: u64) -> Histogram {
     Histogram::seconds(Duration::from_millis(millis), BUCKETS)
 }

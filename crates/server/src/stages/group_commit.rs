@@ -3,8 +3,8 @@
 //! Clients that receive their responses together also send their next requests at about the same time, but not at the
 //! same instant. If the first of them got a sync of its own, the others would wait for that sync and then for their
 //! own, so that each request takes two syncs. So on a slow disk, the next sync is delayed until these clients have sent
-//! their requests, but at most for a small part of the time that a sync takes. On a fast disk, there is no delay,
-//! because it would cost more than a sync.
+//! their requests, but at most for a small part of the time that a sync takes. On a fast disk, there is no delay:
+//! a second sync takes little time there, so waiting would cost more than it saves (`DELAY_MIN`).
 
 use crate::sync::Receiver;
 use std::time::{Duration, Instant};
@@ -68,7 +68,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(1);
 
     /// Returns the state after a sync that took `sync_time`. The other arguments are those of `record_sync`.
-    fn after(sync_time: Duration, completed: usize, waiting: usize) -> GroupCommitDelay {
+    fn state_after_sync(sync_time: Duration, completed: usize, waiting: usize) -> GroupCommitDelay {
         let mut group_commit = GroupCommitDelay::default();
         group_commit.record_sync(
             Instant::now().checked_sub(sync_time).unwrap(),
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_sync_waits_for_the_expected_requests() {
-        let group_commit = after(LONG, 2, 1);
+        let group_commit = state_after_sync(LONG, 2, 1);
         let (sender, receiver) = bounded(9);
         // Each item is its number of requests. Three requests are expected, and `group` starts with one. So the last
         // item must stay in the channel.
@@ -94,14 +94,14 @@ mod tests {
     fn the_delay_is_limited() {
         let (_sender, receiver) = bounded::<u8>(9);
         let began = Instant::now();
-        after(LONG, 5, 0).gather(&mut vec![1], &receiver, |_| 1);
+        state_after_sync(LONG, 5, 0).gather(&mut vec![1], &receiver, |_| 1);
         assert!(began.elapsed() >= GROUP_COMMIT_DELAY_MAX.get());
         // With a limit of 0 ms, `gather` does not even take the request that is already in the channel.
         for (limit, gathered) in [(0, 1), (1, 2)] {
             let _limit = GROUP_COMMIT_DELAY_MAX.set(Duration::from_millis(limit));
             let ((sender, receiver), mut group) = (bounded(9), vec![1]);
             sender.send(1).unwrap();
-            after(LONG, 5, 0).gather(&mut group, &receiver, |_| 1);
+            state_after_sync(LONG, 5, 0).gather(&mut group, &receiver, |_| 1);
             assert_eq!(group.len(), gathered, "{limit} ms");
         }
     }
@@ -111,9 +111,9 @@ mod tests {
         let (sender, receiver) = bounded(9);
         sender.send(1).unwrap();
         let mut group = vec![1];
-        after(Duration::ZERO, 5, 0).gather(&mut group, &receiver, |_| 1);
+        state_after_sync(Duration::ZERO, 5, 0).gather(&mut group, &receiver, |_| 1);
         assert_eq!(group, [1]);
-        after(LONG, 5, 0).gather(&mut Vec::new(), &receiver, |_| 1);
+        state_after_sync(LONG, 5, 0).gather(&mut Vec::new(), &receiver, |_| 1);
         assert_eq!(receiver.len(), 1, "an empty group gathers no requests");
     }
 }

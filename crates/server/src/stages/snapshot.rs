@@ -1,7 +1,8 @@
-//! Snapshots of the log. After a snapshot, the log does not need the entries that the store already contains.
+//! Raft's snapshots. Raft's entries are kept in memory, and on disk in the write-ahead log (WAL). After a snapshot,
+//! neither copy needs the entries that the store already contains.
 //!
-//! Order of durable steps: the store is synced up to the snapshot's index; the `.snap` file is written; the log records
-//! the snapshot. Then segments of the log, entries in memory and older files can be removed.
+//! Order of durable steps: the store is synced up to the snapshot's index; the `.snap` file is written; the WAL records
+//! the snapshot. Then segments of the WAL, entries in memory and older files can be removed.
 
 use crate::Fatal;
 use crate::metrics::Metrics;
@@ -37,9 +38,10 @@ pub(crate) struct SnapshotWriter {
 #[derive(Debug)]
 pub(crate) struct SavedSnapshot {
     snapshot: Snapshot,
-    /// The record for the log.
+    /// The record for the WAL.
     pub record: raftpb::wal::Snapshot,
-    /// Once the record is in the log, segments that only have entries up to this index may be deleted.
+    /// The argument for `Wal::release_lock_to`. Once the record is in the WAL, that call unlocks old segments without
+    /// entries after this index. Only unlocked segments can be deleted.
     pub lock_to: u64,
     /// The value of `Shared::applied_bytes` at the snapshot's index.
     applied_bytes: u64,
@@ -50,6 +52,7 @@ pub(crate) struct SavedSnapshot {
 /// truncate a file that a restart needs.
 pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
     let LastSnapshot { index, applied_bytes, .. } = &shared.last_snapshot;
+    // `installed` is the index of the last snapshot that this member received from a leader.
     let last = index.load(Ordering::Relaxed).max(shared.installed.load(Ordering::Acquire));
     let bytes =
         shared.applied_bytes.load(Ordering::Relaxed) - applied_bytes.load(Ordering::Relaxed);
@@ -93,7 +96,7 @@ impl SnapshotWriter {
         Ok(Some(SavedSnapshot { snapshot, record, lock_to, applied_bytes }))
     }
 
-    /// Removes older entries from memory, after the log has recorded the snapshot.
+    /// Removes older entries from memory, after the WAL has recorded the snapshot.
     pub(crate) fn finish(&self, saved: SavedSnapshot) {
         let (index, keep) = (saved.snapshot.index(), self.shared.config.snapshot_catch_up_entries);
         let last = &self.shared.last_snapshot;
@@ -101,7 +104,7 @@ impl SnapshotWriter {
         last.applied_bytes.store(saved.applied_bytes, Ordering::Relaxed);
         let compact = Input::Compact { snapshot: Box::new(saved.snapshot), keep };
         if self.shared.inbox.try_send(compact).is_err() {
-            // The entries stay in memory until the next snapshot.
+            // The driver's queue is full, so raft does not compact its entries in memory until the next snapshot.
             tracing::warn!("raft is too busy to drop entries");
         }
         tracing::info!(snapshot_index = index, "saved snapshot to disk");
@@ -142,7 +145,7 @@ pub(crate) fn save_snap(
 }
 
 impl SnapshotTask {
-    /// Runs until the member stops.
+    /// Makes a snapshot whenever one is due. Never returns: the member aborts this task when it stops.
     pub(crate) async fn run(self) {
         let shared = &self.snapshot_writer.shared;
         // The member may have stopped after it had written a snapshot, and before it removed older files.
@@ -152,7 +155,8 @@ impl SnapshotTask {
                 shared.last_snapshot.next_due.notified().await;
             }
             if let Err(error) = self.make().await {
-                // Until the next attempt, the log is longer than necessary. This has no other effect.
+                // Despite its type `Fatal`, the error does not stop the member. Its only effect is that old entries or
+                // files stay until a later attempt succeeds.
                 tracing::error!(
                     error = &error as &dyn std::error::Error,
                     "failed to make a snapshot"
@@ -171,7 +175,8 @@ impl SnapshotTask {
         }
     }
 
-    /// Makes a snapshot, and then removes what it replaces.
+    /// Makes a snapshot, and then removes the entries and files that it replaces. Returns the error of `Fatal::ended`
+    /// if a stage has exited, and also if its queue is full.
     async fn make(&self) -> Result<(), Fatal> {
         let (reply, state) = oneshot::channel();
         let sent = self.snapshot_writer.shared.apply.try_send(ApplyRequest::Snapshot { reply });

@@ -85,10 +85,12 @@ fn all_writes(ops: &[RequestOp]) -> Option<AllWrites> {
     Some((puts, deletions))
 }
 
-/// The model of [`check_ignored_fields`]. `starts` has the start keys of the deletions with the range end `\0` (all
-/// following keys) that may be executed before `ops`. Returns `starts` with those in `ops` added, or `None` if a put
-/// with `ignore_value` or `ignore_lease` may follow such a deletion of its key.
-fn deletions_to_the_end(ops: &[RequestOp], mut starts: BTreeSet<Bytes>) -> Option<BTreeSet<Bytes>> {
+/// The model of [`check_ignored_fields`]. A put with `ignore_value` or `ignore_lease` needs an existing key. So it is
+/// invalid after an *open deletion* that covers its key: a deletion with the range end `\0` (all following keys).
+///
+/// `starts` has the start keys of the open deletions that may be executed before `ops`. Returns `starts` with those of
+/// `ops` added, or `None` if `ops` contains an invalid put.
+fn open_deletion_starts(ops: &[RequestOp], mut starts: BTreeSet<Bytes>) -> Option<BTreeSet<Bytes>> {
     for op in ops {
         match op.request.as_ref()? {
             Request::RequestDeleteRange(delete) if delete.range_end == "\0" => {
@@ -101,8 +103,8 @@ fn deletions_to_the_end(ops: &[RequestOp], mut starts: BTreeSet<Bytes>) -> Optio
                 return None;
             }
             Request::RequestTxn(nested) => {
-                let success = deletions_to_the_end(&nested.success, starts.clone())?;
-                starts = deletions_to_the_end(&nested.failure, starts)?;
+                let success = open_deletion_starts(&nested.success, starts.clone())?;
+                starts = open_deletion_starts(&nested.failure, starts)?;
                 starts.extend(success);
             }
             _ => {}
@@ -118,8 +120,8 @@ fn the_checks_agree_with_simple_models_on_random_transactions() {
         let (len_max, depth) = (1 + rng.below(5), rng.below(3));
         let ops = random_ops(&mut rng, len_max, depth);
         let found = [written_keys(&ops).is_ok(), check_ignored_fields(&ops, None).is_ok()];
-        let kept_values = deletions_to_the_end(&ops, BTreeSet::new());
-        let expected = [all_writes(&ops).is_some(), kept_values.is_some()];
+        let starts = open_deletion_starts(&ops, BTreeSet::new());
+        let expected = [all_writes(&ops).is_some(), starts.is_some()];
         assert_eq!(found, expected, "{ops:?}");
         assert_eq!(check(&ops).is_ok(), found == [true; 2], "{ops:?}");
         accepted.iter_mut().zip(found).for_each(|(count, is_valid)| *count += i32::from(is_valid));
@@ -150,8 +152,8 @@ fn many_puts_and_deletions_need_little_time() {
         assert_eq!(check(&[&deletions[..], &puts].concat()), Ok(()));
         // Merging the sets at each level must not take long either.
         let innermost = vec![txn(deletions, vec![]), txn(vec![], puts.clone())];
-        let level = |inner, level: u8| vec![txn(inner, vec![]), put(vec![level])];
-        assert_eq!(check(&(1..40).fold(innermost, level)), Ok(()));
+        let nest = |inner, level: u8| vec![txn(inner, vec![]), put(vec![level])];
+        assert_eq!(check(&(1..40).fold(innermost, nest)), Ok(()));
     }
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }

@@ -18,12 +18,12 @@ limits::limit! {
     pub(super) const UNUSED_BYTES_MIN: u64 = 1 << 20, random_min 1;
 }
 
-/// Minimum unused part of the current segment, in percent, for which a compaction ends the segment early.
+/// Minimum unused part of the current segment, in percent, for which a compaction seals the segment early.
 const UNUSED_PERCENT_MIN: u64 = 50;
 
 impl<O: EventHandler> ApplyStage<O> {
-    /// Ends the segment to which the store appends, and starts a new one, if the unused part reaches both minimums. The
-    /// store reclaims space only in segments that have ended.
+    /// Ends (seals) the segment to which the store appends, and starts a new one, if the unused part reaches both
+    /// minimums. The store reclaims space only in sealed segments.
     pub(super) fn end_segment(&mut self, unused_bytes_min: u64, unused_percent_min: u64) {
         let (_, store) = self.machine.mvcc_and_store();
         if store.end_segment(unused_bytes_min, unused_percent_min) {
@@ -31,7 +31,8 @@ impl<O: EventHandler> ApplyStage<O> {
         }
     }
 
-    /// Runs a part of the current compaction, if there is one, and wakes the store's thread.
+    /// Runs a part of the current compaction, if there is one, and wakes the store's thread. Sets the flag
+    /// `compacting` if more steps remain.
     pub(crate) fn continue_compaction(&mut self) -> Result<(), Fatal> {
         self.compacting = self.compact()?;
         self.notify_store();
@@ -43,6 +44,8 @@ impl<O: EventHandler> ApplyStage<O> {
         if !self.machine.mvcc().is_compacting() {
             return Ok(false);
         }
+        // `self.compaction` has the start time and the longest pause of the compaction. It is `None` before the first
+        // step.
         if self.compaction.is_none() {
             failpoint::hit("compactBeforeCommitScheduledCompact");
             failpoint::hit("compactAfterCommitScheduledCompact");
@@ -96,6 +99,7 @@ impl<O: EventHandler> ApplyStage<O> {
                     hash = hash.map(|hash| hash.hash),
                     "finished scheduled compaction"
                 );
+                // Compat: etcd logs this line. `mvcc.compaction_step` has already stored the hash.
                 if let Some(KeyHash { hash, compact_revision, hash_revision: revision }) = hash {
                     tracing::info!(hash, revision, compact_revision, "storing new hash");
                 }

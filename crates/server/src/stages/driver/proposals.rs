@@ -2,7 +2,7 @@
 //!
 //! While there is no leader, the proposals of this member's clients wait until one is elected or the clients time out,
 //! as in etcd. Proposals that other members have forwarded, and proposals that arrive during a leadership transfer,
-//! wait too; etcd drops these two kinds.
+//! wait too; etcd drops these two kinds. A membership change waits for a leader, but fails during a transfer.
 
 use super::{Driver, Outbox, WaitingRequest};
 use crate::Error;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use raft::StateType;
 use raftpb::Message;
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum number of proposals of this member's clients that wait for a leader; further ones are rejected. An
     /// election takes a second, and the new leader can accept this number of proposals at once.
@@ -30,6 +31,7 @@ impl Driver {
     /// not know yet that it was deposed, it appends the entry in its old term, and the majority rejects appends of that
     /// term.
     pub(super) fn propose_as_leader(&mut self, id: u64, data: Bytes, out: &mut Outbox) {
+        // The simulator can enable this deliberate bug, to prove that it detects the bug (`planted.rs`).
         if planted::is(Bug::RevocationsForwarded) {
             return self.proposals.push((id, data));
         }
@@ -37,13 +39,14 @@ impl Driver {
         if !leads || self.raw.propose(data).is_err() {
             out.replies.push((id, Err(api::Error::NotLeader.into())));
         } else {
+            // If the leader changes, `lost_proposals` determines which of the accepted proposals were lost.
             self.lost_proposals.proposal_accepted(id);
         }
     }
 
-    /// Returns true if the leader should delay the waiting proposals to collect a larger group (`proposal_groups.rs`).
-    /// If it should not, records that they start a group now.
-    fn delays_proposals(&mut self) -> bool {
+    /// Decides whether the leader delays `proposals` and `waiting_forwards` to collect a larger group
+    /// (`proposal_groups.rs`). Returns true if it delays them. Otherwise, the leader records that they start a group.
+    fn delay_or_start_group(&mut self) -> bool {
         let waiting = self.proposals.len() + self.waiting_forwards.len();
         if self.lead != self.id || self.raw.is_only_member() {
             self.proposal_groups.reset();
@@ -59,7 +62,7 @@ impl Driver {
 
     /// Passes the waiting membership changes and forwarded messages to raft, and then the proposals of this member's
     /// clients as one batch. All of them continue to wait while there is no leader. A leader can also delay the
-    /// forwarded messages and the proposals briefly (`delays_proposals`).
+    /// forwarded messages and the proposals briefly (`delay_or_start_group`).
     pub(super) fn propose(&mut self, out: &mut Outbox) {
         if self.lead != raft::NONE {
             for WaitingRequest { id, content, .. } in self.waiting_conf_changes.drain(..) {
@@ -69,8 +72,9 @@ impl Driver {
                 }
             }
         }
-        let changes_max = self.waiting_conf_changes.len().min(LEADERLESS_CHANGES_MAX.get());
-        for change in self.waiting_conf_changes.drain(changes_max..) {
+        // Reject the changes that exceed the limit.
+        let kept_count = self.waiting_conf_changes.len().min(LEADERLESS_CHANGES_MAX.get());
+        for change in self.waiting_conf_changes.drain(kept_count..) {
             out.replies.push((change.id, Err(api::Error::TooManyRequests.into())));
         }
         let deadline = self.deadline_tick();
@@ -81,7 +85,7 @@ impl Driver {
             }
             return;
         }
-        if self.delays_proposals() {
+        if self.delay_or_start_group() {
             return;
         }
         self.step_waiting_forwards();
@@ -98,7 +102,8 @@ impl Driver {
                     self.lost_proposals.proposal_accepted(proposal.id);
                 }
             }
-            // Raft rejects the batch only if a leadership transfer is in progress, or the leadership was just lost.
+            // Raft rejects the batch during a leadership transfer, if the leadership was just lost, or if this leader
+            // was removed from the cluster.
             Err(_) => batch.into_iter().for_each(|proposal| self.wait_for_leader(proposal, out)),
         }
     }
@@ -129,12 +134,12 @@ impl Driver {
         if message.entries.is_empty() {
             return;
         }
-        let until = self.deadline_tick();
+        let deadline = self.deadline_tick();
         if self.lead == self.id {
             // `propose` passes it to raft together with other proposals, possibly after a short delay.
-            self.waiting_forwards.push_back((until, message));
+            self.waiting_forwards.push_back((deadline, message));
         } else {
-            self.step_forward(until, message);
+            self.step_forward(deadline, message);
         }
     }
 
@@ -146,25 +151,25 @@ impl Driver {
         let basic = self.raw.basic_status();
         let accepts =
             basic.soft_state.state == StateType::Leader && basic.lead_transferee.is_none();
-        if accepts && let Some((until, mut first)) = forwards.pop_front() {
+        if accepts && let Some((deadline, mut first)) = forwards.pop_front() {
             first.entries.extend(forwards.drain(..).flat_map(|(_, message)| message.entries));
-            forwards.push_front((until, first));
+            forwards.push_front((deadline, first));
         }
-        for (until, message) in forwards {
-            self.step_forward(until, message);
+        for (deadline, message) in forwards {
+            self.step_forward(deadline, message);
         }
     }
 
-    /// Passes a forwarded message to raft. If no leader accepts it now, it waits until the tick `until`, or is dropped
-    /// if too many messages wait.
-    fn step_forward(&mut self, until: u64, message: Message) {
+    /// Passes a forwarded message to raft. If no leader accepts it now, it waits until the tick `deadline`, or is
+    /// dropped if too many messages wait.
+    fn step_forward(&mut self, deadline: u64, message: Message) {
         let from = message.from();
         match self.raw.step(message.clone()) {
             Ok(()) => {}
             Err(raft::Error::ProposalDropped)
                 if self.waiting_forwards.len() < LEADERLESS_FORWARDS_MAX.get() =>
             {
-                self.waiting_forwards.push_back((until, message));
+                self.waiting_forwards.push_back((deadline, message));
             }
             Err(error) => {
                 tracing::debug!(from = format_args!("{from:x}"), %error, "raft refused a proposal")
@@ -178,6 +183,6 @@ impl Driver {
         let now = self.ticks;
         while self.waiting_conf_changes.pop_front_if(|change| change.deadline < now).is_some() {}
         while self.waiting_proposals.pop_front_if(|proposal| proposal.deadline < now).is_some() {}
-        while self.waiting_forwards.pop_front_if(|(until, _)| *until < now).is_some() {}
+        while self.waiting_forwards.pop_front_if(|(deadline, _)| *deadline < now).is_some() {}
     }
 }
