@@ -26,7 +26,7 @@ replaces flags and variables. Durations are written like 100ms, 5s or 1h30m.
 Defaults are in brackets.
 ";
 
-/// Maximum length in bytes of a default that the help shows. The description of the flag explains a longer one.
+/// Maximum length in bytes of a default that the help shows. A longer default is omitted.
 const DEFAULT_MAX: usize = 40;
 
 /// Returns the text of `--help`.

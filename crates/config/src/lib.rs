@@ -4,7 +4,7 @@
 //! `quorate/src/main.rs` uses these functions at the start, in this order:
 //!
 //! 1. [`parse()`] reads flags and environment variables, or the configuration file that replaces them (`file.rs`), into
-//!    [`RawSettings`], which has the unparsed text for each flag. `table.rs` lists the flags.
+//!    [`RawSettings`], which has each value as normalized text. `table.rs` lists the flags.
 //! 2. [`check_log`] (`logging.rs`) returns the settings of the log, and [`log::configure`] applies them.
 //! 3. [`check()`] converts the strings to a [`ServerSettings`]. Other crates only use these typed values.
 //!

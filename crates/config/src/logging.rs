@@ -40,7 +40,8 @@ pub fn check_log(raw: &RawSettings) -> Result<log::Settings, ConfigError> {
     let mut rotation = None;
     if raw.is_on(Flag::EnableLogRotation) {
         if names.iter().filter(|name| is_file(name)).count() != 1 {
-            // Unlike etcd, this also rejects several outputs without a file; etcd accepts them and rotates nothing.
+            // Rotation requires exactly one file. etcd is less strict: it accepts several outputs of which none is a
+            // file, such as `stdout,stderr`, and rotates nothing.
             // Compat: the text is etcd's, including the wrong name of `--log-rotation-config-json`.
             let text = "--log-outputs requires a single file path when --log-rotate-config-json \
                         is defined";

@@ -5,7 +5,7 @@
 pub struct Note {
     /// The log message.
     pub message: &'static str,
-    /// The flag or the feature gate.
+    /// The flag, the feature gate, or the key in a configuration file.
     pub setting: String,
     /// The reason, or the setting to use instead.
     pub reason: String,

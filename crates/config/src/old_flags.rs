@@ -3,8 +3,8 @@
 //! etcd 3.7 exits with an error if one is set. Quorate accepts them, so that it can replace a member of these versions
 //! with the same command line. A flag with a successor is read as the successor, also as an environment variable or as
 //! a key in a file. Other flags are ignored, with a line in the log unless they have their defaults. The exceptions are
-//! `--discovery` and `--proxy`: values other than their defaults are rejected, because ignoring them would change how
-//! the member starts.
+//! `--discovery` and `--proxy` on the command line: values other than their defaults are rejected, because ignoring
+//! them would change how the member starts. In a configuration file, such values are ignored like unknown keys.
 
 use super::table::Flag;
 

@@ -9,7 +9,8 @@
 //! that a configuration file cannot set the flag.
 //!
 //! Invariant: each value is applied, rejected with an error that names the flag, or accepted with a line in the log
-//! that explains why it has no effect.
+//! that explains why it has no effect. The exceptions are a value that describes what the server does anyway,
+//! `--socket-reuse-address` (the option is always set), and the flags in `IGNORED`: these are accepted silently.
 
 use super::kind::Kind::{
     self, Choice, Choices, Duration, Exact, Gates, Int, Int64, List, Path, Switch, Text, Uint,

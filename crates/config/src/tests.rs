@@ -7,7 +7,8 @@ use kind::Kind;
 use old_flags::{OLD_FLAGS, Successor};
 use table::Effect;
 
-/// Flags that take effect.
+/// Flags with `Effect::Applied`. They take effect, except for a few that leave no choice: `--socket-reuse-address`,
+/// `--discovery-fallback` and `--v2-deprecation`.
 const APPLIED: &str = "\
     name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
     initial-election-tick-advance listen-peer-urls listen-client-urls listen-client-http-urls \
@@ -85,7 +86,7 @@ fn each_flag_has_the_expected_effect() {
         Effect::Applied => (flag.name(), APPLIED),
         Effect::Ignored(..) => (flag.name(), IGNORED),
     });
-    let earlier = OLD_FLAGS.iter().map(|(name, now)| match now {
+    let earlier = OLD_FLAGS.iter().map(|(name, successor)| match successor {
         Successor::Renamed(_) | Successor::Gate(_) => (*name, RENAMED),
         Successor::Ignored(..) => (*name, IGNORED),
         Successor::Rejected(..) => (*name, REJECTED),
@@ -182,8 +183,8 @@ fn flags_of_earlier_versions_are_read_as_their_successors() {
         Ok(Action::Run(raw)) => assert_eq!(raw.get(Flag::MaxLearners), "4"),
         other => panic!("{other:?}"),
     }
-    for (_, now) in OLD_FLAGS {
-        let Successor::Gate(gate) = now else { continue };
+    for (_, successor) in OLD_FLAGS {
+        let Successor::Gate(gate) = successor else { continue };
         assert!(Gates::parse(&format!("{gate}=true")).is_ok(), "{gate}");
     }
 }

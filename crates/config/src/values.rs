@@ -63,7 +63,7 @@ pub(super) fn listen_urls(raw: &RawSettings, flag: Flag) -> Result<Vec<Url>, Con
             if let Some(port) = authority.strip_prefix("localhost:") {
                 *authority = format!("127.0.0.1:{port}");
             } else if authority.parse::<SocketAddr>().is_err() {
-                // Compat: as in etcd, host names are rejected; each member could resolve them differently. The text is
+                // Compat: as in etcd, host names are rejected, because a socket binds to an IP address. The text is
                 // etcd's, so it lacks the name of the flag, which `value_error` would add.
                 return Err(verification_error(
                     flag,

@@ -1,5 +1,5 @@
-//! The rules for requests to the console's port. They protect a user of the console from other web sites: browsers send
-//! requests of any site to any address that the user can reach.
+//! The rules for requests to the console's port. They protect a user of the console from other web sites: a page of any
+//! site can make the browser send requests to any address that the user can reach.
 
 use crate::files::plain;
 use bytes::Bytes;
@@ -8,8 +8,8 @@ use http::{HeaderMap, HeaderName, Method, Response, StatusCode, header};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The field that the console's script adds to each call. A page of another site cannot add it: the browser would first
-/// send a request with `OPTIONS`, which the console rejects.
+/// The header field that the console's script adds to each call. A page of another site cannot add it: the browser
+/// would first send a request with `OPTIONS`, which the console rejects.
 const CONSOLE_FIELD: HeaderName = HeaderName::from_static("x-quorate-console");
 
 /// The rules for the requests of a port.
@@ -52,7 +52,7 @@ impl Rules {
         Err(Rejection::Host(name.to_owned()))
     }
 
-    /// Checks whether the console's script has sent a call.
+    /// Checks that an API call was sent by the console's own script, and uses `POST`.
     ///
     /// # Errors
     /// [`Rejection`].

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_have_the_local_time_zone() {
+    fn timestamps_show_the_utc_offset_and_can_precede_1970() {
         let check = |text: &str, want| {
             let time = DateTime::parse_from_rfc3339(text).expect("the timestamp is valid");
             assert_eq!(timestamp(&time), want);

@@ -252,7 +252,8 @@ fn compress(path: &Path) -> io::Result<()> {
 }
 
 fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
-    // An existing file can be a link to another file. If it cannot be removed, `open` fails.
+    // An existing file at `to` can be a link, and writing through it would overwrite another file. So remove it first.
+    // If the removal fails, `open` fails too, because of `create_new`.
     let _ = fs::remove_file(to);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to)?;
     let mut encoder = GzEncoder::new(file, Compression::default());

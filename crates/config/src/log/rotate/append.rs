@@ -66,7 +66,8 @@ impl RotatingFile {
     }
 
     /// Returns the last `count` bytes of this file or, if it is empty, of the newest rotated file. A compressed file is
-    /// decompressed. Returns `None` if this file is empty and there is no rotated file.
+    /// decompressed. Returns `None` if this file is empty and there is no rotated file. Returns no bytes if the
+    /// compressed file is damaged.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -211,6 +212,7 @@ mod tests {
         let mut file = RotatingFile::open(&folder.path().join("a"), rotation(9))
             .expect("the file can be opened");
         let normal = std::mem::replace(&mut file.file, full);
+        // Within a line, `append` does not check before the write whether the file was moved, so it uses `/dev/full`.
         file.ends_with_line = false;
         let (written, result) = file.append(b"a\n");
         assert_eq!(
