@@ -32,9 +32,9 @@
 //! # Failures
 //!
 //! Calls use the reachable endpoints in turn. If a member fails, the client repeats reads at the next one. It repeats a
-//! change only if no member has processed it. If that is unknown, the call fails, and [`Error::is_uncertain`] returns
-//! true. A [`Watcher`] continues at another member without missing or repeating an event. Lease renewals continue there
-//! too.
+//! change only if no member has processed it, or if a second execution does no harm, as with revoking a lease. If the
+//! outcome of any other change is unknown, the call fails, and [`Error::is_uncertain`] returns true. A [`Watcher`]
+//! continues at another member without missing or repeating an event. Lease renewals continue there too.
 //!
 //! For contributors: this crate does not depend on the server (layer F3 in ARCHITECTURE.md). Start reading at
 //! `Caller::unary` in `call.rs`.

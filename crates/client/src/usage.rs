@@ -17,7 +17,7 @@ impl Client {
     /// client must be longer than that. With a period of 0, it reports the load since its start.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any `Error` of a call, for example a timeout.
     pub async fn activity(&self, request: &pb::ActivityRequest) -> Result<pb::ActivityResponse> {
         self.caller().unary(ACTIVITY, request).await
     }
@@ -25,7 +25,7 @@ impl Client {
     /// Returns the clients of the contacted member that have recently granted or renewed the requested leases.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any `Error` of a call, for example a timeout.
     pub async fn lease_clients(
         &self,
         request: &pb::LeaseClientsRequest,
@@ -36,7 +36,7 @@ impl Client {
     /// Returns the prefixes that need the most space in the store.
     ///
     /// # Errors
-    /// The errors of every call.
+    /// Any `Error` of a call, for example a timeout.
     pub async fn storage(&self, request: &pb::StorageRequest) -> Result<pb::StorageResponse> {
         self.caller().unary(STORAGE, request).await
     }

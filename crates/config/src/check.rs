@@ -166,7 +166,8 @@ fn audit(raw: &RawSettings) -> Result<Option<AuditSettings>, ConfigError> {
         }
         return Ok(None);
     }
-    // Only values on the command line or in the environment are already checked, not those in a configuration file.
+    // An invalid value can only come from a configuration file. The parser has already checked values on the command
+    // line and in the environment.
     let rejects_on_error = match &*raw.get(Flag::AuditLogOnError).to_ascii_lowercase() {
         "continue" | "" => false,
         "reject" => true,

@@ -116,7 +116,8 @@ impl OwnedKeys {
     }
 
     /// Ends a read. `owner_revision` is the revision that created the owner key; 0 if this client does not own the key.
-    /// `value` is cached if the response is not obsolete.
+    /// `value` is cached only if this client owns the key, the response is not obsolete (see `Entry::generation`), no
+    /// change of the key is in progress, and the key has no lease.
     pub(super) fn finish_read(
         &mut self,
         key: &Bytes,

@@ -37,9 +37,9 @@ impl DoubleBarrier {
         self.session.client()
     }
 
-    /// Returns the name of the barrier, followed by `name`.
-    fn key_below(&self, name: &str) -> Vec<u8> {
-        [&self.name[..], name.as_bytes()].concat()
+    /// Returns the name of the barrier, followed by `suffix`.
+    fn key_below(&self, suffix: &str) -> Vec<u8> {
+        [&self.name[..], suffix.as_bytes()].concat()
     }
 
     /// Returns the keys of the programs that have entered and not left, oldest first.
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn programs_with_the_same_key_name_or_without_a_lease_do_not_count_twice() {
+    async fn a_key_collision_and_a_failed_read_are_recoverable_but_a_lost_lease_is_an_error() {
         let server = FakeServer::default();
         let client = connect(&server);
         let (mut first, mut second) = (barrier(&client).await, barrier(&client).await);

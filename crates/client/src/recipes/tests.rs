@@ -141,7 +141,7 @@ async fn a_client_reads_further_items_if_others_have_removed_the_first_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_barrier_wait_ends_only_on_a_release_or_an_error() {
+async fn a_barrier_wait_succeeds_after_a_release_and_fails_if_its_watch_is_rejected() {
     let server = FakeServer::default();
     let barrier = Barrier::new(connect(&server), "b");
     assert!(barrier.hold().await.expect("the server responds"));

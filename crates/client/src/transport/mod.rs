@@ -1,7 +1,8 @@
 //! Sends gRPC messages over HTTP/2, with one connection for each endpoint.
 //!
 //! This module uses `h2` directly, because only `h2` reports whether a failed request was processed
-//! ([`Failure::unprocessed`]). The client retries a request that changes data only if no server has processed it.
+//! ([`Failure::unprocessed`]). A request that must not be executed twice is retried only if no server has processed
+//! it.
 
 mod connection;
 #[doc(hidden)]

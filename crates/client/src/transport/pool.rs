@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 limits::limit! {
-    /// Pause after the first failed attempt to connect to an endpoint; each further failure doubles it. A member that
-    /// restarts is back after milliseconds.
+    /// Pause after the first failed attempt to connect to an endpoint; each further failure doubles it. It is short,
+    /// because a member that restarts can be back after milliseconds.
     const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25), random_min Duration::from_millis(1);
 
     /// Longest pause between two attempts to connect to an endpoint. A client that makes calls notices within about
@@ -132,9 +132,9 @@ impl Pool {
         }
     }
 
-    /// Searches the endpoints for a connection (round robin). Returns the first one, if any, and the earliest time to
-    /// retry one of the failed endpoints that the search has passed. Starts to connect to each passed endpoint that is
-    /// neither connecting nor pausing.
+    /// Searches the endpoints for a connection (round robin), and skips those without one. Returns the first
+    /// connection, if any, and the earliest `retry_at` of the skipped endpoints that are pausing after a failure.
+    /// Starts to connect to each skipped endpoint that is neither connecting nor pausing.
     fn next_ready(&self) -> (Option<Connection>, Option<Instant>) {
         let endpoints = self.endpoints();
         let next = self.0.next.fetch_add(1, Ordering::Relaxed);

@@ -57,8 +57,8 @@ impl ResponseReader {
                 return Err(Failure::from_response(Error::Lost { endpoint, cause }));
             };
             self.data = data.map_err(|error| Failure::lost(endpoint, &error))?;
-            // Lets the server send more data. The result is ignored, because the call fails only if it releases more
-            // bytes than were received.
+            // Lets the server send more data. The result is ignored, because `release_capacity` fails only if it
+            // releases more bytes than were received.
             drop(self.body.flow_control().release_capacity(self.data.len()));
         }
     }

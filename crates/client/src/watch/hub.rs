@@ -82,7 +82,8 @@ struct Entry {
     /// The request that continues the watch after the events in the queue.
     request: WatchCreateRequest,
     queue: ResponseQueue,
-    /// The id at the server, or `None` if the server does not have the watch.
+    /// The id at the server. It is set when the watch is requested, before the server confirms it. `None` if the watch
+    /// was not requested on the current stream, or was canceled since.
     server_id: Option<i64>,
     /// The events of the last revision in the fragments received so far. They are kept here, because the next fragment
     /// can contain more events of that revision. The number is the encoded size, in bytes, of the fragments that do not
@@ -416,7 +417,8 @@ impl Watches {
             self.ids.remove(&requested_id);
             self.ids.insert(response_id, number);
         }
-        // A rejected watch may be requested again after a login. Its header is useless: the gRPC proxy sends revision 0.
+        // A rejection must not set the start revision: the watch may be requested again after a login, and the gRPC
+        // proxy sends revision 0 in the header of a rejection.
         if entry.request.start_revision == 0 && !response.canceled {
             // 0 means "from now on". Replace it with the actual revision, so that the watch misses nothing if the
             // stream fails before the first event.

@@ -132,8 +132,8 @@ fn advertised_urls(raw: &RawSettings) -> Result<(Vec<String>, Vec<String>), Conf
     Ok((peer_urls, client_urls))
 }
 
-/// Returns `(new_cluster, auto_join)`: whether the member may create a cluster, and whether it first checks if the
-/// cluster exists, and then adds itself to it instead.
+/// Returns `(new_cluster, auto_join)`. With `new_cluster`, the member may create a cluster. With `auto_join`, it first
+/// checks whether the cluster exists. If so, it joins that cluster instead of creating one.
 fn initial_cluster_state(raw: &RawSettings) -> Result<(bool, bool), ConfigError> {
     match &*raw.get(Flag::InitialClusterState).to_ascii_lowercase() {
         "new" | "" => Ok((true, false)),

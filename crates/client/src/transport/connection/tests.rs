@@ -10,7 +10,7 @@ use net::{Address, Dialer};
 use tokio::io::DuplexStream;
 use tokio::time::sleep;
 
-/// Returns the bytes that a server can send before the client reads them.
+/// Returns the number of bytes that a server can send before the client reads them.
 async fn window() -> usize {
     let (_unread, mut stream, _connection) = download().await;
     // Request more than any window in the test, so that the smaller one of the two windows determines the capacity.
@@ -29,7 +29,7 @@ async fn servers_can_send_as_much_as_the_windows_permit() {
     assert_eq!(window().await, 100_000);
 }
 
-/// Responds to all calls with this HTTP status, as a load balancer does whose members are unreachable.
+/// Responds to all calls with this HTTP status, like a load balancer that cannot reach any member.
 async fn serve_status(stream: DuplexStream, status: u16) {
     let mut connection =
         h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
