@@ -218,7 +218,8 @@ pub(crate) fn were_permissions_checked(buckets: &Buckets) -> bool {
     buckets.get(Bucket::Meta, PERMISSIONS_CHECKED).is_some()
 }
 
-/// Copies the bucket with the revisions, in parts as in [`copy_database`]. `database_bytes` is only used in the log.
+/// Copies the bucket with the revisions, in parts as in [`copy_database`]. `database_bytes` is only used to report
+/// the progress.
 fn import_keys<R: ReadAt>(
     bucket: bolt::Bucket<'_, R>,
     into: &mut Store,

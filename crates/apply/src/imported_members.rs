@@ -27,7 +27,7 @@ const STORAGE_VERSION: &[u8] = b"storageVersion";
 /// adds a learner is rejected.
 ///
 /// # Errors
-/// [`ImageError::Members`]; the store must then be discarded.
+/// [`ImageError::Members`], or `ImageError::Store` if the store cannot be written. The store must then be discarded.
 pub fn import_members(
     into: &mut Opened,
     dump: Option<&[u8]>,

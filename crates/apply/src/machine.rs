@@ -36,6 +36,8 @@ pub struct Settings {
 pub enum LeaseEvent {
     Granted(lease::Lease),
     Revoked { id: i64 },
+    // `remaining` is encoded like `lease::Lease::remaining_ttl`: seconds if positive, a term and milliseconds if
+    // negative, and 0 for no checkpoint.
     Checkpointed { id: i64, remaining: i64 },
 }
 
@@ -347,8 +349,10 @@ impl StateMachine {
     }
 
     /// Returns true if the keys could differ from those of other members, because the first version of Quorate, which
-    /// did not check permissions, may have written to this store while authentication was enabled. A store with
-    /// authentication disabled is not affected: that version cannot apply the entry that disables it.
+    /// did not check permissions, may have written to this store while authentication was enabled.
+    ///
+    /// Returns false if authentication is disabled. That version cannot apply the entry that disables authentication,
+    /// so it cannot have written with authentication enabled and then have left the store with it disabled.
     #[must_use]
     pub fn may_lack_permission_checks(&self) -> bool {
         self.auth.is_enabled() && !image::were_permissions_checked(self.store.buckets())

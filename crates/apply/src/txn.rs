@@ -104,8 +104,9 @@ pub fn read(
 }
 
 /// Estimates the size of the transaction's response in bytes, so that the caller can reserve memory. The compares are
-/// not evaluated: the result is the size of the larger branch in the state of `view`. Reads of single keys are left out
-/// if both branches have at most `UNCOUNTED_READS_MAX` operations and no nested transaction.
+/// not evaluated: the result is the size of the larger branch in the state of `view`. Ranges of a single key and the
+/// previous values of puts are left out if each branch has at most `UNCOUNTED_READS_MAX` operations and no nested
+/// transaction. The previous values of deletions are always counted.
 #[must_use]
 pub fn response_bytes(view: &View, request: &TxnRequest) -> u64 {
     // Nested transactions can have many operations, even if each of them has few.

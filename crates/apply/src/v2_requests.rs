@@ -4,8 +4,8 @@
 //! are applied: the name and client URLs of a member, and the cluster version. All others change nothing, because etcd
 //! 3.6 and later have no v2 keys.
 //!
-//! Compat: etcd 3.7.4 ignores these two requests as well, so its list of members lacks the names of those that run etcd
-//! 3.5. etcd 3.7.4 exits when it applies any other v2 request, and 3.7.1 exits at every v2 request. Source: etcd 3.5
+//! Compat: unlike Quorate, etcd 3.7.4 ignores these two requests, so it lacks the names of members that run etcd 3.5.
+//! etcd 3.7.4 exits when it applies any other v2 request, and 3.7.1 exits at every v2 request. Source: etcd 3.5
 //! `server/etcdserver/apply_v2.go`, etcd 3.7.4 `server/internal/legacyv2`.
 
 use backend::Store;

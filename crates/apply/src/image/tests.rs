@@ -117,7 +117,8 @@ impl Source for One {
 const SECOND: &[u8] = b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0";
 
 #[test]
-fn a_database_without_an_index_has_index_zero() {
+fn the_index_of_a_database_is_the_stored_one_or_zero() {
+    // `None` means an error: the stored index does not have eight bytes.
     for (mut source, expected) in [
         (One(KEY_BUCKET, SECOND, b"value"), Some(0)),
         (One(b"meta", b"confState", b"value"), Some(0)),
@@ -149,6 +150,7 @@ fn an_undecodable_record_fails_both_import_and_export() {
     machine.commit(1, 1);
     let error = machine.image().hash().expect_err("the record is not a KeyValue");
     assert!(format!("{error:?}").contains("revision 2/0 has no sound record"), "{error:?}");
+    // Reading a bucket that does not exist fails too.
     let error = machine.image().visit(b"none", &mut |_, _| Ok(()));
     assert!(matches!(error, Err(bolt::Error::Source(_))), "{error:?}");
 }

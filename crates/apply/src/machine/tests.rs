@@ -106,7 +106,7 @@ fn a_downgrade_test_and_a_range_without_a_waiting_client_are_no_ops() {
 }
 
 #[test]
-fn another_cluster_version_cancels_a_downgrade() {
+fn setting_the_cluster_version_without_a_log_entry_cancels_a_downgrade() {
     let mut machine = machine();
     let downgrade = DowngradeInfoSetRequest { enabled: true, ver: "3.6.0".to_owned() };
     machine.apply_request(&request(|its| its.downgrade_info_set = Some(downgrade)));

@@ -224,7 +224,7 @@ fn copied_records_are_written_in_frames_of_limited_size() {
     store.fs.record();
     assert!(matches!(step(&mut store, 10_000), Step::Done { .. }));
     let writes = store.accesses(Operation::Write);
-    // The writes are a head, frames with 44 bytes in addition to their records, and a footer.
+    // The writes are a head, frames, and a footer. Each frame has 44 bytes of header and trailer besides its records.
     let frames: Vec<_> = writes[1..writes.len() - 1].iter().map(|(_, bytes)| bytes - 44).collect();
     // A frame is written once it reaches the limit. The second one has 100 + 99 + 90 bytes, as record 5 is unused.
     assert_eq!(frames, [200, 289, 224, 50][..]);
