@@ -52,7 +52,8 @@ pub struct Flusher {
     /// The raft index up to which frames can be written. It is the last value that the caller of [`Flusher::step`] has
     /// passed, but not lower than the index of the written frames.
     durable_index: u64,
-    /// Time of the first step in which the current frames of the overlay were waiting.
+    /// Start of the current `write_period`: the first step that found frames in the overlay. Each `write_all` resets
+    /// it, even if frames remain because the write-ahead log is not durable for them yet.
     waiting_since: Option<Duration>,
     /// The position of the last written frame.
     written: RaftPosition,
@@ -188,7 +189,8 @@ impl Flusher {
     }
 
     /// Returns the time at which the next step has work, even without further commits. Zero means at once. `None` means
-    /// that the last step has left no work.
+    /// that no write or sync is scheduled. Frames can then still wait for the write-ahead log to become durable, which
+    /// `has_unwritten` shows.
     #[must_use]
     pub fn wake_at(&self) -> Option<Duration> {
         let write = self.waiting_since.map(|since| since + self.write_period);

@@ -23,7 +23,8 @@
 //! - A frame is either complete or absent. After a crash, the store has the state of a commit, and includes at least
 //!   all synced frames.
 //! - A frame is written to a file only after the write-ahead log is durable up to the frame's raft index.
-//! - A [`Location`] is valid until its record is unused, even if a rewrite moves the record.
+//! - A [`Location`] is valid until its record is unused or the store is opened again, even if a rewrite moves the
+//!   record.
 //! - The CRC-32C of a record is checked each time it is read from a file.
 //!
 //! The crate has no index of the keys; `mvcc` builds one in memory from [`Restored`]. The crate caches only a few

@@ -250,8 +250,8 @@ fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
 }
 
 /// Truncates the last segment at `offset`, where an incomplete write starts. Before this, a copy of the removed bytes
-/// is made durable. If the disk is full, they are removed without a copy. Any other error prevents the start, because
-/// the bytes may exist nowhere else.
+/// is made durable. If they are all zero or the disk is full, they are removed without a copy. Any other error of the
+/// copy prevents the start, because the bytes may exist nowhere else.
 fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
     let copy = copy_path(fs, &segment.path)?;
     let path = segment.path.display();

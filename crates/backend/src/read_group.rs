@@ -7,7 +7,8 @@ limits::limit! {
     /// Maximum gap in bytes between two records that are read together. Reading a larger gap takes longer than another
     /// system call.
     pub(crate) const READ_GAP_BYTES: u64 = 2048, random_min 1;
-    /// Maximum size in bytes of a group of records, unless one record is larger. It limits the memory of each reader.
+    /// Maximum size in bytes of a group of records, unless one record is larger. It limits the buffer of
+    /// `Reader::gather`.
     pub(crate) const READ_RUN_BYTES: u64 = 1 << 20, random_min 1;
 }
 

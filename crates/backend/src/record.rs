@@ -21,9 +21,10 @@ use crate::{Bucket, KeyValue, Revision, RevisionKey};
 /// a rewrite of the segment moves the record: the fields still describe the original position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Location {
-    /// Number of the segment to which the record was appended.
+    /// Number of the segment to which the record was appended. For a record that existed when the store was opened, it
+    /// is the number of the first segment in the record's file.
     pub segment: u32,
-    /// Offset of the record in that segment.
+    /// Offset of the record in its file when it was appended, or when the store was opened.
     pub offset: u32,
     /// Size of the record in bytes, with its header.
     pub len: u32,

@@ -235,8 +235,8 @@ thread_local! {
 }
 
 limits::limit! {
-    /// Maximum number of bytes of memory that a thread keeps between two reads of records. Each thread that reads keeps
-    /// as much.
+    /// Maximum number of bytes of memory that a thread keeps between two reads of records. The limit applies to each
+    /// reading thread, so the total grows with their number.
     const KEPT_SCRATCH_BYTES_MAX: usize = 512 << 10, random_min 1;
 }
 

@@ -242,7 +242,7 @@ impl Segment {
     }
 
     /// Returns the revision up to which compactions have left no unused records in this file. This is `i64::MAX` if the
-    /// file has no unused records at all.
+    /// file has no unused records. Tombstones that a rewrite has kept do not count as unused records here.
     pub(crate) fn cleaned_to(&self) -> i64 {
         if self.unused_bytes() == 0 { i64::MAX } else { self.cleaned_to.load(Ordering::Relaxed) }
     }
@@ -254,12 +254,12 @@ impl Segment {
         has_unused && self.cleaned_to.load(Ordering::Relaxed) < revision
     }
 
-    /// Returns the size of the records of live revisions.
+    /// Returns the size of the records of live revisions, or 0 while the segment has no footer.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.revision_bytes.load(Ordering::Relaxed).saturating_sub(self.unused_bytes())
     }
 
-    /// Returns the percentage of the frames that is not used by live revisions.
+    /// Returns the percentage of the bytes before the footer that do not belong to live revisions.
     pub(crate) fn waste_percent(&self) -> u64 {
         let all = self.frames_end();
         (all - self.live_bytes().min(all)) * 100 / all.max(1)
@@ -267,9 +267,9 @@ impl Segment {
 }
 
 impl Drop for Segment {
-    /// Frees the disk space of a discarded file, which truncates it. A file that was removed without
-    /// [`Segment::discard`] must stay readable: this is then a reader of a closed store, and the store that was opened
-    /// next may have removed the file while its own readers still use it.
+    /// Truncates the file to free its disk space, but only after [`Segment::discard`]. Other removed files must stay
+    /// readable: this `Segment` can belong to a reader of a closed store, and the store that was opened next may have
+    /// removed the file while its own readers still use it.
     fn drop(&mut self) {
         if *self.is_discarded.get_mut() {
             self.file.free();

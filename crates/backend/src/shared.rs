@@ -34,7 +34,7 @@ pub(crate) struct Shared {
     synced_index: AtomicU64,
     /// Bytes of the frames in the overlay.
     overlay_bytes: AtomicU64,
-    /// Size of all frames in the files. Each write reads it to check the quota.
+    /// Size of the files without their footers. Each write request reads it to check the quota.
     file_bytes: AtomicU64,
     pub value_cache: ValueCache,
 }
@@ -117,7 +117,7 @@ pub(crate) enum RecordSource {
 pub struct Usage {
     /// Number of segment files.
     pub files: u64,
-    /// Size of their frames in bytes, without footers.
+    /// Size of the files in bytes, without their footers.
     pub file_bytes: u64,
     /// Size of the records of live revisions in sealed segments, which are those with a footer.
     pub live_bytes: u64,
@@ -170,7 +170,7 @@ impl Shared {
     }
 
     /// Returns the next frames to write: those at the start of the overlay that belong to one segment and have a raft
-    /// index of at most `index_max`. The list ends with the frame with which its size reaches `bytes_max`.
+    /// index of at most `index_max`. No further frame is added once their total size has reached `bytes_max`.
     pub(crate) fn writable(&self, index_max: u64, bytes_max: usize) -> Vec<Arc<UnwrittenFrame>> {
         let state = self.read();
         let Some(first) = state.overlay.front() else { return Vec::new() };
@@ -281,8 +281,9 @@ impl Shared {
         if packed >> 32 == u64::from(segment) { low } else { 0 }
     }
 
-    /// Returns the last segment whose checkpoint is known to be synced. The small buckets can be restored without any
-    /// earlier segment.
+    /// Returns the last segment whose checkpoint is known to be synced, but no segment after the one in which an
+    /// unfinished commit starts, because a crash removes those. The small buckets can be restored without any segment
+    /// before the returned one.
     pub(crate) fn checkpointed(&self) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
         // The first frame of a segment is its checkpoint. While only the head is synced, the checkpoint of the previous

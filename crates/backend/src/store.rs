@@ -81,7 +81,7 @@ impl Store {
         }
     }
 
-    /// Appends a revision. `value` is the encoded `mvccpb.KeyValue`, which contains only the key for a deletion.
+    /// Appends a revision. `value` is the encoded `mvccpb.KeyValue`. For a deletion, it contains only the key.
     ///
     /// # Panics
     /// If the revision is not greater than the previous one.
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_segment_size_grows_with_the_checkpoint_up_to_3_gib() {
+    fn the_space_for_commits_grows_with_the_checkpoint_up_to_1_gib() {
         const GIB: u32 = 1 << 30;
         assert_eq!(full_bytes(64 << 20, 16 << 20), 64 << 20);
         assert_eq!(full_bytes(64 << 20, 17 << 20), 68 << 20);

@@ -220,7 +220,7 @@ mod tests {
             let is_cached = |at: &&Location| matches!(value_cache.get(**at), Lookup::Hit(_));
             all.iter().filter(is_cached).map(|at| at.len).collect::<Vec<_>>()
         };
-        let keep = |way: usize| value_cache.keep(all[way], &value(all[way]));
+        let keep = |index: usize| value_cache.keep(all[index], &value(all[index]));
         (0..4).for_each(keep);
         assert_eq!(cached(), [10, 20, 30, 40]);
         // Adding a cached value again, as two concurrent readers may do, must not evict another value.

@@ -143,7 +143,7 @@ pub(crate) struct RunLength {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Length {
     Time(Duration),
-    /// Until the total of every group is complete.
+    /// Until every group that has a total has completed it.
     Totals,
     /// Until the total of the group with this index is complete. The other groups stop then.
     Group(usize),
@@ -167,8 +167,8 @@ pub(crate) struct Outcome {
 pub(crate) const FIRST_STREAM_TOKEN: u32 = 1 << 31;
 
 limits::limit! {
-    /// Time without any response after which the load generator ends a run, and the time that it then waits for pending
-    /// responses. Even the response to a compaction of a large store arrives earlier.
+    /// Time without any response after which a run ends. Also the longest wait for pending responses at the end of
+    /// every run. Even the response to a compaction of a large store arrives earlier.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(1);
 }
 
@@ -395,7 +395,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    /// Returns the time of the next request of all open groups, or `None` if there is none or the run has `ended`.
+    /// Returns the earliest time at which a request of an open group is due. `None` if there is none or if `ended`.
     fn next_due(&self, ended: bool) -> Option<Instant> {
         self.states.iter().filter_map(|state| state.next).min().filter(|_| !ended)
     }
@@ -412,7 +412,7 @@ impl<'a, 'b> Run<'a, 'b> {
         assert!(token < FIRST_STREAM_TOKEN, "there are 2^31 slots");
         let number = state.tokens.len();
         state.tokens.push(token);
-        let call = Call::new(Method::Status, 0);
+        let call = Call::new(Method::Status, 0); // A placeholder until `send_next` sets the call.
         let (conn, due) = (number % self.pool.len(), self.window.begin);
         self.slots.push(Slot {
             group,

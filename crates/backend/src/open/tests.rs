@@ -12,7 +12,7 @@ use tracing::Level;
 use vfs::{MemFs, Operation};
 
 #[test]
-fn a_commit_that_fills_the_segment_starts_the_next_one() {
+fn the_commit_after_a_full_segment_starts_the_next_segment() {
     let _limit = STORE_SEGMENT_BYTES.set(1000);
     for (bytes, second) in [(999, 0), (1000, 1)] {
         let mut store = TestStore::new(Options::default());
