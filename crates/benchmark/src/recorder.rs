@@ -17,6 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[derive(Debug)]
 pub(crate) struct Recorder {
     name: String,
+    /// In nanoseconds.
     latencies: Histogram<u64>,
     /// The sum of all latencies, in nanoseconds.
     sum: u128,
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_have_a_line_per_second() {
+    fn operations_due_in_the_same_second_share_a_sample_line() {
         let style = Style { sample: true, precise: true };
         let text = recorder(style).summary(1.0, style);
         let last = text.lines().rev().find(|line| !line.is_empty()).unwrap();

@@ -23,7 +23,8 @@ pub const KEY_BYTES_MAX: usize = 32768;
 /// Longest value, in bytes: bbolt's `MaxValueSize`.
 pub const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
-/// Maximum number of elements in a page. In bbolt 1.3, a count of 0xFFFF has another meaning.
+/// Maximum number of elements in a page. bbolt 1.3 reserves the count 0xFFFF: in a freelist page, it means that the
+/// real count follows the header.
 pub(crate) const COUNT_MAX: usize = 0xFFFE;
 
 /// The first page that is not a meta page.

@@ -308,8 +308,8 @@ impl Node {
         element_at(self.count()) + self.data.len()
     }
 
-    /// Returns true if the size is at most `limit` after adding an element with `data` bytes. An empty node accepts any
-    /// element.
+    /// Returns true if the node, with one more element whose key and value have `data` bytes, has at most `limit` bytes
+    /// and at most `COUNT_MAX` elements. An empty node accepts any element.
     fn fits(&self, data: usize, limit: usize) -> bool {
         self.count() == 0
             || (self.count() < COUNT_MAX && self.bytes() + ELEMENT_BYTES + data <= limit)

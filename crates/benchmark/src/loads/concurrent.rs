@@ -95,7 +95,7 @@ const MAIN_LOAD: usize = 0;
 /// The index of the group and of the recorder for the concurrent writes or the compaction.
 const BACKGROUND_LOAD: usize = 1;
 
-/// The number of keys that are read and written.
+/// The number of keys that `read-under-write` reads and writes.
 const KEYS: u64 = 1000;
 const KEY_BYTES: usize = 8;
 /// The number of keys per transaction that creates them.

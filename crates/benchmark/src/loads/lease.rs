@@ -69,8 +69,8 @@ impl Load for KeepAlives {
     }
 
     fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
-        // For an unknown lease, the response has a time to live of 0, and `self.ttl` is at least 1. The response can
-        // also exceed `self.ttl`, because the server raises a short time to live to its minimum.
+        // For an unknown lease, the response has a time to live of 0, and `self.ttl` is at least 1. The time to live
+        // of a renewed lease can exceed `self.ttl`, because the server raises a short one to its minimum.
         let is_renewed = scan::number(response, TTL) >= self.ttl;
         if is_renewed { Step::Done } else { Step::Failed("a lease was not renewed") }
     }

@@ -31,7 +31,7 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseStorm) -> Result<()> {
     let mut grants =
         Grants { expire_at, requested_at: Vec::new(), leases: Vec::new(), is_too_late: false };
     let granted = bench.prepare(&mut grants, clients, flags.leases);
-    // Check this first: a late grant also fails, because the server increases its short time to live.
+    // Check this first: a late grant can also fail `granted`, because the server raises a short time to live.
     ensure!(!grants.is_too_late, "granting the leases takes longer than --after");
     granted.context("granting")?;
     let Grants { leases, .. } = grants;
@@ -104,7 +104,8 @@ fn early_event_error(kind: &EventKind) -> anyhow::Error {
     }
 }
 
-/// Receives events until every lease has expired, and returns the time of the last event.
+/// Receives events until every lease has expired, and returns the time of the last event. If no data arrives for
+/// `timeout`, records the remaining leases as failures and stops.
 fn record_expiries(
     bench: &mut Bench,
     leases: &[Lease],
@@ -165,8 +166,9 @@ const PREFIX: &str = "/storm/";
 /// Keys per transaction. etcd accepts up to 128.
 const BATCH: usize = 100;
 
-/// The shortest time to live that this load accepts, in seconds. A server increases shorter ones to its own minimum,
-/// which depends on its election timeout and is 2 seconds by default.
+/// The shortest time to live that this load accepts, in seconds. It must not be below the server's minimum, because the
+/// server would raise it, and the lease would expire late. That minimum depends on the election timeout, and is 2
+/// seconds by default.
 const TTL_SECONDS_MIN: u64 = 3;
 
 #[derive(Clone, Copy, Debug)]

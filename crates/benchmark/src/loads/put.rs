@@ -121,7 +121,7 @@ pub(crate) fn check_revision(response: &[u8]) -> Step {
 /// the latest revision, and a compaction at `delta` revisions before that one.
 struct Compactions {
     delta: i64,
-    /// The clients (slots) that wait for the response to their compaction, and not for that to their read.
+    /// The clients (slots) that have completed their read, and wait for the response to their compaction.
     compacting: HashSet<usize>,
 }
 

@@ -39,7 +39,7 @@ impl Consistency {
 }
 
 struct RangeLoad {
-    /// The template for the request that starts a read. With `--key-space-size`, each read overwrites its key.
+    /// The template for the request that starts a read. With `--key-space-size`, each read sets a random key in it.
     template: RangeRequest,
     flags: RangeFlags,
     rng: Rng,

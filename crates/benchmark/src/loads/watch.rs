@@ -99,7 +99,7 @@ struct Fanout {
     /// The key of the put in flight of each slot, as an index into `targets`. A slot is a client with one request at a
     /// time.
     keys_by_slot: Vec<usize>,
-    /// The sum of the watchers of the key, over all puts that have received a response.
+    /// The number of events that must arrive. Each response to a put adds the number of watchers of its key.
     expected_events: u64,
     received_events: u64,
 }

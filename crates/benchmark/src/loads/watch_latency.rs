@@ -38,8 +38,9 @@ pub(crate) fn run(mut bench: Bench, flags: &WatchLatency) -> Result<()> {
     };
     let mut recorders =
         [bench.recorder("watch-latency-put"), bench.recorder("watch-latency-watch")];
-    // As in etcd's benchmark, one client sends all puts, whatever `--clients` is. The n-th event of each watcher then
-    // belongs to the n-th response, unless a put fails but is applied.
+    // As in etcd's benchmark, `--clients` is ignored, and one client sends the puts. The n-th event of each watcher
+    // then belongs to the n-th response, unless a put fails but is applied, or puts overlap. They can overlap with a
+    // rate, because the engine then adds a client if a put is due before the previous one is complete.
     let mut group = bench.group(&mut load, flags.put_total, flags.put_rate);
     group.clients = 1;
     let run_length = bench.run_length();
@@ -93,7 +94,9 @@ pub(crate) fn run_get(mut bench: Bench, flags: &WatchGet) -> Result<()> {
     bench.finish()
 }
 
+/// Puts one key repeatedly, and stores the arrival times of the responses and of the events.
 struct Latency {
+    /// The encoded request, which is the same for all puts.
     put: Vec<u8>,
     watchers: u64,
     /// The number of responses to puts.

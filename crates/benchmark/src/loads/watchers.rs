@@ -19,7 +19,7 @@ pub(crate) struct WatcherLayout {
     pub(crate) per_stream: usize,
 }
 
-/// The time limit for creating a watcher.
+/// The longest time without any data from the server while watchers are created.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl WatcherLayout {

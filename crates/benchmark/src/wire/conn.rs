@@ -39,7 +39,7 @@ pub(super) struct Conn {
     unacknowledged: u32,
     /// Messages that wait for flow control.
     blocked_messages: VecDeque<BlockedMessage>,
-    /// Calls that wait for the server's limit of concurrent streams.
+    /// Calls that cannot start yet, because the server's limit of concurrent streams is reached.
     queued_calls: VecDeque<QueuedCall>,
     /// Whether the server's settings have arrived.
     pub(super) has_settings: bool,
@@ -417,7 +417,7 @@ impl Conn {
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
         stream.data(data, at, events);
         if flags & END_STREAM != 0 {
-            // A gRPC response ends with trailers.
+            // A gRPC response must end with trailers, not with a DATA frame.
             let text = "server closed the stream without sending trailers";
             let stream = self.streams.remove(&id).expect("the stream exists");
             let failure = Failure::new(Code::Internal, text);

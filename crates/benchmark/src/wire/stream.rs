@@ -19,6 +19,7 @@ pub(super) struct Stream {
     /// Whether the client can send more messages.
     pub(super) open: bool,
     reader: MessageReader,
+    /// The error from the response headers or trailers. `None` if they have reported no error so far.
     failure: Option<Failure>,
 }
 
@@ -110,8 +111,8 @@ fn report_messages(token: u32, data: &[u8], at: Instant, events: &mut Events) ->
     used
 }
 
-/// Returns the length of the message if its prefix is complete. Messages are not compressed, as the client does not
-/// offer it.
+/// Returns the length of the message if its prefix is complete. Messages are not compressed, because the client does
+/// not offer compression.
 fn message_length(data: &[u8]) -> Option<usize> {
     let prefix = data.get(..PREFIX_LEN)?;
     let length = prefix[1..].try_into().expect("the slice has 4 bytes");

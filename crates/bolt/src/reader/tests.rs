@@ -1,5 +1,5 @@
-//! Tests of the reader, mostly with damaged pages. Only the meta pages have checksums, so the reader must detect all
-//! other damage from the structure.
+//! Tests of the reader, mostly with damaged pages. Only the meta pages have checksums, so the reader detects damage
+//! in other pages only if it makes their structure invalid.
 //!
 //! The tests change bytes at these offsets (`page.rs` describes the format):
 //! - Page header, 16 bytes: the number of elements at 10, the overflow at 12.
@@ -101,7 +101,7 @@ fn a_cursor_starts_at_the_requested_key() {
         assert_eq!(first(&between), ((n < 999).then_some(n + 1), 999 - n));
     }
     assert_eq!(first(b""), (Some(0), 1000));
-    // The default implementation of `visit_from` skips the items before the key.
+    // Both the reader's `visit_from` and the default one, which `Items` uses, skip the items before the key.
     for source in [&mut Reader::open(&file).unwrap() as &mut dyn Source, &mut Items(1000)] {
         let mut found = Vec::new();
         let mut emit = |key: &[u8], _: &[u8]| {
@@ -121,7 +121,7 @@ fn cycles_of_pages_are_reported() {
     let mut file = file();
     let branches = pages(&file, 0x01);
     let (inner, root) = (branches[0], *branches.last().unwrap());
-    // The first child of a lower branch becomes the root above it. The order of keys stays valid.
+    // Make the first element of a lower branch refer to the bucket's root page. The order of keys stays valid.
     let child = inner * PAGE + element_at(0) + 8;
     write_at(&mut file, child, &(root as u64).to_le_bytes());
     let message = error_of(file);
@@ -151,10 +151,10 @@ fn invalid_page_ids_are_reported() {
 
 #[test]
 fn keys_outside_their_branch_are_reported() {
-    let check = |swap: &dyn Fn(&mut Vec<u8>, usize), wanted: &str| {
+    let check = |damage: &dyn Fn(&mut Vec<u8>, usize), wanted: &str| {
         let mut file = file();
         let inner = pages(&file, 0x01)[0];
-        swap(&mut file, inner);
+        damage(&mut file, inner);
         let message = error_of(file);
         assert!(message.contains(wanted), "{message}");
     };
@@ -168,7 +168,7 @@ fn keys_outside_their_branch_are_reported() {
         write_at(file, inner * PAGE + element_at(j) + 8, &a.to_le_bytes());
     };
     check(&|file, inner| swap(file, inner, 1, 2), "expected keys below");
-    // The keys of the last child are limited by the next sibling of its branch.
+    // Swap the last two children. The keys of the second to last child are then not below the last key of the branch.
     check(
         &|file, inner| {
             let count = usize::from(file[inner * PAGE + 10]);
