@@ -1,8 +1,9 @@
 //! Sends requests to the members: chooses a connection, adds the headers, and decides whether to repeat a failed call.
 //! All requests of a [`Client`](crate::Client) use [`Caller::unary`] or one of the functions for streams.
 //!
-//! Reads are repeated if a member fails. Changes are repeated only if they certainly had no effect: no member has
-//! processed them, or a member has rejected them, for example for an expired token. Applying a change twice is worse
+//! Repeatable calls (reads, and changes whose second execution does no harm) are repeated if a member fails. Other
+//! changes are repeated only if they certainly had no effect: no member has processed them, or a member has rejected
+//! them because their authentication is out of date, or because it is a learner. Applying such a change twice is worse
 //! than an error (etcd `client/v3/retry_interceptor.go`).
 
 use crate::login::{Login, SentToken};

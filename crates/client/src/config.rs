@@ -100,8 +100,8 @@ impl Config {
         self
     }
 
-    /// Sets the time limit of a call, including all its retries. The default is 15 seconds; `None` means no limit. It
-    /// does not apply to streams, such as watches.
+    /// Sets the time limit of a call, including all its retries. The default is 15 seconds; `None` means no limit. For
+    /// a watch or a snapshot, it limits only the time until the stream starts.
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Config {
         self.timeout = timeout.into();
         self
@@ -135,8 +135,8 @@ impl Config {
         self
     }
 
-    /// Updates the endpoints from the cluster's member list at this interval, as [`sync`](crate::Client::sync) does once.
-    /// [`connect`](Config::connect) must then be called within a Tokio runtime.
+    /// Updates the endpoints from the cluster's member list at this interval, as [`sync`](crate::Client::sync) does
+    /// once. [`connect`](Config::connect) must then be called within a Tokio runtime.
     pub fn sync_every(mut self, interval: Duration) -> Config {
         self.sync_interval = Some(interval);
         self

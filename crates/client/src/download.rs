@@ -1,4 +1,4 @@
-//! A request whose response has several messages: a snapshot, or a range that is read in parts.
+//! A request whose response has several messages: a snapshot, a search, or a range that is read in parts.
 
 use crate::call::Caller;
 use crate::transport::{Call, decode, encode};

@@ -16,12 +16,13 @@ pub enum Error {
     /// still have been applied: see [`Error::is_uncertain`].
     #[error("{0}")]
     Refused(#[from] api::Error),
-    /// The cluster rejected the request with an error that etcd does not define.
+    /// An error that etcd does not define. It usually comes from a server or a proxy, but the client also uses it, for
+    /// example for a request above its size limit. A change may have been applied: see `is_uncertain`.
     #[error("{message}")]
     Other {
         /// The gRPC status code.
         code: Code,
-        /// The text from the server.
+        /// The text of the error.
         message: String,
     },
     /// The cluster has accepted the request, but its response is malformed, or longer than the limit in the client's
@@ -54,7 +55,8 @@ pub enum Error {
     /// start a new watch after the revision of that read.
     #[error("the events before revision {0} were compacted")]
     Compacted(i64),
-    /// The lease with this id has expired or was revoked, and its keys were deleted.
+    /// The lease with this id has expired or was revoked, or the client could not confirm a renewal in time. In the
+    /// last case, the lease and its keys may still exist.
     #[error("the lease {0:x} has expired or was revoked")]
     LeaseLost(i64),
     /// An argument or a setting is not valid. Nothing was sent.

@@ -34,16 +34,16 @@ limits::limit! {
     /// live, which is measured in seconds.
     const RENEWAL_RETRY_DELAY: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 
-    /// Shortest time between two renewals of a lease. Without it, the client would repeat an unanswered renewal ever
-    /// faster towards the end of the lease.
+    /// Minimum time that the client waits for the response to a renewal before it opens another stream. Without it, the
+    /// client would repeat an unanswered renewal ever faster towards the end of the lease.
     const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
 /// The state of a lease.
 #[derive(Debug, Clone)]
 enum LeaseState {
-    /// The time to live in seconds from the last renewal (0 before the first one), and the time at which the lease
-    /// expires.
+    /// The time to live in seconds from the last renewal (0 until the `KeepAlive` receives its first one), and the time
+    /// at which the lease counts as lost.
     Alive(i64, Instant),
     Lost(Error),
 }
@@ -83,7 +83,7 @@ impl KeepAlive {
         }
     }
 
-    /// Returns true if the lease has not expired.
+    /// Returns true if the lease does not count as lost. The client detects a revocation only at the next renewal.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         // After the process was suspended, the task may not have noticed yet that the time has passed.
@@ -201,10 +201,11 @@ struct Stream {
     sent: HashMap<i64, Instant>,
 }
 
-/// Maximum number of streams that can be open at the same time. Without this limit, a client of many leases would open
-/// further streams all the time while no member responds.
+/// Maximum number of open streams. At the limit, a new stream replaces the oldest one. Without this limit, streams
+/// would accumulate while no member responds, because a client of many leases then opens new ones all the time.
 const STREAMS_MAX: usize = 4;
 
+/// The leases that the background task renews, and their schedule.
 #[derive(Debug, Default)]
 struct Leases {
     entries: HashMap<i64, LeaseEntry>,

@@ -43,8 +43,8 @@ pub async fn campaign<S: Store>(
     if !entered.is_first
         && let Err(error) = wait(store, prefix, &entry, &mut pin!(canceled)).await
     {
-        // Compat: only a cancellation deletes the candidate's key. After other errors, the key remains until its lease
-        // expires.
+        // Compat: only a cancellation of the wait deletes the candidate's key. After other errors of the wait, the key
+        // remains until its lease expires.
         if matches!(error, Error::Gone(_)) {
             leave_after_error(store, &entry).await;
         }
@@ -115,7 +115,8 @@ impl<S: Store> Observer<S> {
     /// Waits for the next value, and returns the leader's key with it.
     ///
     /// # Errors
-    /// The errors of the store. The observer remains usable: the next call looks up the leader again.
+    /// `Error::LostWatch`, and the errors of the store. The observer remains usable: the next call looks up the leader
+    /// again.
     pub async fn next(&mut self) -> Result<(Option<ResponseHeader>, KeyValue)> {
         loop {
             if let Some(pending) = self.pending.pop_front() {

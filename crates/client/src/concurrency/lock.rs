@@ -30,8 +30,8 @@ pub async fn lock<S: Store>(
     wait_or_leave(store, prefix, entered.entry, canceled).await
 }
 
-/// Waits until the key of `entry` is the oldest one with `prefix`. After an error, deletes the key, except after
-/// [`Error::SessionExpired`], which means that the key no longer exists.
+/// Waits until no key with `prefix` is older than the key of `entry`. After an error, deletes the key of `entry`,
+/// except after [`Error::SessionExpired`], which means that the key no longer exists.
 pub(super) async fn wait_or_leave<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -111,7 +111,7 @@ pub struct Lock(pub(super) EntryGuard);
 
 impl Lock {
     /// Returns the revision that created the lock's key. It is greater than the revisions of all earlier holders of the
-    /// lock, so it can serve as a fencing token.
+    /// lock, so it can serve as a fencing token. For a read lock, this is guaranteed only for earlier writers.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.0.entry().revision

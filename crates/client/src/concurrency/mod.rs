@@ -65,10 +65,11 @@ pub enum Error {
     /// The candidate's key was deleted, so the candidate is not the leader.
     #[error("election: not leader")]
     NotLeader,
-    /// The lease expired or was revoked during the wait.
+    /// The lease was lost during the wait, or the key of a lock no longer existed when the caller released the lock.
     #[error("mutex: session is expired")]
     SessionExpired,
-    /// The watch that waits for the deletion of an earlier key in the queue ended without that deletion.
+    /// A watch ended before the expected event: the deletion of an earlier key in the queue, or the next change that
+    /// an observer waits for.
     #[error("lost watcher waiting for delete")]
     LostWatch,
     /// The caller canceled the wait, or its deadline passed. The caller's key is then removed from the queue.

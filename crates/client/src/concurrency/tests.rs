@@ -126,7 +126,7 @@ impl Owners {
 }
 
 /// Attempts to acquire a lock in a random way: a read-write lock if `is_read_write` is true, otherwise a mutex. Returns
-/// `None` if another session owns the lock, or if the attempt was canceled.
+/// `None` if `try_lock` finds that another session owns the lock, or if a timeout cancels the attempt.
 async fn acquire(
     session: &Session,
     is_read_write: bool,
@@ -167,7 +167,7 @@ async fn compete(client: &Client, is_read_write: bool, owners: &RefCell<Owners>,
 }
 
 #[tokio::test(start_paused = true)]
-async fn locks_have_one_owner_and_are_free_afterwards_despite_failures() {
+async fn locks_exclude_conflicting_owners_and_are_free_afterwards_despite_failures() {
     for seed in 0..15 {
         let mut random = Rng::new(seed);
         let is_read_write = random.one_in(2);
@@ -205,7 +205,8 @@ async fn a_lock_that_could_not_be_released_is_released_later() {
     let first = Session::new(&client, 60).await.expect("the server responds");
     let second = Session::new(&client, 60).await.expect("the server responds");
     let lock = first.lock("a").await.expect("the lock is free");
-    // The client repeats the release after the first error, and `unlock` returns the second error.
+    // `unlock` returns the first error, and starts a release in the background. That release receives the second error,
+    // and is repeated.
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoLeader));
     server.set_next_outcome("Txn", Outcome::FailWith(crate::Code::Cancelled, "a proxy stops"));
     lock.unlock().await.expect_err("the release fails with Cancelled");

@@ -151,7 +151,7 @@ impl Client {
 }
 
 impl Client {
-    /// Removes the revisions that were replaced before `revision`. Reads and watches of older revisions then fail.
+    /// Removes the history of the keys before `revision`. Reads and watches of older revisions then fail.
     ///
     /// # Errors
     /// [`Error::Refused`](crate::Error::Refused), if the revision was compacted already or does not exist yet.
