@@ -23,7 +23,7 @@ const SERVER: &str = "/usr/local/bin/etcd";
 /// The data directory of earlier images.
 const DATA: &str = "/data";
 /// The working directory, as in etcd's image. The server creates its data directory there by default.
-const ETCD_DATA: &str = "/var/lib/etcd";
+const WORKING_DIR: &str = "/var/lib/etcd";
 /// The data directory of Bitnami's image. Its volume is `/bitnami/etcd` or `/bitnami`.
 const BITNAMI_DATA: &str = "/bitnami/etcd/data";
 
@@ -47,8 +47,8 @@ pub fn run() -> Option<ExitCode> {
     if Path::new(&args.next()?).file_name()? != NAME {
         return None;
     }
-    // The entry point is a script that names this program as its interpreter. The kernel passes the path of the script
-    // as the first argument, which is skipped.
+    // The image starts this program through a script, whose `#!` line names the program as its interpreter. The kernel
+    // passes the path of the script as the first argument, which is skipped.
     let args: Vec<OsString> = args.skip(1).collect();
     if let Some((program, rest)) = args.split_first()
         && !is_flag(program)
@@ -64,9 +64,10 @@ pub fn run() -> Option<ExitCode> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let data = data_dir(Path::new(DATA).join("member").exists(), &mounts);
     let is_set = |variable: &str| env::var_os(variable).is_some_and(|value| !value.is_empty());
-    // `ETCD_ROOT_PASSWORD` is an error only for an empty command line, as in a compose file for Bitnami's image, and
-    // only without data. Existing data already contains the password.
     let defaults = defaults(&args, is_set, data);
+    // `ETCD_ROOT_PASSWORD` is an error only for an empty command line, as in a compose file for Bitnami's image. With
+    // flags, the variable is ignored, as in etcd's image. It is also ignored if the server has data, because the data
+    // already contains the password.
     if args.is_empty()
         && is_set(ROOT_PASSWORD)
         && server_data_dir(env::vars_os(), &defaults)
@@ -99,7 +100,7 @@ fn data_dir(has_data: bool, mounts: &str) -> Option<&'static str> {
     };
     if has_data {
         Some(DATA)
-    } else if targets.clone().any(|target| target.starts_with(ETCD_DATA)) {
+    } else if targets.clone().any(|target| target.starts_with(WORKING_DIR)) {
         None
     } else if targets.any(is_bitnami) {
         Some(BITNAMI_DATA)

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use prost::{DecodeError, Message};
 use std::borrow::Cow;
 
-/// Maximum length of the name of a new user or role in bytes: the longest key of an etcd database. Longer names are
-/// rejected before they are proposed.
+/// Maximum length of the name of a new user or role in bytes: the maximum length of a key in bbolt, etcd's database.
+/// Longer names are rejected before they are proposed.
 pub const NAME_BYTES_MAX: usize = 32_768;
 
-/// Maximum length of a name in an applied entry, in bytes: the longest key of the store.
+/// Maximum length of a name in an applied entry, in bytes: the maximum length of a key in Quorate's store.
 ///
 /// Compat: members of earlier Quorate releases propose and store names of up to this length. During an upgrade, an
 /// entry must have the same result on all members, because their auth revisions would differ otherwise.

@@ -49,8 +49,8 @@ pub(crate) struct Cost {
     pub(crate) server_switches: Option<f64>,
     /// The bytes that the server has written to the block device, per operation.
     pub(crate) server_written: Option<f64>,
-    /// The anonymous memory of the server in bytes: at the first reading, the maximum of all samples of the meter, and
-    /// at the second reading.
+    /// The anonymous memory of the server in bytes, as `[before, maximum, after]`. `before` and `after` are from the
+    /// two readings. `maximum` covers all samples since the meter was created, also those before the first reading.
     pub(crate) server_anon: Option<[u64; 3]>,
     /// The highest memory usage of the server since its start, in bytes. This includes mapped files.
     pub(crate) server_peak: Option<u64>,
@@ -71,7 +71,7 @@ impl Meter {
         Ok(Self { servers, anon_max: 0 })
     }
 
-    /// Reads the present resource usage.
+    /// Reads all counters: CPU times, context switches, written bytes and memory.
     pub(crate) fn read(&mut self) -> Result<Reading> {
         let server_anon = self.sample()?;
         let (mut server_cpu, mut server_written, mut server_switches) = (0, 0, 0);
@@ -104,7 +104,7 @@ impl Meter {
         }
     }
 
-    /// Returns the anonymous memory of all servers in bytes, and updates its maximum.
+    /// Reads only the anonymous memory of all servers, and updates its maximum. Returns the present value in bytes.
     pub(crate) fn sample(&mut self) -> Result<u64> {
         let anon = self.memory("RssAnon:")?;
         self.anon_max = self.anon_max.max(anon);

@@ -106,7 +106,7 @@ pub fn respond(request: &Parts) -> Response<Bytes> {
     };
     #[cfg(debug_assertions)]
     if let Some(text) = development::read(name) {
-        return with_fields(Response::new(text), name);
+        return with_headers(Response::new(text), name);
     }
     let Some(file) = FILES.iter().find(|file| file.name == name) else {
         return plain(StatusCode::NOT_FOUND, "404 page not found\n");
@@ -131,18 +131,18 @@ pub fn respond(request: &Parts) -> Response<Bytes> {
     }
     response.headers_mut().insert(header::ETAG, encoded.tag.clone());
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-    with_fields(response, name)
+    with_headers(response, name)
 }
 
 /// Returns a response with a plain-text body.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Bytes> {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
-    with_fields(response, "")
+    with_headers(response, "")
 }
 
 /// Adds the header fields that do not depend on the request. `name` determines the content type.
-fn with_fields(mut response: Response<Bytes>, name: &str) -> Response<Bytes> {
+fn with_headers(mut response: Response<Bytes>, name: &str) -> Response<Bytes> {
     let content_type = match name.rsplit_once('.') {
         Some((_, "html")) => "text/html; charset=utf-8",
         Some((_, "css")) => "text/css; charset=utf-8",
@@ -250,7 +250,7 @@ mod tests {
         assert!(bytes <= 300_000, "{bytes} bytes");
     }
 
-    /// A file that is missing in the table would only work in debug builds.
+    /// A file that is missing in the table would only be served by a debug build with `QUORATE_CONSOLE_FILES` set.
     #[test]
     fn the_table_contains_all_files() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/static");

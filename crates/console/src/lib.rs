@@ -1,9 +1,11 @@
 //! The console in the browser: its files, their header fields, and the rules for its requests.
 //!
-//! The files in `static/` are written by hand, with the standards that browsers support: no framework, no build step, and
-//! no request to another host. `crates/serve` has the listener, and passes requests below `/v3/` to the JSON gateway.
+//! The files in `static/` are plain HTML, CSS and JavaScript. They need no framework and no build step, and send no
+//! request to another host. `crates/serve` has the listener, and passes requests below `/v3/` to the JSON gateway.
 //!
-//! Invariant: the browser has no cookie, so no request contains credentials that the console's script did not add.
+//! Invariant: only a token that the console's script adds to a request identifies the user. The console sets no cookie,
+//! and the listener ignores cookies and client certificates, which a browser adds automatically. So another site cannot
+//! send requests as the user (cross-site request forgery).
 
 mod files;
 mod rules;

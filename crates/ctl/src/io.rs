@@ -142,9 +142,9 @@ impl Io {
 
 /// The settings of the terminal from before the current password prompt; `None` if no prompt has turned the echo off.
 ///
-/// The variable is global because each prompt spawns a task that restores the terminal if a signal arrives, and that
-/// task outlives the prompt. So the task of an earlier prompt can be the one that ends the process during the current
-/// prompt.
+/// The variable is global because each prompt spawns a task that waits for a signal, restores the terminal, and then
+/// ends the process. The task outlives its prompt. So the task of an earlier prompt can handle a signal during the
+/// current prompt, and must then restore the settings that the current prompt has saved.
 static SETTINGS_BEFORE_PROMPT: Mutex<Option<Termios>> = Mutex::new(None);
 
 fn settings_before_prompt() -> MutexGuard<'static, Option<Termios>> {
@@ -161,13 +161,14 @@ impl EchoOff {
         if !stdin.is_terminal() {
             return None;
         }
-        let present = tcgetattr(&stdin).ok()?;
-        let mut silent = present.clone();
+        let original = tcgetattr(&stdin).ok()?;
+        let mut silent = original.clone();
         silent.local_modes.remove(LocalModes::ECHO);
+        // Registers `restore_terminal`, so that it runs if a signal ends the process.
         Stop::clean_up_before_end(restore_terminal);
-        let mut earlier = settings_before_prompt();
+        let mut saved = settings_before_prompt();
         tcsetattr(&stdin, OptionalActions::Now, &silent).ok()?;
-        *earlier = Some(present);
+        *saved = Some(original);
         Some(EchoOff)
     }
 }
@@ -182,8 +183,8 @@ impl Drop for EchoOff {
 /// restore them again: another program, such as a pager, may have changed them since. And if this process runs in the
 /// background by then, the attempt to change the terminal would suspend it.
 fn restore_terminal() {
-    let mut earlier = settings_before_prompt();
-    if let Some(settings) = earlier.take() {
+    let mut saved = settings_before_prompt();
+    if let Some(settings) = saved.take() {
         // The terminal may have been closed.
         let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &settings);
     }

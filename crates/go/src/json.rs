@@ -1,4 +1,6 @@
 //! Strings in JSON. Source: Go's `encoding/json`.
+//!
+//! The output must equal Go's byte for byte, so that the log and the store contain the same JSON as with etcd.
 
 use std::fmt::Write as _;
 

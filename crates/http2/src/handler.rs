@@ -28,15 +28,17 @@ pub trait Handler: Send + 'static {
 
     /// Processes a complete message from the client.
     ///
-    /// The message can be a slice of the connection's read buffer, and then keeps the whole buffer in memory. So copy a
-    /// small part of it before storing that part for long.
+    /// The message can be a slice of the connection's read buffer, and then keeps the whole buffer in memory. A handler
+    /// that stores a small field of the message for a long time should therefore copy that field.
     fn message(&mut self, call: &mut Self::Call, message: Bytes);
 
     /// Called when the client of a [`Route::Streaming`] call has sent its last message.
     fn half_closed(&mut self, call: &mut Self::Call);
 
-    /// Called before a response message with a length of `bytes` is encoded. For a large message that is produced in
-    /// parts while the client reads it, `message` is `None`, and the first part was already produced.
+    /// Called once for each response message, before it is sent. `bytes` is the length of the whole message.
+    ///
+    /// `message` is not encoded yet. It is `None` for a large message that is produced in parts while the client reads
+    /// it. In that case, this method is called after the first part was produced.
     fn sent(&mut self, call: &mut Self::Call, message: Option<&Self::Response>, bytes: usize) {
         let _ = (call, message, bytes);
     }

@@ -8,7 +8,7 @@
 //! The result differs from etcd's in three cases:
 //! - A snapshot cannot be used if a later, committed snapshot has replaced the log. If the file of the later snapshot
 //!   is unreadable, etcd starts from the older one, and treats entries as committed that never were.
-//! - An entry at or before the snapshot's index also removes the entries after it.
+//! - An entry at or before the snapshot's index is skipped, but still removes all entries that were collected so far.
 //! - A snapshot from a leader replaces the whole log, including the entries after its index.
 //!
 //! In the last two cases, etcd returns replaced entries of an earlier term after the snapshot. The last term of the log
@@ -58,11 +58,12 @@ pub(crate) struct Replay {
     keeps_entries: bool,
     /// The caller has already applied the entries up to this index.
     applied: u64,
-    /// The data of the entries up to this index may have been dropped to save memory.
+    /// Large entries up to this index may have lost their data to save memory. Small entries keep their data.
     data_missing_to: u64,
     /// Bytes of data in the entries after `data_missing_to`.
     data_bytes: u64,
     /// Index of the last entry or snapshot record. The name of the next segment depends on it.
+    /// `read_without_entries` does not update it for entries.
     pub last_index: u64,
 }
 
@@ -129,8 +130,8 @@ impl Replay {
     ///
     /// # Errors
     /// [`Error::Superseded`] if a later snapshot has replaced the log, and [`Error::SnapshotNotFound`] if the log has
-    /// no record of `start`. etcd does not report a missing record when it opens the log for writing, because a later
-    /// call overwrites that error.
+    /// no record of `start`. Unlike this function, etcd accepts a log without that record if it opens the log for
+    /// writing: its `ReadAll` detects the error, but then overwrites the variable that contains it.
     pub(crate) fn finish(self) -> Result<Contents> {
         if !self.found_start {
             let (index, term) = (self.start.index(), self.start.term());
@@ -142,9 +143,9 @@ impl Replay {
         }
     }
 
-    /// Returns the index of a later, committed snapshot that replaced the log, if any. Such a snapshot came from a
-    /// leader, which is visible because the log does not contain the snapshot's last entry. The entries that the log
-    /// has before that index may never have been committed.
+    /// Returns the index of a later, committed snapshot that replaced the log, if any. If the log lacks the last
+    /// entry of a snapshot, that snapshot came from a leader and replaced the log. The entries that the log has before
+    /// that index may never have been committed.
     fn superseded_by(&self) -> Option<u64> {
         if !self.keeps_entries {
             return None;
@@ -198,27 +199,31 @@ impl Replay {
         Ok(())
     }
 
-    /// Returns the number of entries up to `data_missing_to`.
-    fn count_without_data(&self) -> usize {
+    /// Returns the number of entries up to `data_missing_to`, including the small ones that still have their data.
+    fn count_maybe_without_data(&self) -> usize {
         let count = self.data_missing_to - self.start.index();
         usize::try_from(count).expect("no more than the entries in memory")
     }
 
     /// Keeps the first `len` entries, and updates `data_bytes` and `data_missing_to`.
     fn truncate(&mut self, len: usize) {
-        let without_data = self.count_without_data();
+        let maybe_without_data = self.count_maybe_without_data();
         let entries = &mut self.contents.entries;
-        let removed = entries.get(len.max(without_data)..).unwrap_or_default();
+        let removed = entries.get(len.max(maybe_without_data)..).unwrap_or_default();
         self.data_bytes -= removed.iter().map(|entry| entry.data().len() as u64).sum::<u64>();
         entries.truncate(len);
         self.data_missing_to = self.data_missing_to.min(self.start.index() + len as u64);
     }
 
     /// Advances `data_missing_to` over applied entries and drops their data, until `data_bytes` is within
-    /// `REPLAYED_BYTES_MAX`. See `REPLAYED_SMALL_BYTES` for the entries that keep their data.
+    /// `REPLAYED_BYTES_MAX`.
+    ///
+    /// Two kinds of entries keep their data, because the import of an etcd directory rebuilds the members from them:
+    /// configuration changes of any size, and normal entries of up to `REPLAYED_SMALL_BYTES`. The second kind includes
+    /// the requests that set a member's attributes or the cluster version.
     fn drop_oldest_data(&mut self) {
-        let without_data = self.count_without_data();
-        for oldest in self.contents.entries.iter_mut().skip(without_data) {
+        let maybe_without_data = self.count_maybe_without_data();
+        for oldest in self.contents.entries.iter_mut().skip(maybe_without_data) {
             if self.data_bytes <= REPLAYED_BYTES_MAX.get() || self.data_missing_to >= self.applied {
                 return;
             }
@@ -249,6 +254,7 @@ impl Replay {
         }
         // A member receives a leader's snapshot only once. So a second record with the same index
         // is for a snapshot that the member created itself, and that did not replace the log.
+        // The server now avoids such snapshots, but an older log can contain one.
         let is_repeated = std::mem::replace(&mut self.found_start, true);
         // A member creates a snapshot only of entries in its log. If the log lacks the last entry
         // of this snapshot, the snapshot came from a leader and replaced the log.
@@ -263,8 +269,8 @@ impl Replay {
 /// Checks that `new` can replace `old`, which has the same index. There are two rules: a committed entry is final, and
 /// a term has only one entry for an index. `--force-new-cluster` deliberately breaks the second rule by replacing
 /// uncommitted entries with configuration changes of the current term, so these are accepted. If the old entry has lost
-/// its data (`data_missing`), the data is not compared. The error describes the entry that was expected instead of
-/// `new`.
+/// its data (`data_missing`), the data is not compared. The error names the entry that was expected instead of `new`;
+/// the caller puts this text after the word "expected" in its message.
 fn check_replacement(
     old: &Entry,
     new: &Entry,

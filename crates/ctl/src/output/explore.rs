@@ -16,10 +16,10 @@ pub(crate) struct EntryList {
     pub(crate) more: bool,
 }
 
-const HEAD: [&str; 4] = ["keys", "size", "revision", "name"];
+const COLUMNS: [&str; 4] = ["keys", "size", "revision", "name"];
 
 impl EntryList {
-    /// Returns one row for each entry, with the columns of `HEAD`. Only a folder has a number of keys.
+    /// Returns one row for each entry, with the columns of `COLUMNS`. Only a folder has a number of keys.
     fn cells(&self) -> Vec<Vec<String>> {
         let cells = |entry: &KeyEntry| {
             let name = key_text(&entry.key);
@@ -43,10 +43,10 @@ impl Printable for EntryList {
         if self.entries.is_empty() {
             return;
         }
-        let head = HEAD.iter().map(|name| name.to_uppercase()).collect();
+        let head = COLUMNS.iter().map(|name| name.to_uppercase()).collect();
         let rows: Vec<Vec<String>> = std::iter::once(head).chain(self.cells()).collect();
         // All columns except the name are aligned to the right.
-        align(&rows, HEAD.len() - 1).iter().for_each(|line| out.line(format_args!("{line}")));
+        align(&rows, COLUMNS.len() - 1).iter().for_each(|line| out.line(format_args!("{line}")));
     }
 
     fn json(&self, json: &mut Json) {
@@ -58,7 +58,7 @@ impl Printable for EntryList {
     }
 
     fn rows(&self) -> Option<Rows> {
-        Some(Rows { head: &HEAD, rows: self.cells() })
+        Some(Rows { head: &COLUMNS, rows: self.cells() })
     }
 }
 
@@ -66,7 +66,7 @@ impl Printable for EntryList {
 #[derive(Debug)]
 pub(crate) struct UndoneChanges {
     pub(crate) response: UndoResponse,
-    /// The earlier revision to whose state the keys are reset.
+    /// The revision to restore: `undo` resets the keys to their state at this revision.
     pub(crate) revision: i64,
     /// Whether the changes were only computed, and not applied.
     pub(crate) dry_run: bool,

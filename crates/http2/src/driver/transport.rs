@@ -22,6 +22,7 @@ where
         let free = self.input.capacity() - self.input.len();
         let missing_bytes = self.connection.missing_bytes(&self.input);
         if free < missing_bytes.max(READ_SPACE_BYTES_MIN.get()) {
+            // `read_bytes` is the size of a reservation, unless the rest of the current frame is larger.
             self.input.reserve(missing_bytes.max(self.read_bytes));
         }
         let free = self.input.capacity() - self.input.len();
@@ -44,9 +45,11 @@ where
             let written = if out.is_contiguous() || !stream.is_write_vectored() {
                 stream.poll_write(cx, out.first())
             } else {
+                // The length of an array must be constant. `in_release` is the constant value of the limit, and `get`
+                // the current value, which tests can lower.
                 let mut slices = [IoSlice::new(&[]); WRITE_PIECES_MAX.in_release()];
-                let set = out.slices(&mut slices[..WRITE_PIECES_MAX.get()]);
-                stream.poll_write_vectored(cx, &slices[..set])
+                let slice_count = out.slices(&mut slices[..WRITE_PIECES_MAX.get()]);
+                stream.poll_write_vectored(cx, &slices[..slice_count])
             };
             let count = match written {
                 Poll::Ready(count) => count?,

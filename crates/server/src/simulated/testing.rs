@@ -1,7 +1,7 @@
 //! A cluster with a single member, on the test's thread and with a disk in memory.
 //!
-//! The member has no threads: its stages, the steps of its work, run only when the test runs them. The driver is the
-//! stage that runs raft.
+//! The work of a member is divided into stages. This member has no threads, so a stage runs only when the test runs it.
+//! The driver is the stage that runs raft. As in a server, it can also do work of the log and apply stages inline.
 
 use super::{Disk, Member, Stage};
 use crate::assemble::{Parts, assemble};
@@ -64,8 +64,8 @@ impl SingleMember {
         single
     }
 
-    /// Runs the stages in `Stage::WOKEN` until none of them has work left. The other stages, which run at intervals,
-    /// are left to the test.
+    /// Runs the event-driven stages, which `Stage::WOKEN` lists, until none of them has work left. The other stages,
+    /// which run at intervals, are left to the test.
     pub(crate) fn settle(&mut self) {
         while let Some(stage) = Stage::WOKEN.into_iter().find(|stage| self.member.has_work(*stage))
         {
@@ -134,8 +134,8 @@ impl SingleMember {
         self.propose(self.compaction()).expect("there is such a revision");
     }
 
-    /// Starts the same compaction as [`SingleMember::compact`], but runs only the driver. The request is then applied,
-    /// and any work that it leaves for other stages is still pending.
+    /// Starts the same compaction as [`SingleMember::compact`], but runs only the driver. The driver writes and
+    /// applies the request inline. Any work that the compaction leaves for other stages is still pending afterwards.
     pub(crate) fn start_compaction(&mut self) {
         let result = self.submit(self.compaction());
         while self.member.has_work(Stage::Driver) {
@@ -179,14 +179,14 @@ impl SingleMember {
         }
     }
 
-    /// Returns a handle of this member for background tasks. `running` is any other member: the handle shares its
-    /// connections, threads and tasks.
+    /// Returns a `Server` with this member's state, for tests of functions that need one, such as background tasks.
+    /// This member has no connections, threads or tasks, so the result takes those of `running`, any other member.
     pub(crate) fn handle(&self, running: &Server) -> Server {
         Server { shared: Arc::clone(self.member.shared()), ..running.clone() }
     }
 
-    pub(crate) fn with_store<T>(&self, look: impl FnOnce(&mut StoreStage) -> T) -> T {
-        look(lock(&self.member.store.0).as_mut().expect("the member has a store"))
+    pub(crate) fn with_store<T>(&self, action: impl FnOnce(&mut StoreStage) -> T) -> T {
+        action(lock(&self.member.store.0).as_mut().expect("the member has a store"))
     }
 
     pub(crate) fn store_requests(&self) -> &WakingSender<StoreRequest> {
@@ -221,6 +221,7 @@ pub(crate) fn parts<P: Peers>(config: Config, fs: &MemFs, peers: P) -> Parts<P> 
     let dirs = Member::dirs(&config, &disk, &metrics);
     let booted = boot(&config, dirs, None).expect("the disk works");
     let clock = Clock::Simulated(Arc::new(AtomicU64::new(1)));
+    // The 1 next to the clock is the member's start time in Unix milliseconds, from which request ids are derived.
     assemble(config, booted, metrics, (clock, 1), |_| peers)
 }
 

@@ -48,8 +48,8 @@ pub(crate) struct SavedSnapshot {
 }
 
 /// Returns true if the next snapshot is due at the applied index `applied`. A snapshot received from the leader also
-/// counts as the last snapshot. Otherwise this member could write a snapshot with the same index and file name, and so
-/// truncate a file that a restart needs.
+/// counts as the last snapshot. Otherwise this member could write a snapshot with the same index and file name. A
+/// write first truncates the file, so a crash during the write would destroy the snapshot that the restart needs.
 pub(crate) fn is_due(shared: &Shared, applied: u64) -> bool {
     let LastSnapshot { index, applied_bytes, .. } = &shared.last_snapshot;
     // `installed` is the index of the last snapshot that this member received from a leader.
@@ -76,7 +76,8 @@ pub(crate) fn request_snapshot(shared: &Shared) {
 impl SnapshotWriter {
     /// Writes the snapshot file. Returns `None` if it is too early: both `synced`, the index up to which the store is
     /// synced, and the member's applied index must have reached the snapshot's index. The second condition matters
-    /// after a restart, when the store can already contain entries that raft has yet to return for applying.
+    /// after a restart: the store can then be ahead of raft's applied index, and the snapshot would remove entries from
+    /// memory that raft must still pass to the apply stage.
     pub(crate) fn save(
         &self,
         state: &SnapshotState,

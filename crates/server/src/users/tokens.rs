@@ -1,4 +1,4 @@
-//! Simple tokens: random letters that identify a user until they have not been used for a while.
+//! Simple tokens: random letters that identify a user. A token expires if it is not used for its time to live.
 //!
 //! Logins pass through the log, so every member knows each token. Each member measures the expiry with its own clock:
 //! `now` and all other points in time are readings of that clock. Tokens are only in memory, and are lost when the
@@ -95,8 +95,9 @@ impl Tokens {
         Some(Arc::clone(&token.user.name))
     }
 
-    /// Returns the whole token, with its log index, for the random letters of a login that was just applied. Does not
-    /// check whether the token is valid.
+    /// Returns the whole token, with its log index, for the random letters of a login that was just applied. The caller
+    /// has chosen the letters, but the result of its proposal does not contain the index. Does not check whether the
+    /// token is valid.
     pub(crate) fn find_by_prefix(&self, letters: &str) -> Option<String> {
         let shard = self.shard(letters);
         // Search from the end, because the token was just issued.
@@ -140,8 +141,8 @@ impl TokenShard {
                 return;
             };
             match self.by_token.get(&token) {
-                // The token was used since the last check. Check it again when it can expire, but wait at least half
-                // of the time to live.
+                // The token was used since the last check. Check it again when it can expire. To limit how often a
+                // token is checked, two checks are at least half of the time to live apart.
                 Some(found) if found.is_valid(now) => {
                     self.order.push_back((found.until.max(now + ttl / 2), token));
                 }

@@ -4,9 +4,11 @@
 //! it directly. A watcher that starts at an old revision, or whose stream had no space, *lags*. It receives past
 //! events, which are read from the store one part at a time, in turn with the other lagging watchers. So no events are
 //! kept in memory for a slow client, except for those in its *outbox*, the bounded queue of responses of its stream.
+//! A watcher whose past events cannot be read, usually because of a compaction, is neither synced nor lagging. It
+//! remains in its stream without events until the client cancels it.
 //!
 //! In this file, `id` is the id of a stream, and `watch_id` the id of a watcher within its stream. A `WatcherKey` is
-//! the pair of both.
+//! the pair of both. A condition with `planted::is` enables a deliberate bug for the simulator, and is false otherwise.
 //!
 //! Invariants:
 //! - a watcher receives each matching change since its start revision once, and in order;
@@ -31,7 +33,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) enum Command {
     Create(WatchOptions),
-    /// Sends the response to a request that the crate `serve` has rejected, with this reason.
+    /// Reports to the client that its request to create a watcher was refused, with this reason. The crate `serve` has
+    /// made that decision.
     Refuse(&'static str),
     Cancel(i64),
     /// Sends a progress notification that the client has requested.
@@ -41,7 +44,7 @@ pub(crate) enum Command {
 /// The watch stage. `O` receives the responses of a stream.
 pub(crate) struct Hub<O> {
     streams: BTreeMap<u64, Stream<O>>,
-    /// Streams whose `waiting` is not empty.
+    /// Streams with responses that wait for space in the outbox (`Stream::waiting`).
     blocked: BTreeSet<u64>,
     /// Synced watchers of single keys. The map is never iterated, so its order has no effect.
     keys: HashMap<Bytes, BTreeSet<WatcherKey>>,
@@ -83,6 +86,7 @@ struct Watcher {
     options: WatchOptions,
     /// The next revision for the watcher. All events before it have been sent.
     next: i64,
+    /// False if the watcher lags, or was canceled because its past events could not be read.
     synced: bool,
     /// Whether the watcher has received events since the last progress notification was due.
     had_events: bool,
@@ -242,50 +246,50 @@ impl<O: WatchOutbox> Hub<O> {
     /// Finds the synced watchers of the changed keys.
     fn matches(&self, changes: &Changes) -> Matches {
         let mut matches = Matches::default();
-        // The number of the list for each set of watchers. The address of a set identifies it.
-        let mut numbers = BTreeMap::new();
+        // For each set of watchers, the index of its list in `matches.lists`. The address of a set identifies it.
+        let mut indexes = BTreeMap::new();
         for (at, change) in changes.list.iter().enumerate() {
             let of_key = self.keys.get(&change.key).into_iter();
             let twice = planted::is(Bug::EventsSentTwice) && changes.list.len() > 1;
             for watchers in of_key.chain(self.ranges.matching(&change.key)) {
-                let number = *numbers.entry(std::ptr::from_ref(watchers)).or_insert_with(|| {
-                    let number = matches.lists.len();
+                let index = *indexes.entry(std::ptr::from_ref(watchers)).or_insert_with(|| {
+                    let index = matches.lists.len();
                     matches.lists.push(Vec::new());
-                    matches.watchers.extend(watchers.iter().map(|watcher| (*watcher, number)));
-                    number
+                    matches.watchers.extend(watchers.iter().map(|watcher| (*watcher, index)));
+                    index
                 });
-                matches.lists[number].extend(std::iter::repeat_n(at, if twice { 2 } else { 1 }));
+                matches.lists[index].extend(std::iter::repeat_n(at, if twice { 2 } else { 1 }));
             }
         }
-        // Equal lists get the same number, so that their watchers share the events.
+        // Equal lists get the same index, so that their watchers share the events.
         let mut first_equal = BTreeMap::new();
         let lists = matches.lists.iter().enumerate();
-        let new_numbers: Vec<usize> =
-            lists.map(|(number, list)| *first_equal.entry(list).or_insert(number)).collect();
-        matches.watchers.iter_mut().for_each(|(_, number)| *number = new_numbers[*number]);
+        let new_indexes: Vec<usize> =
+            lists.map(|(index, list)| *first_equal.entry(list).or_insert(index)).collect();
+        matches.watchers.iter_mut().for_each(|(_, index)| *index = new_indexes[*index]);
         matches.watchers.sort_unstable();
         matches
     }
 
-    /// Sends the changes of a transaction to the synced watchers. `view` is the state after the transaction, or a later
-    /// one.
+    /// Handles a transaction that has changed keys: sends the changes to the synced watchers. `view` is the state after
+    /// the transaction, or a later one.
     pub(crate) fn changed(&mut self, changes: &Changes, view: &View) {
         if changes.revision <= self.revision {
-            // `start_at` has skipped these changes when the first stream was opened.
+            // The first stream was opened while these changes were queued, and `start_at` skipped them.
             return;
         }
         self.revision = changes.revision;
         let matches = self.matches(changes);
         let mut all_events: BTreeMap<(usize, EventFilter), Arc<WatchEvents>> = BTreeMap::new();
-        for ((id, watch_id), list_number) in matches.watchers {
+        for ((id, watch_id), list_index) in matches.watchers {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
             if changes.revision < watcher.next && !planted::is(Bug::EventsBeforeStart) {
                 continue;
             }
             let filter = watcher.options.event_filter();
-            let events = all_events.entry((list_number, filter)).or_insert_with(|| {
-                let matching = matches.lists[list_number].iter().map(|at| &changes.list[*at]);
+            let events = all_events.entry((list_index, filter)).or_insert_with(|| {
+                let matching = matches.lists[list_index].iter().map(|at| &changes.list[*at]);
                 let accepted = matching.filter(|change| filter.accepts(change.tombstone));
                 let events = accepted.map(|change| WatchEvent {
                     tombstone: change.tombstone,
@@ -319,7 +323,7 @@ impl<O: WatchOutbox> Hub<O> {
     /// [`Hub::changed`]. So synced watchers become lagging ones, which read these events from the new store.
     pub(crate) fn replaced(&mut self, revision: i64, compacted: i64) {
         if revision < self.revision {
-            // `start_at` has skipped to a revision after the snapshot when the first stream was opened.
+            // The first stream was opened while this input was queued, and `start_at` skipped past the snapshot.
             return;
         }
         let first_missed = self.revision + 1;
@@ -344,7 +348,7 @@ impl<O: WatchOutbox> Hub<O> {
         }
     }
 
-    /// Records that revisions before this one can no longer be read.
+    /// Handles a compaction: records that revisions before this one can no longer be read.
     pub(crate) fn compacted(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
     }
@@ -367,8 +371,8 @@ impl<O: WatchOutbox> Hub<O> {
         blocked.retain(|id| streams.get_mut(id).is_some_and(|stream| !stream.flush()));
     }
 
-    /// Sends the next past events to a watcher that `catch_up` has taken from `lagging`. Returns false if its outbox
-    /// has no space.
+    /// Sends the next past events to a watcher that `catch_up` has taken from `lagging`. Returns false only if its
+    /// outbox has no space. The result is also true if the watcher no longer exists, or if this call cancels it.
     fn catch_up_one(&mut self, watcher_key: WatcherKey, view: &View) -> bool {
         failpoint::hit("beforeSyncWatchers");
         let (id, watch_id) = watcher_key;
@@ -434,8 +438,9 @@ impl<O: WatchOutbox> Hub<O> {
         failpoint::hit("beforeProgressIfSync");
         let revision = self.revision;
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        let have_all = stream.watchers.values().all(|watcher| watcher.has_progress(revision));
-        if have_all && !stream.watchers.is_empty() && stream.waiting.is_empty() {
+        let all_have_progress =
+            stream.watchers.values().all(|watcher| watcher.has_progress(revision));
+        if all_have_progress && !stream.watchers.is_empty() && stream.waiting.is_empty() {
             // Dropped if there is no space, as in etcd.
             let _ = stream.outbox.try_send(WatchItem::Progress { watch_id: -1, revision });
         }

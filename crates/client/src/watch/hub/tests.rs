@@ -1,6 +1,8 @@
-//! Tests of the hub, the background task that reads the one stream which all watches of a client share. In most tests,
-//! the test itself acts as the member and sends each response. A `watch_id` of -1 means all watches of the stream in a
-//! progress response, and no watch in a rejection.
+//! Tests of the hub, the background task that serves all watches of a client with one stream. In most tests, the test
+//! itself acts as the member and sends each response. The *reader* is the application that receives a watch's events.
+//!
+//! A progress response with a `watch_id` of -1 applies to all watches of the stream. A rejection also has this
+//! `watch_id`, because a rejected watch has no id.
 
 use super::super::queue::UNREAD_EVENTS_BYTES;
 use super::*;
@@ -159,7 +161,8 @@ async fn serve_logins(io: DuplexStream, calls: tokio::sync::mpsc::Sender<WatchSt
     }
 }
 
-/// The gRPC proxy rejects an expired token with revision 0. A watch from revision 1 would repeat all old events.
+/// When the gRPC proxy rejects an expired token, the header of its response has revision 0. The client must not resume
+/// the watch after that revision, because a watch from revision 1 would repeat all old events.
 #[tokio::test(start_paused = true)]
 async fn a_watch_from_now_on_has_no_start_revision_after_a_rejected_token() {
     let (calls_tx, mut calls) = channel(8);
@@ -312,8 +315,8 @@ async fn progress_responses_reach_only_confirmed_watches_and_advance_their_resum
         "a watch ignores progress responses before its confirmation"
     );
 
-    // As with etcd, the response to a progress request from before the third watch arrives after the confirmation of
-    // that watch. The third watch must ignore this response, and receives only the next one.
+    // The client requests progress, and then a third watch. As etcd can, the member responds in the opposite order.
+    // The third watch must ignore this progress response, and receives only the next one.
     first.request_progress();
     let third = watch("third");
     let third_id = member.next_create().await.watch_id;
@@ -350,6 +353,8 @@ async fn a_watch_that_is_dropped_before_its_start_is_canceled_with_the_servers_i
     let dropped = watch("dropped");
     let id = member.next_create().await.watch_id;
     dropped.abort();
+    // The server has not assigned its watch id yet. So the client first cancels the id that it requested, and cancels
+    // the assigned id (1) after the confirmation.
     assert_eq!(member.next_cancel().await, id, "the client does not know the server's id yet");
     member.respond(1, true, 5);
     assert_eq!(member.next_cancel().await, 1);

@@ -9,8 +9,8 @@ use api::quoratepb::{Activity, ActivityResponse};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A row of `top`. If a row covers several clients, users or prefixes, the field contains the one with more than half
-/// of the load, or is empty if there is none.
+/// A row of `top`. If the row covers several clients, `client` names the one with more than half of the load, and is
+/// empty if no client has that much. The same applies to `user` and `prefix`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Row {
     pub(super) rates: Rates,
@@ -19,16 +19,16 @@ pub(super) struct Row {
     pub(super) prefix: Bytes,
 }
 
-/// The load of all members at about the same time.
+/// The data for one screen of `top`: the load of all members at about the same time.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     /// The rows in the requested order.
     pub(super) rows: Vec<Row>,
     /// The sum of all rows.
     pub(super) total: Rates,
-    /// The number of members with figures.
+    /// The number of members that have reported their load.
     pub(super) members: u32,
-    /// The endpoints without figures, with the reasons.
+    /// The endpoints whose requests have failed, with the reasons.
     pub(super) missing: Vec<(String, String)>,
 }
 
@@ -77,8 +77,8 @@ impl Sums {
             }
             self.sum(group, row).add(row, &rates);
         }
-        // The load of the rows that the member omits because of the limit. If there are none, rounding can leave a tiny
-        // remainder.
+        // The load of the rows that the member omits because of the limit. If the member omits no rows, rounding
+        // can still leave a tiny remainder, which is ignored.
         let remaining =
             remaining.unwrap_or_default().map(|rate| if rate > 1e-6 { rate } else { 0.0 });
         if remaining.iter().any(|rate| *rate > 0.0) {
@@ -89,8 +89,8 @@ impl Sums {
 
     /// Returns the sum to which a member's row belongs.
     ///
-    /// A client has a connection to each member, and these have different ports. So its rows are recognized by its
-    /// address and the prefix that it uses most.
+    /// A client has a connection to each member, and these have different ports. So rows belong to the same
+    /// client if they have the same host (the address without the port), the same user, and the same most used prefix.
     fn sum(&mut self, group: Group, row: &Activity) -> &mut Sum {
         let (client, user, prefix) =
             (host(&row.client), row.user.clone(), limit_levels(&row.prefix));
@@ -102,7 +102,7 @@ impl Sums {
         self.0.entry(key).or_default()
     }
 
-    fn into_rows(self, group: Group, figure: usize) -> Vec<Row> {
+    fn into_rows(self, group: Group, rate_column: usize) -> Vec<Row> {
         if group == Group::Prefix {
             let sums = self.0.into_iter().map(|((_, _, prefix), sum)| (prefix, sum)).collect();
             let row = |(prefix, sum): (Bytes, Sum)| Row {
@@ -111,7 +111,7 @@ impl Sums {
                 user: sum.users.main(),
                 prefix,
             };
-            return roll_up(sums, figure).into_iter().map(row).collect();
+            return roll_up(sums, rate_column).into_iter().map(row).collect();
         }
         let row = |sum: Sum| Row {
             rates: sum.rates,

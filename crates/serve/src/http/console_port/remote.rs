@@ -30,9 +30,9 @@ limits::limit! {
 /// The HTTP header with the decimal id of the member that shall execute the call.
 const MEMBER: &str = "x-quorate-member";
 
-/// An invalid token that is sent if the caller has no token. Members ignore it while authentication is disabled, and
-/// reject it otherwise. If no token were sent, they would accept the name in this server's certificate as the user.
-const NO_USER: &str = "console";
+/// The token that is sent if the caller has none. The other member ignores it while authentication is disabled, and
+/// rejects it otherwise. Without a token, that member would run the call as the user in this server's certificate.
+const INVALID_TOKEN: &str = "console";
 
 /// The member that shall execute a call. The console passes it to the JSON gateway in `http::Request::extensions`.
 #[derive(Debug, Clone)]
@@ -48,7 +48,8 @@ pub(super) fn member_id(headers: &HeaderMap) -> Option<u64> {
 }
 
 impl Remote {
-    /// Calls a method on the member `self.id`. If that is another member, only the three methods below are supported.
+    /// Calls a method on the member `self.id`. If that is another member, only the methods in the `match` below are
+    /// supported.
     pub(in crate::http) async fn call(
         &self,
         grpc: &GrpcService,
@@ -72,7 +73,7 @@ impl Remote {
             let text = format!("the member {:x} has not published its client URLs yet", self.id);
             return Err(Status::new(Code::Unavailable, text));
         }
-        let token = caller.credentials.token.as_deref().unwrap_or(NO_USER);
+        let token = caller.credentials.token.as_deref().unwrap_or(INVALID_TOKEN);
         let client = self.connect(urls, token).map_err(status)?;
         match method {
             Method::Status => {
@@ -139,18 +140,18 @@ impl Remote {
 }
 
 /// Sends a request to another member, and returns its response.
-async fn forward<Q, A>(
+async fn forward<Request, Response>(
     client: &Client,
     path: &'static str,
     mut requests: Messages,
 ) -> Result<CallReplies, Status>
 where
-    Q: Message + Default,
-    A: Message + Default + 'static,
+    Request: Message + Default,
+    Response: Message + Default + 'static,
 {
     let request = requests.next().await.transpose()?.unwrap_or_default();
-    let request = Q::decode(request).map_err(|_| malformed())?;
-    let reply: A = client.call(path, &request).await.map_err(status)?;
+    let request = Request::decode(request).map_err(|_| malformed())?;
+    let reply: Response = client.call(path, &request).await.map_err(status)?;
     Ok(CallReplies::One(Reply::new(reply)))
 }
 

@@ -6,14 +6,19 @@
 //!
 //! Each follower decides locally whether it is needed. The voters are ordered by id, starting with the leader and
 //! wrapping around. The first voters that form a majority write at once. The remaining voters and all learners are
-//! *spare*, and can delay their writes. If one of the first voters is slow or has failed, the commit index increases
-//! late. A spare follower then writes at once, and continues to do so for a while: the *prompt period*.
+//! *spare*, and can delay their writes. If one of the first voters is slow or has failed, new entries are not
+//! committed in the usual time. A spare follower then stops delaying its writes for a while. This time is called a
+//! *prompt period* or *prompt sync period*, because the follower syncs promptly.
+//!
+//! The follower waits between `COMMIT_WAIT` and `COMMIT_WAIT_MAX` for a commit. A prompt period lasts between
+//! `FIRST_PROMPT_SYNC_PERIOD` and `PROMPT_SYNC_PERIOD`. After it, the follower delays its writes again. If it is still
+//! needed, a request then waits until the next prompt period starts.
 //!
 //! In this file, an *append* is a write request from raft to the member's own log (`MsgStorageAppend`). It includes the
 //! responses that must be sent after the write.
 //!
-//! A follower that must catch up receives entries that are committed already. It writes them at once, because the leader
-//! waits for its acknowledgements before it sends more.
+//! A follower that must catch up receives entries that are committed already. It writes them at once, because the
+//! leader waits for its acknowledgements before it sends more.
 //!
 //! Invariants:
 //! - a follower acknowledges only durable entries, because the responses wait together with the entries;
@@ -70,9 +75,10 @@ pub(super) struct LateSync {
     prompt_period: Duration,
     /// Whether the other members have committed a delayed entry without this member since the latest prompt period
     /// started.
-    others_commit: bool,
+    others_have_committed: bool,
     /// Moving average of the time from the arrival of an entry until this member learns that the entry is committed.
-    /// Each new sample has a weight of 1/8.
+    /// Each new sample has a weight of 1/8. Only entries that are committed while their write is delayed provide
+    /// samples. So the average does not grow if every commit takes longer than `commit_wait`.
     commit_time: Duration,
 }
 
@@ -118,7 +124,7 @@ impl LateSync {
         while let Some((_, from)) = self.uncommitted.pop_front_if(|(index, _)| *index <= committed)
         {
             self.commit_time = (self.commit_time * 7 + now.saturating_sub(from)) / 8;
-            self.others_commit = true;
+            self.others_have_committed = true;
         }
         if planted::is(Bug::DelayedSyncForgotten) {
             return true;
@@ -137,9 +143,9 @@ impl LateSync {
     /// the previous one if the cause seems to persist: the other members have committed no delayed entry since the
     /// previous period, or that period ended less than its own length ago.
     fn start_prompt_period(&mut self, now: Duration) {
-        let others_commit = std::mem::take(&mut self.others_commit);
+        let others_have_committed = std::mem::take(&mut self.others_have_committed);
         let is_repeated =
-            !others_commit || now.saturating_sub(self.prompt_until) < self.prompt_period;
+            !others_have_committed || now.saturating_sub(self.prompt_until) < self.prompt_period;
         let first = FIRST_PROMPT_SYNC_PERIOD.get();
         let period = if is_repeated { self.prompt_period * PROMPT_SYNC_FACTOR } else { first };
         self.prompt_period = period.clamp(first, PROMPT_SYNC_PERIOD.get().max(first));
@@ -255,10 +261,10 @@ mod tests {
     fn appends_are_synced_promptly_after_the_commit_wait_times_out() {
         let _limits = (COMMIT_WAIT.set(at(4)), FIRST_PROMPT_SYNC_PERIOD.set(at(100)));
         let (raw, mut late_sync) = (follower(5, &[3, 5, LEADER]), LateSync::default());
-        let mut holds =
+        let mut waits =
             |index, millis| late_sync.must_wait(&VecDeque::from([append(index)]), &raw, at(millis));
-        assert_eq!([holds(1, 0), holds(1, 3), holds(1, 4)], [true, true, false]);
-        assert_eq!([holds(2, 5), holds(3, 103), holds(4, 104)], [false, false, true]);
+        assert_eq!([waits(1, 0), waits(1, 3), waits(1, 4)], [true, true, false]);
+        assert_eq!([waits(2, 5), waits(3, 103), waits(4, 104)], [false, false, true]);
     }
 
     /// While a needed follower is down, one request is delayed at the end of each prompt period. The periods must grow,
@@ -298,22 +304,22 @@ mod tests {
     fn the_prompt_sync_period_is_reset_after_a_commit_without_this_member() {
         let _limits = (COMMIT_WAIT.set(at(4)), FIRST_PROMPT_SYNC_PERIOD.set(at(10)));
         let (mut raw, mut late_sync) = (follower(5, &[3, 5, LEADER]), LateSync::default());
-        let mut holds = |raw: &RawNode<MemoryStorage>, index, millis| {
+        let mut waits = |raw: &RawNode<MemoryStorage>, index, millis| {
             late_sync.must_wait(&VecDeque::from([append(index)]), raw, at(millis))
         };
-        assert_eq!([1000, 1004].map(|now| holds(&raw, 1, now)), [true, false]);
-        assert!(holds(&raw, 1, 2000));
+        assert_eq!([1000, 1004].map(|now| waits(&raw, 1, now)), [true, false]);
+        assert!(waits(&raw, 1, 2000));
         let (kind, from, to) = (Some(MessageType::MsgApp.into()), Some(LEADER), Some(5));
         let entries = vec![Entry { index: Some(1), term: Some(2), ..Entry::default() }];
         let (term, commit) = (Some(2), Some(1));
         let committed = Message { r#type: kind, from, to, term, commit, entries, ..<_>::default() };
         raw.step(committed).unwrap();
-        assert_eq!([2001, 2050].map(|now| holds(&raw, 1, now)), [true, false]);
-        assert_eq!([3000, 3004].map(|now| holds(&raw, 2, now)), [true, false]);
-        assert_eq!([3013, 3014].map(|now| holds(&raw, 3, now)), [false, true]);
+        assert_eq!([2001, 2050].map(|now| waits(&raw, 1, now)), [true, false]);
+        assert_eq!([3000, 3004].map(|now| waits(&raw, 2, now)), [true, false]);
+        assert_eq!([3013, 3014].map(|now| waits(&raw, 3, now)), [false, true]);
     }
 
-    /// On a slow disk or network, all commits take longer, which must not be mistaken for a failed member.
+    /// A higher average commit time must extend the wait, so that slow commits are not mistaken for a failed member.
     #[test]
     fn the_commit_wait_scales_with_the_commit_latency_within_bounds() {
         let _limits = (COMMIT_WAIT.set(at(4)), COMMIT_WAIT_MAX.set(at(40)));
@@ -327,16 +333,16 @@ mod tests {
     fn votes_snapshots_and_many_appends_do_not_wait() {
         let _limit = LATE_APPENDS_MAX.set(2);
         let raw = follower(5, &[3, 5, LEADER]);
-        let holds =
+        let waits =
             |appends: Vec<Message>| LateSync::default().must_wait(&appends.into(), &raw, at(0));
         let response = |kind: MessageType| {
             let response = Message { r#type: Some(kind.into()), ..Message::default() };
             Message { responses: vec![response], ..append(2) }
         };
-        assert!(holds(vec![append(1), response(MessageType::MsgAppResp)]));
-        assert!(!holds(vec![append(1), response(MessageType::MsgVoteResp)]));
-        assert!(!holds(vec![Message { snapshot: Some(<_>::default()), ..append(1) }]));
-        assert!(!holds(vec![Message::default()]), "a hard state update is not delayed");
-        assert!(!holds((1..=3).map(append).collect()));
+        assert!(waits(vec![append(1), response(MessageType::MsgAppResp)]));
+        assert!(!waits(vec![append(1), response(MessageType::MsgVoteResp)]));
+        assert!(!waits(vec![Message { snapshot: Some(<_>::default()), ..append(1) }]));
+        assert!(!waits(vec![Message::default()]), "a hard state update is not delayed");
+        assert!(!waits((1..=3).map(append).collect()));
     }
 }
