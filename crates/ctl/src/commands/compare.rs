@@ -75,7 +75,7 @@ fn differences(one: &[KeyValue], two: &[KeyValue]) -> String {
 /// The largest number of levels. The functions of the tree are recursive, and a key can have a million slashes.
 const DEPTH_MAX: usize = 500;
 
-/// A level of the tree: the keys that start with the same parts.
+/// A node of the tree: the keys that start with the same parts. A part ends with a slash, or at the end of the key.
 #[derive(Debug, Default)]
 struct Branch {
     /// The size of the value, if a key ends here.

@@ -141,8 +141,11 @@ async fn responds(client: &Client, time_limit: Duration) -> bool {
     !matches!(status, Err(_) | Ok(Err(Error::TimedOut { .. } | Error::Lost { .. })))
 }
 
-/// Sends a request to a member that supports it. In a mixed cluster, the members that run etcd do not. Skips members
-/// that do not respond within `time_limit`. If no member supports the request, the error recommends `alternative`.
+/// Sends a request to a member that supports it. In a mixed cluster, the members that run etcd do not.
+///
+/// The client selects the member for the first attempt. If that member does not support the request, tries each
+/// endpoint in turn, and skips those that do not respond to a status request within `time_limit`. If no member supports
+/// the request, the error recommends `alternative`.
 async fn at_any_member<T>(
     client: &Client,
     time_limit: Duration,
@@ -172,7 +175,7 @@ async fn at_any_member<T>(
         )));
     }
     result.map_err(|error| match error {
-        // The server explains what to do.
+        // These messages of the server tell the user what to do, so print them without the gRPC status code.
         Error::Other { code: Code::Aborted | Code::InvalidArgument, message } => {
             Exit::error(message_text(&message))
         }

@@ -40,7 +40,8 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
 
 /// Returns the request of `get`.
 pub(super) fn range(call: &Call) -> Result<pb::RangeRequest, Exit> {
-    // Further arguments are an error, except `true` and `false`, which scripts write after boolean flags.
+    // Arguments after the key and the range end are an error, except `true` and `false`, which scripts write after
+    // boolean flags.
     let has_surplus = call.args.iter().skip(2).any(|word| !super::is_switch_value(word));
     let Some(key) = call.args.first().filter(|_| !has_surplus) else {
         let text = "get command needs one argument as key and an optional argument as range_end";

@@ -17,7 +17,7 @@ fn parse_lease_id(word: &Word) -> Result<i64, Exit> {
 pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let ttl = one_argument(call, "lease grant command needs TTL argument")?;
     let seconds = parse_int(ttl, 10).or_else(|why| {
-        // Compat: etcdctl accepts seconds only, so a duration such as `5m` is rejected under that name.
+        // Compat: etcdctl accepts seconds only, so reject a duration such as `5m` if this program runs as `etcdctl`.
         let duration = str::from_utf8(ttl).ok().filter(|_| !is_etcd_program(call.program));
         let nanos = duration.and_then(|text| parse_duration(text).ok()).filter(|nanos| *nanos > 0);
         // Rounded up, so that the lease is not too short.
@@ -47,7 +47,8 @@ pub(crate) async fn time_to_live(call: &mut Call) -> Result<(), Exit> {
     let keys = call.switch("keys");
     let client = call.connect().await?;
     let response = client.time_to_live(parse_lease_id(&id)?, keys).await;
-    // Compat: exit code 2 is etcdctl's code for a failed connection, which these lease commands use for any error.
+    // Compat: exit code 2 is etcdctl's code for a failed connection, but `timetolive`, `list` and `keep-alive` use it
+    // for any failed request.
     let response = response.map_err(|error| Exit::from(error).with_code(2))?;
     call.show(&TimeToLive { response, keys })
 }

@@ -27,7 +27,7 @@ struct Mirror {
     destination_prefix: Vec<u8>,
     /// The largest number of changes in one transaction.
     ops_max: usize,
-    /// The number of changes that were copied.
+    /// The number of changes that were copied. Each key of the initial copy counts as one change.
     changes: u64,
 }
 

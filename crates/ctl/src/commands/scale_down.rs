@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_timeout_suggests_restoring_the_number_of_replicas() {
+    fn a_timeout_suggests_restoring_the_replicas_but_a_denied_request_does_not() {
         let test_server = TestServer::start();
         let words = ["member", "scale-down", "db", "1", "--command-timeout", "300ms"];
         for (outcome, has_remedy) in

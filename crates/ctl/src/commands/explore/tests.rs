@@ -94,7 +94,7 @@ fn a_limited_list_has_a_note() {
 }
 
 #[test]
-fn a_table_has_the_same_cells() {
+fn the_table_format_has_the_same_cells_as_the_simple_format() {
     let test_server = TestServer::start();
     let page = ListResponse { entries: vec![key(b"a", 2, 1)], ..ListResponse::default() };
     test_server.server.set_next_outcome("List", Outcome::message(&page));
@@ -180,8 +180,8 @@ fn an_undo_with_an_empty_prefix_selects_all_keys() {
     assert_eq!((&sent[0].key, &sent[0].range_end), (&Bytes::from("\0"), &Bytes::from("\0")));
 }
 
-/// `undo` times out only if `--command-timeout` is set. With the default of five seconds, it could stop after restoring
-/// only a part of the keys.
+/// The `Undo` request times out only if `--command-timeout` is set. With the default of five seconds, it could stop
+/// after restoring only a part of the keys. The default does apply to the preceding check that a member responds.
 #[tokio::test(start_paused = true)]
 async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
     for (flag, is_limited) in [("", false), (" --command-timeout 7s", true)] {

@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The name of a backup: the time in UTC. The order of the names is that of the times.
+/// The format of a backup's file name, which is its time in UTC. Sorting the names sorts the backups by time.
 const NAME: &str = "%Y-%m-%dT%H%M%SZ.db";
 
 pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
@@ -60,7 +60,7 @@ fn surplus_backups(folder: &Path, new: &str, keep: usize) -> io::Result<Vec<Path
     let mut others = names.collect::<io::Result<Vec<_>>>()?;
     others.retain(|name| name.to_str().is_some_and(|name| is_backup(name) && name != new));
     others.sort();
-    // The sort is stable, and `false` is first.
+    // Move the backups with future times (`false`) to the front. The sort is stable, so both groups stay sorted.
     others.sort_by_key(|name| name.to_str().is_some_and(|name| name < new));
     let surplus = (others.len() + 1).saturating_sub(keep);
     Ok(others.iter().take(surplus).map(|name| folder.join(name)).collect())

@@ -67,7 +67,7 @@ fn only_complete_backups_are_saved() {
 }
 
 #[test]
-fn files_that_cannot_be_written_are_reported() {
+fn a_failed_rename_is_reported() {
     let test_server = TestServer::start();
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let save = |name: &str| {

@@ -89,7 +89,7 @@ impl View {
         self.options.sort = self.options.sort.moved(steps);
     }
 
-    /// Returns the lines that fill a terminal of this size: a summary, the table, missing members, and the keys.
+    /// Returns the lines for a terminal of this size: a summary, the table, the missing members, and the help line.
     fn lines(&self, size: Size) -> Vec<String> {
         let Options { group, sort, limit, .. } = self.options;
         let snapshot = Snapshot::new(group, sort, self.replies.iter().flatten());

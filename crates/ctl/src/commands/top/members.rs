@@ -27,7 +27,7 @@ pub(super) struct Reply {
     pub(super) result: Result<ActivityResponse, String>,
 }
 
-/// Returns the load of a member during the next `period`. Zero means the time since its start.
+/// Returns the load of a member during the next `period`, or since the member's start if `period` is zero.
 async fn activity(
     client: &Client,
     group: Group,

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 /// Maximum number of levels of a prefix that are considered. A key can have a million slashes.
 const LEVELS_MAX: usize = 32;
 
-/// The load by name within a row.
+/// The load of a row, split by client address, user name or prefix. `T` is the type of this name.
 #[derive(Debug, Clone)]
 pub(super) struct Loads<T>(BTreeMap<T, f64>);
 
