@@ -10,7 +10,8 @@ use go::path_error_text;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The shortest keep-alive interval. Servers close connections that send pings more often.
+/// The shortest keep-alive interval, as in grpc-go's client. A server closes a connection that sends pings more often
+/// than its `--grpc-keepalive-min-time` allows (5 s by default).
 const KEEP_ALIVE_MIN: Duration = Duration::from_secs(10);
 
 /// Default maximum size of a request in etcd's Go client, in bytes.

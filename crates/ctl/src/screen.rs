@@ -126,7 +126,7 @@ pub(crate) enum Key {
     Right,
 }
 
-/// The keys that the user presses.
+/// The keys that the user presses. Contains `None` if standard input is not a terminal.
 #[derive(Debug)]
 pub(crate) struct Keys(Option<mpsc::Receiver<Key>>);
 

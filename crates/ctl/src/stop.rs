@@ -57,7 +57,7 @@ impl Stop {
                 _ = terminate.recv() => SignalKind::terminate(),
             };
             sender.send_replace(Some(received));
-            // Keep the channel open, so that later calls of `wait` return the signal too.
+            // Keep the sender until all `Stop` handles are dropped. Later calls of `wait` return the stored signal.
             sender.closed().await;
         }));
         Ok(Stop(receiver))

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_the_same_cells() {
+    fn the_table_format_has_a_cell_for_each_figure_and_the_prefix() {
         let test_server = TestServer::start();
         let rows = vec![storage(b"/app/", 1, 9, 2)];
         let response = StorageResponse { rows, ..StorageResponse::default() };
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_all_fields() {
+    fn json_has_base64_prefixes_and_exact_numbers() {
         let test_server = TestServer::start();
         test_server.server.set_next_outcome("Storage", response());
         let output = test_server.succeed(&["usage", "-w", "json"], "");

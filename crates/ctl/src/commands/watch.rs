@@ -347,7 +347,7 @@ mod tests {
         let denied_status = format!("rpc error: code = PermissionDenied desc = {denied}");
         for (error, shown) in [
             (canceled("mvcc: watcher range is empty"), "mvcc: watcher range is empty"),
-            // The server sends no compacted revision if the first revision is negative.
+            // The server sends no compacted revision if the start revision of the watch is negative.
             (canceled(EtcdError::Compacted.text()), EtcdError::Compacted.text()),
             (canceled(denied), &denied_status),
         ] {
@@ -358,8 +358,8 @@ mod tests {
         }
     }
 
-    /// An input that blocks until the output contains the text, and then reports its end. `watch -i` exits with code 3
-    /// at the end of its input, so this keeps the command running until it has printed the expected events.
+    /// An input that blocks until the output contains the text (at most 60 s), and then reports its end. `watch -i`
+    /// exits with code 3 at the end of its input, so this keeps it running until it has printed the expected events.
     struct EndAfter(Output, &'static str);
 
     impl Read for EndAfter {
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn each_watch_runs_its_own_command() {
+    fn a_later_watch_runs_the_command_from_its_own_line() {
         let test_server = TestServer::start();
         for key in ["a", "b"] {
             test_server.server.put(key, "1");

@@ -127,10 +127,9 @@ async fn certificates_are_read_from_the_files_in_flags() {
     get(other).await.expect_err("the server has another certificate");
 }
 
-/// A failed SRV lookup ends the command with an error. The domain is too long to be valid, so the test queries no name
-/// server.
+/// The domain is too long to be valid, so the lookup fails without a query to a name server.
 #[test]
-fn a_domain_without_members_is_an_error() {
+fn a_failed_srv_lookup_is_an_error() {
     let test_server = TestServer::start();
     let domain = "a.".repeat(130) + "test";
     let ended = test_server.run(&["get", "a", "--discovery-srv", &domain], "");

@@ -162,7 +162,7 @@ fn write_list<M: Value>(json: &mut Json, name: &'static str, responses: &[(Strin
     responses.collect::<Vec<_>>().write(json);
 }
 
-/// The status of several members.
+/// The endpoint and the status of each contacted member.
 pub(crate) struct StatusList(pub(crate) Vec<(String, pb::StatusResponse)>);
 
 impl Printable for StatusList {
@@ -252,7 +252,7 @@ impl StatusList {
     }
 }
 
-/// The data hashes of several members.
+/// The endpoint and the data hash of each contacted member.
 pub(crate) struct HashList(pub(crate) Vec<(String, pb::HashKvResponse)>);
 
 impl Printable for HashList {
@@ -293,6 +293,7 @@ impl HashList {
 #[derive(Debug, Clone)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
+    /// The duration of the health check, formatted as in Go.
     pub(crate) took: String,
     /// The reason why the member is unhealthy, or an empty text if it is healthy.
     pub(crate) error: String,

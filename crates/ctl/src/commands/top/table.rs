@@ -6,7 +6,7 @@ use crate::key_text::key_text;
 use crate::output::{Json, Object, Printable, Rows, TextOutput, align};
 use api::quoratepb::activity_request::Group;
 
-/// The width that the names of clients and prefixes need.
+/// The width that is reserved for the columns with the client, the user and the prefix.
 const NAMES_WIDTH: usize = 40;
 
 /// The width of a column with a rate, including the space before the next one.
@@ -40,8 +40,8 @@ impl Table<'_> {
         &self.snapshot.rows[..self.snapshot.rows.len().min(self.limit)]
     }
 
-    /// Returns the positions of the columns with rates. A column without a rate above zero is omitted, and so are the
-    /// last ones if the terminal is narrow.
+    /// Returns the positions of the columns with rates. The load and the sort column are always included. Another
+    /// column is omitted if its total is zero. If the terminal is narrow, other columns are dropped from the right.
     fn figures(&self) -> Vec<usize> {
         let total = &self.snapshot.total;
         let needed = |at: &usize| *at == LOAD || *at == self.sort.0 || total[*at] > 0.0;

@@ -67,7 +67,7 @@ fn members_without_figures_are_named() {
 }
 
 #[test]
-fn json_has_all_figures() {
+fn json_includes_zero_rates_and_the_number_of_members() {
     let test_server = TestServer::start();
     test_server.server.set_next_outcome("Activity", response(1));
     let output = test_server.succeed(&["top", "--once", "-w", "json", "--by", "prefix"], "");
@@ -121,7 +121,7 @@ fn invalid_flags_are_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_is_late_after_the_interval_and_exactly_the_limit() {
+async fn a_silent_member_times_out_after_the_interval_plus_the_delay_limit() {
     let _limit = ACTIVITY_DELAY_MAX.set(millis(70));
     let server = FakeServer::default();
     let address = server.listen().await;
