@@ -38,7 +38,8 @@ struct LeaseWithKeys {
     keys: BTreeSet<Bytes>,
 }
 
-/// The reason why a lease request is rejected. The result is the same on every member.
+/// The reason why a lease request is rejected, or why the stored leases cannot be loaded. Every member rejects a
+/// request with the same error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The lease does not exist. Also returned for a grant with the invalid id 0.

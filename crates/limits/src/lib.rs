@@ -29,6 +29,7 @@ pub struct Limit<T> {
     value: T,
     #[cfg(debug_assertions)]
     name: &'static str,
+    /// The `random_min` of the declaration: the lowest value that a seed can draw.
     #[cfg(debug_assertions)]
     least: T,
 }

@@ -37,7 +37,8 @@ impl Overrides {
         Ok(overrides)
     }
 
-    /// Returns the value for the limit `name`, or `None` if it is not replaced. `value` is its value in release builds.
+    /// Returns the value for the limit `name`, or `None` if it is not replaced. `value` is its value in release builds,
+    /// and `least` is its `random_min`.
     fn value_of(&self, name: &str, value: u64, least: u64) -> Option<u64> {
         let named = self.named.get(name).copied();
         named.or_else(|| self.seed.map(|seed| random_limit(seed, name, value, least)))
@@ -141,6 +142,7 @@ fn change(change: impl FnOnce(&mut Overrides)) -> LimitGuard {
 #[derive(Debug)]
 pub struct LimitGuard {
     before: Overrides,
+    /// The former value of `HAS_THREAD_OVERRIDES`.
     was_set: bool,
 }
 

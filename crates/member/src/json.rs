@@ -29,7 +29,6 @@ pub(crate) fn push_list<T>(
 /// null.
 pub(crate) fn push_strings(out: &mut String, strings: &[String]) {
     if strings.is_empty() {
-        // An early return: `push_str` has no result.
         return out.push_str("null");
     }
     push_list(out, strings, |out, text| out.push_str(&quote_json(text)));

@@ -8,8 +8,8 @@
 //! as in etcd, because members that run etcd read them from the log and from disk.
 //!
 //! Invariants:
-//! - The result of a change depends only on the buckets and the change, so that every member accepts and rejects the
-//!   same changes.
+//! - The result of a change depends only on the buckets, the change, and the configured maximum number of learners. So
+//!   all members with the same maximum accept and reject the same changes.
 //! - The id of a removed member is never used again.
 //! - [`Cluster`] in memory is always equal to the content of its buckets.
 //!

@@ -16,13 +16,13 @@ use std::fmt::Write;
 pub struct Member {
     /// The member's id. It is never 0 in a cluster, but JSON without an id is parsed as 0.
     pub id: u64,
-    /// The URLs on which the member listens for peers.
+    /// The URLs that the member advertises to peers. They can differ from those on which it listens.
     pub peer_urls: Vec<String>,
     /// Whether the member is a learner.
     pub is_learner: bool,
     /// The member's name. Empty until its first start, except for initial members of the cluster.
     pub name: String,
-    /// The URLs on which the member listens for clients. Empty until its first start.
+    /// The URLs that the member advertises to clients. Empty until its first start.
     pub client_urls: Vec<String>,
 }
 

@@ -224,7 +224,7 @@ fn is_included(
 ) -> bool {
     let (revision, tombstone) = RevisionKey::parse(key).expect("the store checks its keys");
     // Compat: up to etcd 3.4.33 and 3.5.15, a compaction removes a tombstone at the compact revision.
-    // Later versions keep it.
+    // Later versions keep it. The hash excludes it, so that all versions compute the same hash.
     if revision.main > hash_revision || (revision.main == compact_revision && tombstone) {
         return false;
     }

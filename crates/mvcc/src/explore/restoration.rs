@@ -28,7 +28,8 @@ pub struct Restoration {
     range_end: Bytes,
     /// The revision to restore.
     revision: i64,
-    /// The old records that must be put, in the order of their keys.
+    /// The records that the changed keys had at `revision`, in the order of the keys. A record is put only if its key
+    /// is now deleted or has a different value.
     old_records: Records,
     /// Index of the next old record.
     next_record: usize,
@@ -118,8 +119,8 @@ impl View {
 }
 
 impl Restoration {
-    /// Returns the leases that the keys which were deleted since the revision had at that revision. The changes attach
-    /// these keys to their leases again. Must be called before the first call of [`Restoration::next_part`].
+    /// Returns the former leases of the keys that existed at the revision to restore and are now deleted. The changes
+    /// attach these keys to their leases again. Must be called before the first call of [`Restoration::next_part`].
     ///
     /// # Errors
     /// Errors of the store.

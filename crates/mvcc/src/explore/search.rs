@@ -20,8 +20,8 @@ limits::limit! {
 /// The fixed cost of visiting a key, in addition to the length of its name. The unit is that of `SEARCH_STEP_BYTES`.
 const KEY_COST: usize = 32;
 
-/// A leaf of the index stores its names concatenated. If the text does not occur in them, the whole leaf is skipped.
-/// That is faster than searching each name, so the cost of these bytes is divided by this number.
+/// The divisor for the cost of the names in a skipped leaf. A leaf of the index stores its names concatenated. If the
+/// text does not occur in them, the whole leaf is skipped, which is faster than searching each name.
 const SKIP_DISCOUNT: usize = 4;
 
 /// The texts that a name must contain.
@@ -126,7 +126,8 @@ impl SearchText {
     /// without separators.
     fn can_match_any(&self, names: &[u8], folded: &mut Vec<u8>) -> bool {
         // Names need not be valid UTF-8. The last bytes of one name and the first bytes of the next could form a
-        // letter, which `fold` would change. That could hide a match, so names that are not ASCII are not ruled out.
+        // letter, which `fold` would change. That could hide a match, so a search that ignores case never rules out
+        // names that are not ASCII.
         (!self.match_case && !names.is_ascii()) || self.matches(names, folded)
     }
 

@@ -162,7 +162,8 @@ pub(crate) fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
 }
 
 impl Inner {
-    /// Creates a node with these children in order, each with the separator before it.
+    /// Creates a node with these children in order, each with the separator before it. The separator of the first child
+    /// is ignored.
     pub(crate) fn with_children(children: Vec<(Vec<u8>, Child)>) -> Self {
         let mut inner = Self::default();
         for (sep, child) in children {

@@ -1,17 +1,18 @@
 //! The older revisions of a key, in chunks that all copies of a leaf of the index share.
 //!
-//! A frequently written key can have a million revisions, and its leaf is copied for each write while a reader uses it.
-//! With chunks, such a copy contains only pointers to most revisions. New revisions are added to a short tail. A full
-//! tail becomes a chunk, and neighboring chunks of similar size are joined, up to `HISTORY_CHUNK_MAX`. So each revision
-//! is copied O(log n) times, and a lookup needs a binary search over the chunks and another one in a chunk.
+//! A frequently written key can have a million older revisions. If a reader uses them, the writer must copy them before
+//! it adds one. With chunks, it copies only the pointers to the chunks, and a short tail to which it adds new
+//! revisions. A full tail becomes a chunk, and neighboring chunks of similar size are joined, up to
+//! `HISTORY_CHUNK_MAX`. So each revision is copied O(log n) times, and a lookup needs a binary search over the chunks
+//! and another one in a chunk.
 
 use super::item::Item;
 use backend::Revision;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of revisions in the tail. The tail is not shared, so a higher limit would make it more expensive
-    /// to copy a leaf. A lower limit would give a long history more chunks.
+    /// Maximum number of revisions in the tail. The writer copies the whole tail to add revisions while a reader uses
+    /// it, so a higher limit would make writes slower. A lower limit would give a long history more chunks.
     pub(super) const HISTORY_TAIL_MAX: usize = 32, random_min 1;
     /// Maximum number of revisions in a chunk that results from joining two chunks. A compaction that removes the first
     /// revisions of a chunk copies the remaining ones.
