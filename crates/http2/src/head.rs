@@ -128,8 +128,8 @@ pub(crate) fn malformed_request(fields: &Fields) -> Option<&'static str> {
     None
 }
 
-/// Makes the checks that grpc-go makes before it looks up the service, in the same order. Returns
-/// the timeout of the call.
+/// Checks the header fields of a gRPC request as grpc-go does, in the same order. Does not check whether the service
+/// and the method exist. Returns the timeout of the call.
 pub(crate) fn check_grpc(fields: &Fields) -> Result<Option<Duration>, Rejection> {
     let reject =
         |http, code, text: String| Err(Rejection { http, status: Status::new(code, text) });

@@ -1,5 +1,5 @@
-//! Limits and timeouts of a connection. The defaults are those of grpc-go, or smaller where grpc-go
-//! has no limit.
+//! Limits and timeouts of a connection. The defaults for pings, the handshake, and the sizes of frames and messages are
+//! those of grpc-go. The windows are larger than its initial ones, and some limits are lower or do not exist there.
 
 use crate::turns::Turns;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Limits and timeouts of a connection.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Concurrent streams of a client (SETTINGS_MAX_CONCURRENT_STREAMS). `u32::MAX` means no limit,
+    /// Maximum number of concurrent streams of a client (`SETTINGS_MAX_CONCURRENT_STREAMS`). `u32::MAX` means no limit,
     /// and the setting is not sent.
     pub concurrent_streams_max: u32,
     /// Initial window of a stream: bytes of a request that a client may send before the server
@@ -17,8 +17,7 @@ pub struct Options {
     pub connection_window: u32,
     /// Largest payload of a frame from the client, at least 16,384.
     pub frame_bytes_max: u32,
-    /// Bytes of a request's header fields, counted as in RFC 9113 (32 additional bytes for each
-    /// field).
+    /// Maximum size in bytes of a request's header fields, counted as in RFC 9113 (32 additional bytes for each field).
     pub header_list_bytes_max: u32,
     /// Largest message from the client in a fast call, in bytes. A fast call is a gRPC call that the [`crate::Handler`]
     /// processes in the connection's task.

@@ -3,7 +3,7 @@
 //! - Stream ids only increase, so a new id is appended to a sorted list, and a lookup is a binary
 //!   search.
 //! - The id of a closed stream stays in the list until such ids are more than half of it, so that one pass removes
-//!   many. At the end of the list, they are removed at once.
+//!   many. Ids of closed streams at the end of the list are removed immediately.
 
 use crate::buffer::Buffer;
 use crate::flow::{ReceiveWindow, SendWindow};

@@ -193,7 +193,7 @@ impl Expiry {
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Duration) {
         let Some(state) = self.leases.get_mut(&id) else { return };
         state.last_applied = remaining_ttl;
-        // If a later checkpoint is in flight, `state.remaining_ttl` keeps its value, because it will replace this one.
+        // A later checkpoint that is in flight will replace this one, so `state.remaining_ttl` then keeps its value.
         if !state.in_flight || state.remaining_ttl == remaining_ttl {
             (state.remaining_ttl, state.in_flight) = (remaining_ttl, false);
             self.schedule_checkpoint(id, now);
@@ -389,7 +389,7 @@ impl Expiry {
                     (state.remaining_ttl, state.in_flight) = (remaining_ttl, true);
                     due.push((id, remaining_ttl));
                 }
-                // The lease was renewed recently. There is nothing to record now, but there may be later.
+                // The lease was renewed recently, or its time is too long for a term checkpoint. Check it again later.
                 None => {
                     self.schedule_checkpoint(id, now);
                     renewed += 1;
@@ -544,8 +544,8 @@ impl LeaseState {
         options.checkpoints && duration(self.ttl) > CHECKPOINT_INTERVAL.get()
     }
 
-    /// Returns the remaining time for the next leader; `None` if the lease was renewed in time. It does not include the
-    /// current extension, because the next leader extends the lease again.
+    /// Returns a term checkpoint with the remaining time, without the current extension, because the next leader
+    /// extends the lease again. `None` if the lease was renewed in time, or if the time is too long to be encoded.
     fn term_checkpoint(&self, term: u64, now: Duration) -> Option<TermCheckpoint> {
         let remaining = (self.deadline - self.extension).saturating_sub(now);
         let is_idle = !self.renewed || remaining <= duration(self.ttl) / 2;

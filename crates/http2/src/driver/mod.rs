@@ -296,7 +296,7 @@ impl<S, H: Handler, F> Drop for Driver<S, H, F> {
 /// The timer of a connection.
 struct Timer {
     sleep: Pin<Box<Sleep>>,
-    /// The time at which `sleep` expires. None after it has expired.
+    /// The time at which `sleep` expires. `None` before the timer is first set, and after it has expired.
     set: Option<Instant>,
     /// The waker that `sleep` calls.
     waker: Option<Waker>,

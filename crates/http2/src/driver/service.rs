@@ -52,6 +52,7 @@ pub(super) struct ServiceCall<M> {
     /// None if the request has no body.
     body_queue: Option<Arc<BodyQueue>>,
     pub(super) state: Arc<CallState<M>>,
+    /// The request has a deadline in the driver's `deadlines` that has not expired yet.
     pub(super) has_deadline: bool,
 }
 

@@ -35,7 +35,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// A transport with prepared input. It records the size of each read and write.
+/// A transport with prepared input. It records the written bytes, and the buffers of reads and writes.
 #[derive(Default)]
 struct RecordingTransport {
     /// The pieces that reads return. An empty piece is the end of the input. Without pieces, a read is pending.
@@ -236,7 +236,8 @@ async fn memory_is_freed_after_a_burst() {
     assert_eq!((driver.idle_states.0.len(), driver.entries.capacity()), (2, 3));
 }
 
-/// Sends a message on a stream with unread responses, and returns true if its window is reopened.
+/// Sends a message on stream 1, followed by a ping. Returns true if the server reopens the receive window of the stream
+/// before it replies to the ping.
 async fn window_is_reopened(client: &mut Client, text: &[u8]) -> bool {
     client.send(&frame(DATA, 0, 1, &message(text))).await;
     client.send(&frame(PING, 0, 0, &[0; 8])).await;

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn examples_of_the_rfc_are_decoded() {
+    fn single_symbols_are_decoded_and_invalid_endings_are_rejected() {
         // Codes: '0' is 00000, 'a' is 00011, NUL is ten ones and 000, and the end-of-string symbol is thirty ones.
         assert_eq!(
             decoded(&[0b0000_0111, 0b1111_1111]),

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn all_integers_are_decoded_as_encoded() {
+    fn small_and_large_integers_are_decoded_as_encoded() {
         let mut out = Vec::new();
         let large = [1 << 14, 1 << 21].into_iter();
         for value in (0..20_000).chain(large.flat_map(|value| value - 1..value + 130)) {

@@ -3,7 +3,7 @@
 //! The dynamic table stores the identifier of each name. So a repeated name is compared and
 //! validated only once.
 
-/// The identifier of a name, and its index in [`super::fields::Fields`].
+/// The identifier of a name. [`super::fields::Fields`] uses it as an array index, to find a field without a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Name(pub(super) u8);
 
@@ -34,7 +34,8 @@ impl Name {
         Self(Self::LISTED.0 + index.expect("the list has at most eight names"))
     }
 
-    /// Returns true for pseudo-header fields, which start with a colon.
+    /// Returns true for the four pseudo-header fields of a request. Any other name that starts with a colon, such as
+    /// `:status`, is `ILLEGAL`.
     pub(crate) fn is_pseudo(self) -> bool {
         (Self::AUTHORITY.0..=Self::SCHEME.0).contains(&self.0)
     }

@@ -166,7 +166,8 @@ fn the_table_size_changes_only_at_the_start_of_a_block() {
 
 #[test]
 fn invalid_blocks_are_rejected() {
-    // `80` is the index 0, and `bf` an index beyond the tables. The other blocks end within a field or an integer.
+    // `80` is the index 0, and `bf` an index beyond the tables. `ffffffffffff` is an integer with too many bytes.
+    // The other blocks end within a field or an integer.
     for hex in ["80", "bf", "40", "4001", "400161", "40016102", "00", "ff", "ffffffffffff", "0fff"]
     {
         assert_eq!(Reader::new().decode(&bytes(hex)), Err(Undecodable), "{hex}");

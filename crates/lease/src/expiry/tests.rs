@@ -241,8 +241,8 @@ fn a_renewal_first_removes_all_term_checkpoints() {
 fn a_renewed_lease_does_not_expire_while_its_checkpoint_is_removed() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, []);
     expiry.grant(lease(1, 10), s(0));
-    let checkpoints = expiry.due_checkpoints(s(6), 9)[0].1;
-    expiry.checkpoint(1, checkpoints, s(6));
+    let remaining_ttl = expiry.due_checkpoints(s(6), 9)[0].1;
+    expiry.checkpoint(1, remaining_ttl, s(6));
     assert_eq!(expiry.renew(1, s(9)), Ok(Renewal::RemoveCheckpointFirst));
     assert_eq!(
         expiry.due(s(15), 9),
