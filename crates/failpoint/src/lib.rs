@@ -1,8 +1,8 @@
 //! Failpoints: locations in the server where tests can inject a delay, a panic or an error. The server calls [`hit`] or
 //! [`error`] there.
 //!
-//! Most names are those of etcd's failpoints. Names that start with `disk` and `wallClock` exist only in Quorate. Tests
-//! enable failpoints as in etcd, with the variables `GOFAIL_FAILPOINTS` and `GOFAIL_HTTP`
+//! Most names are those of etcd's failpoints. `wallClock` and the names that start with `disk` exist only in Quorate.
+//! Tests enable failpoints as in etcd, with the variables `GOFAIL_FAILPOINTS` and `GOFAIL_HTTP`
 //! ([gofail](https://github.com/etcd-io/gofail)). So etcd's robustness tests also work with Quorate.
 //!
 //! Invariant: without the feature `on`, [`hit`] and [`error`] do nothing, and failpoints cannot be enabled. Ordinary
@@ -58,8 +58,8 @@ pub fn start() {
 /// Returns true while a thread sleeps at a failpoint whose name starts with `raft`.
 ///
 /// Compat: etcd writes the log, sends messages and confirms reads in one loop. etcd's tests delay this loop at a
-/// failpoint, and expect that no read is served during the delay. Quorate has no such single loop, so it confirms no
-/// linearizable reads while this function returns true.
+/// failpoint, and expect that no read is served during the delay. Quorate has no such single loop, so it does not
+/// start to confirm linearizable reads while this function returns true.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 #[must_use]
@@ -74,7 +74,7 @@ pub fn is_raft_delayed() -> bool {
     }
 }
 
-/// Runs the action of a failpoint, if it is enabled: sleeps or panics.
+/// Runs the action of a failpoint, if it is enabled: sleeps, panics or prints. Ignores the action `return`.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 pub fn hit(name: &'static str) {

@@ -196,7 +196,7 @@ impl<T, F: Fn(&T, &T) -> bool> Sort<'_, T, F> {
             }
             self.list.swap(at, at - 1);
             if at - a >= 2 {
-                // The lower bound is 0 and not `a`, as in Go.
+                // As in Go, the lower bound is 0 instead of `a`.
                 self.insert(at - 1, 0);
             }
             let mut up = at + 1;

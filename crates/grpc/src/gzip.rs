@@ -66,7 +66,7 @@ fn error_text(error: &str) -> &'static str {
 /// calls this function in the task of the connection, and all other calls on that connection wait until it returns.
 ///
 /// # Errors
-/// None is expected, because the output stays in memory.
+/// No error is expected, because the output stays in memory.
 pub fn compress<'a>(message: impl Iterator<Item = &'a [u8]>) -> io::Result<Bytes> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     for piece in message {

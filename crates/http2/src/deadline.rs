@@ -13,7 +13,7 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     heap: BinaryHeap<Reverse<(Instant, Key)>>,
-    /// Number of open calls that have a deadline.
+    /// Number of deadlines that belong to open calls. A call can have several.
     live: usize,
 }
 
@@ -50,8 +50,8 @@ impl Deadlines {
 }
 
 limits::limit! {
-    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of its open calls with
-    /// a deadline. A lower limit would make a connection with few open calls search the whole heap more often.
+    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of deadlines of its open
+    /// calls. A lower limit would make a connection with few open calls search the whole heap more often.
     pub(crate) const STALE_DEADLINES_MAX: usize = 64, random_min 1;
 }
 

@@ -71,8 +71,8 @@ impl Flood {
         self.idle_frames.used = 0;
     }
 
-    /// Records a request that the client has cancelled, or that the server has reset because it was
-    /// invalid.
+    /// Records a rapid reset by the client, or a request that the server has reset because it was invalid or exceeded a
+    /// limit.
     pub(super) fn useless_request(&mut self, now: Instant) -> Result<(), Violation> {
         let is_allowed = self.cancelled.increase(now);
         is_allowed.then_some(()).ok_or(Violation::excessive_load("too many cancelled requests"))

@@ -53,7 +53,7 @@ pub(crate) struct Connection<T> {
     /// Bytes to be sent.
     pub(crate) out: Buffer,
     streams: Streams<T>,
-    /// The greatest stream id that the client has used.
+    /// The greatest stream id that the client has used, except for requests that arrived after the final GOAWAY.
     last_id: u32,
     phase: Phase,
     decoder: Decoder,
@@ -84,7 +84,7 @@ pub(crate) trait StreamData: Default {
     /// Messages that are queued whole do not cause this call.
     fn queued(&mut self, bytes: usize);
 
-    /// Records that `bytes` queued bytes were moved to the output.
+    /// Records that `bytes` bytes of the response body were added to the output, directly or from the stream's queue.
     fn sent(&mut self, bytes: usize);
 }
 
@@ -287,7 +287,7 @@ impl<T: StreamData> Connection<T> {
         self.queued
     }
 
-    /// Returns a stream that was closed since the last call.
+    /// Returns one of the closed streams that were not returned yet.
     pub(crate) fn next_closed(&mut self) -> Option<ClosedStream<T>> {
         self.closed_streams.pop()
     }

@@ -1,6 +1,7 @@
 //! Frames to the client: header blocks and DATA, with queues for data that exceeds the windows.
 //!
-//! - Data within the windows is written to the output directly.
+//! - Data is written to the output directly if it fits into the windows and into one frame, the stream's queue is
+//!   empty, and the output is not full. All other data is queued.
 //! - Streams with queued data send one frame each, in rotation.
 //! - A large message can be produced in parts. The next part is produced when the stream's queue is empty and the
 //!   output has space. So only one part is in memory, even if the windows are large.
@@ -240,7 +241,7 @@ impl<T: StreamData> Connection<T> {
     fn put_block(&mut self, id: u32, block: &[u8], end: bool) {
         let with_table_update;
         let mut remaining = block;
-        // After the client has changed the size of the HPACK table, the next block starts with a size update
+        // After the client has reduced the size of the HPACK table, the next block starts with a size update
         // (RFC 7541, 4.2). The new size is 0, because responses do not use the dynamic table.
         if self.peer_settings.must_announce_unused_table {
             self.peer_settings.must_announce_unused_table = false;
@@ -265,7 +266,7 @@ impl<T: StreamData> Connection<T> {
         self.timeouts.response_sent();
     }
 
-    /// Sends data without a copy.
+    /// Sends `data` as a shared slice. Only short pieces are copied (see `Buffer::put`).
     pub(crate) fn send_bytes(&mut self, key: Key, data: Bytes) {
         self.send_data(key, data.len(), |out| out.put(data));
     }

@@ -1,8 +1,8 @@
 //! Compares a connection with a model of its client in random scenarios. Bodies must arrive
 //! complete and in order, however the input is split, and no flow-control window may be exceeded.
 //!
-//! The header blocks are HPACK literals: `\x83\x86\x84` is a POST of `/` over http, `\x88` is the status 200, and
-//! `\x00\x01a\x01b` is the field `a: b`.
+//! The header blocks are encoded in HPACK by hand: `\x83\x86\x84` is a POST of `/` over http, `\x88` is the status 200,
+//! and `\x00\x01a\x01b` is the field `a: b`.
 
 mod limits;
 mod responses;
@@ -178,13 +178,13 @@ struct Scenario {
 }
 
 /// The initial size in bytes of all flow-control windows in HTTP/2.
-const SMALL_WINDOW: u32 = 65_535;
+const DEFAULT_WINDOW: u32 = 65_535;
 
 impl Scenario {
     fn new() -> Self {
         let options = Options {
             stream_window: 20_000,
-            connection_window: SMALL_WINDOW,
+            connection_window: DEFAULT_WINDOW,
             cancelled_max: 1_000_000,
             ..Options::default()
         };
@@ -197,8 +197,8 @@ impl Scenario {
             input_bytes: Vec::new(),
             from_server: BytesMut::new(),
             requests: BTreeMap::new(),
-            window: i64::from(SMALL_WINDOW),
-            initial_window: i64::from(SMALL_WINDOW),
+            window: i64::from(DEFAULT_WINDOW),
+            initial_window: i64::from(DEFAULT_WINDOW),
             next_id: 1,
             next_byte: 0,
         }
@@ -461,7 +461,7 @@ impl Scenario {
         }
     }
 
-    /// Opens all windows, completes all requests, and checks their results.
+    /// Opens all windows, ends all responses, and checks the data that each side has received.
     fn finish(mut self) {
         self.arrive(usize::MAX);
         self.step(&Step::InitialWindow { size: 1 << 24 });

@@ -24,13 +24,13 @@ pub(super) struct FastCall<H: Handler> {
     /// The status with which the call ended. None while the call is open.
     pub(super) code: Option<Code>,
     is_unary: bool,
-    /// The message of a unary call was received.
+    /// At least one message was received. A unary call then ignores further data.
     has_message: bool,
     message_reader: MessageReader,
     /// The state that the driver shares with the call's [`Responder`].
     pub(super) state: Arc<CallState<H::Response>>,
-    /// The number of entries for this call in the driver's `deadlines`: one for the client's timeout, and one for each
-    /// response message that is sent in parts.
+    /// The number of entries for this call in the driver's `deadlines`: one if the client has set a timeout, and one if
+    /// the last response message is sent in parts.
     pub(super) deadlines: u8,
     /// The part of the client's media type after `application/grpc`, such as `+proto`. The response
     /// has the same media type.
@@ -162,7 +162,8 @@ where
         }
     }
 
-    /// Handles the end of a request.
+    /// Handles the end of a fast call's request: the client has closed its side of the stream. Fails the call if the
+    /// last message is incomplete, or if a unary call has no message.
     pub(super) fn half_closed(&mut self, key: Key) {
         let fast = fast_call(&mut self.connection, key);
         if fast.code.is_some() {

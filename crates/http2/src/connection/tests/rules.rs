@@ -167,7 +167,7 @@ fn a_connection_without_any_call_is_closed_when_idle() {
     peer.advance_time(idle_max);
     let kinds: Vec<u8> = peer.sent().into_iter().map(|(kind, ..)| kind).collect();
     assert_eq!(kinds, [frame::GOAWAY, frame::PING]);
-    // If the server stops while the idle connection is being closed, no second GOAWAY is sent.
+    // If the server stops while the idle connection is being closed, the first GOAWAY is not repeated.
     peer.connection.start_shutdown();
     assert_eq!(peer.sent(), [], "the shutdown was announced before");
 }
