@@ -23,12 +23,12 @@ pub(crate) const FINISHED: &str = "finishedCompactRev";
 #[derive(Debug)]
 pub struct Mvcc {
     pub(crate) index: Index,
-    /// The revision of the last transaction.
+    /// The revision of the last transaction with changes.
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// The raft index at which the store recorded the last compaction that has removed revisions from `index`. Once the
-    /// store is synced up to this raft index, the compaction survives a crash, so the records of these revisions are
-    /// never needed again.
+    /// A lower bound for the raft index of the last compaction that has removed revisions from `index`; 0 after the
+    /// store was opened. Once the store is synced up to this raft index, the compaction survives a crash, so the
+    /// records of these revisions are never needed again.
     pub(crate) pruned_raft_index: u64,
     /// The revision of the last finished compaction. `index` contains none of the revisions that this compaction made
     /// unused.

@@ -28,7 +28,8 @@ pub(crate) struct Snapshot {
     pub index: Index,
     pub revision: i64,
     pub compact_revision: i64,
-    /// The raft index at which the store recorded the last compaction that has removed revisions from `index`.
+    /// The raft index up to which the store must be synced before the records that compactions have removed from
+    /// `index` may be deleted. See `Mvcc::pruned_raft_index`.
     pub pruned_raft_index: u64,
     /// The revision of the last finished compaction.
     pub pruned_revision: i64,
@@ -219,7 +220,7 @@ mod tests {
         let member = Member::new();
         let views = member.mvcc.views();
         let mut kept = Vec::new();
-        // Compactions can finish in another order than they were requested.
+        // The newest hashes are those with the highest revisions, regardless of the order in which they are added.
         for hash_revision in [5, 3, 4, 9] {
             views.add_hash(KeyHash { hash: 7, compact_revision: -1, hash_revision });
             let revisions = views.compaction_hashes().into_iter().map(|hash| hash.hash_revision);

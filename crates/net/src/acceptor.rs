@@ -66,7 +66,8 @@ impl Acceptor {
             false => builder.with_client_cert_verifier(WebPkiClientVerifier::no_client_auth()),
         };
         let mut config = builder.with_cert_resolver(Arc::new(pair));
-        // Compat: etcd's peer port serves only HTTP/1.1, although it also offers h2.
+        // Compat: etcd's peer port serves only HTTP/1.1, although it also offers h2 with ALPN. Quorate's peer port
+        // offers only the protocol that it serves.
         config.alpn_protocols = match port_kind {
             PortKind::Client => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
             PortKind::Peer => vec![b"http/1.1".to_vec()],

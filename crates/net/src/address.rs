@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn only_empty_and_wildcard_hosts_are_unspecified() {
+    fn only_an_empty_host_and_the_ipv4_wildcard_are_unspecified() {
         for (authority, expected) in
             [(":1", true), ("0.0.0.0:1", true), ("127.0.0.1:1", false), ("[::1]:1", false)]
         {

@@ -20,9 +20,9 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Timeout of one query during a TLS handshake, which looks up the names of the client's address to compare them
-    /// with the names in the client's certificate. Two attempts at each of three name servers take less than the
-    /// handshake timeout, so that a rejected client can receive the reason.
+    /// Timeout of one query for the names of a client's address, which the server compares with the names in the
+    /// client's certificate. This check counts towards the handshake timeout. Two attempts at each of three name
+    /// servers take less than that timeout, so that the server can log the reason for a rejection, and not a timeout.
     const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), random_min Duration::from_millis(1);
 }
 

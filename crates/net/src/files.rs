@@ -27,7 +27,7 @@ pub(crate) struct KeyPairFiles {
     loaded: Mutex<Option<LoadedPair>>,
 }
 
-/// The content of both files when they were read last, and the certificate and key that were parsed from it.
+/// The last valid content of both files, and the certificate and key that were parsed from it.
 struct LoadedPair {
     cert: Vec<u8>,
     key: Vec<u8>,
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handshake_without_a_valid_file_fails_and_is_logged() {
+    fn a_removed_certificate_file_results_in_no_key_pair_and_a_warning() {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let (cert, key) = Authority::new("root").sign("leaf", &[]).write(folder.path(), "leaf");
         let provider = Arc::new(default_provider());

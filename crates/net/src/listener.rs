@@ -23,7 +23,7 @@ limits::limit! {
     /// port that accepts connections both with and without TLS.
     const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_secs(2);
 
-    /// Time in which a client whose TLS handshake was rejected must read the error response and close the connection.
+    /// Time in which a client whose TLS handshake was rejected must read the TLS alert and close the connection.
     const REJECTION_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 
     /// Maximum number of bytes that the server discards from a rejected client during `REJECTION_TIMEOUT`. After that,
@@ -207,7 +207,8 @@ impl Incoming {
         };
         log(&rejected, remote_address, acceptor.port_kind());
         if let Some(socket) = rejected.socket {
-            // The client has been sent the reason. If it does not close the connection in time, the server does.
+            // Let the client read the TLS alert, if one was sent. If the client does not close the connection in time,
+            // the server does.
             let _ = timeout(REJECTION_TIMEOUT.get(), linger(socket)).await;
         }
         Err(rejected.error)

@@ -184,10 +184,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_is_accepted_if_any_reverse_dns_name_matches() {
-        let addresses = ["other.test.", "A.good.test."].map(str::to_owned);
+        let names = ["other.test.", "A.good.test."].map(str::to_owned);
         for (name, want) in [("*.good.test", true), ("*.bad.test", false), ("*.test", true)] {
             let certificate = certificate(&[name]);
-            let reverse_lookup = |_| std::future::ready(Ok(addresses.to_vec()));
+            let reverse_lookup = |_| std::future::ready(Ok(names.to_vec()));
             let lookup = |_| std::future::ready(Ok(Vec::new()));
             let address = [10, 0, 0, 1].into();
             let result = verify_origin(&certificate, address, lookup, reverse_lookup).await;

@@ -18,14 +18,15 @@ pub struct TlsOptions {
     pub cert_file: Option<PathBuf>,
     /// The key of `cert_file`.
     pub key_file: Option<PathBuf>,
-    /// The certificate that this side presents as a client, for example when it connects to a peer.
+    /// The certificate that this side presents as a client, for example when it connects to a peer. A dialer uses it
+    /// only if `cert_file` is set too.
     pub client_cert_file: Option<PathBuf>,
     /// The key of `client_cert_file`.
     pub client_key_file: Option<PathBuf>,
     /// The certificate authorities that may sign the certificates of the other side; `None` means the system's list. If
-    /// it is set, a server requests certificates from its clients, even without `client_cert_auth`.
+    /// it is set, a server requires certificates from its clients, even without `client_cert_auth`.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Whether a server requests certificates from its clients.
+    /// Whether a server requires certificates from its clients.
     pub client_cert_auth: bool,
     /// A certificate revocation list (CRL). The server rejects the certificates in this list.
     pub crl_file: Option<PathBuf>,
@@ -87,7 +88,7 @@ impl TlsOptions {
         self.cert_file.is_none() && self.key_file.is_none()
     }
 
-    /// Returns true if a server requests certificates from its clients.
+    /// Returns true if a server requests certificates from its clients, and rejects clients without one.
     #[must_use]
     pub fn requests_client_certificates(&self) -> bool {
         self.trusted_ca_file.is_some() || self.client_cert_auth
@@ -119,7 +120,7 @@ impl TlsOptions {
     }
 
     /// Checks the options without reading files: each certificate has a key, the options do not exclude each other, and
-    /// the cipher suites are usable.
+    /// the cipher suites are usable. The client's pair is checked only if `cert_file` or `key_file` is set.
     ///
     /// # Errors
     /// [`Error::Options`].
@@ -310,12 +311,12 @@ mod tests {
             let options = TlsOptions { cipher_suites, ..TlsOptions::default() };
             let suites =
                 options.provider().expect("the cipher suite names are known").cipher_suites;
-            let new = suites.iter().filter(|suite| suite.tls13().is_some()).count();
-            (new, suites.len() - new)
+            let tls13_count = suites.iter().filter(|suite| suite.tls13().is_some()).count();
+            (tls13_count, suites.len() - tls13_count)
         };
         assert_eq!(permitted(&["TLS_AES_128_GCM_SHA256"]), (3, 0));
-        let old = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
-        assert_eq!(permitted(&["TLS_AES_128_GCM_SHA256", old]), (3, 1));
+        let tls12_suite = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+        assert_eq!(permitted(&["TLS_AES_128_GCM_SHA256", tls12_suite]), (3, 1));
     }
 
     #[test]

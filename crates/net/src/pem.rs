@@ -36,7 +36,8 @@ const DASHES: &str = "-----";
 /// Returns the blocks of a file. The list is empty if the file has none.
 ///
 /// # Errors
-/// The position of the damaged block, without its text.
+/// If a block is damaged, or the file is UTF-32 or invalid UTF-16. The message has the line number of a damaged block,
+/// but not its text.
 pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
     let text = decode_bom(file)?;
     let text = String::from_utf8_lossy(&text);
@@ -58,8 +59,8 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
                 format!("the {label} that starts in line {line} has no end: {end} is missing")
             })?;
         let is_encrypted = label.starts_with("ENCRYPTED") || body.contains("ENCRYPTED");
-        // Blocks of other types, such as a PGP signature, can have any content, because only their
-        // type is used.
+        // Only certificates, keys and CRLs must be valid base64. Other blocks, such as a PGP signature, can have any
+        // content, because only their type is used.
         let is_read = ["CERTIFICATE", "KEY", "CRL"].iter().any(|kind| label.ends_with(kind));
         let der = if is_encrypted { None } else { decode(body) };
         let der = der.or_else(|| (is_encrypted || !is_read).then(Vec::new)).ok_or_else(|| {
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn disabled_blocks_and_other_types_are_ignored() {
+    fn disabled_blocks_are_skipped_and_other_types_need_no_valid_base64() {
         let (first, second) = (Authority::new("first"), Authority::new("second"));
         let disabled = format!("#{}{}", first.pem(), second.pem());
         assert_eq!(parse(&disabled), [("CERTIFICATE".to_owned(), second.der().to_vec())]);

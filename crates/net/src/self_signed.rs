@@ -33,7 +33,7 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<TlsOpt
     }
     let folder = std::path::absolute(folder).map_err(Error::of_file(folder))?;
     let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
-    // A file that was written without a sync can be empty after a power failure.
+    // An empty file counts as missing. etcd writes these files without a sync, so a power failure can leave them empty.
     let exists = |path: &Path| std::fs::metadata(path).is_ok_and(|file| file.len() > 0);
     if !exists(&cert) || !exists(&key) {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);

@@ -1,4 +1,4 @@
-//! A connection over TCP or a unix socket, with or without TLS, as one type.
+//! A connection over TCP, a unix socket or an in-memory pipe, with or without TLS, as one type.
 
 use crate::go_errors::to_go_error;
 use socket2::{SockRef, TcpKeepalive};
