@@ -29,7 +29,8 @@ pub struct Config {
     pub async_storage_writes: bool,
     /// With `async_storage_writes`: return committed entries for applying before they are durable on this node. The
     /// application must then not persist any state that is ahead of its durable log. Must be false without
-    /// `async_storage_writes`: the application then stores the entries of a `Ready` before it applies any.
+    /// `async_storage_writes`. In that mode, raft always returns such entries, because the application stores the
+    /// entries of a `Ready` before it applies any.
     pub apply_unstable: bool,
     /// With `async_storage_writes`: request votes before this node's term, vote and log are durable, as etcd-io/raft
     /// does. This is unsafe: a candidate that crashes before they are durable can campaign again in the same term,

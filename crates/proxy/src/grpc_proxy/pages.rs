@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 limits::limit! {
     /// Time limit of the read that checks the health of the cluster for the page `/health`. It is the value of etcd's
-    /// proxy.
+    /// proxy. If the check falls back to a member's health page, that request has the same limit.
     pub(super) const PROXY_HEALTH_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_secs(1);
 
     /// Time limit of the gRPC proxy for fetching the metrics of a member. It is Prometheus's default scrape timeout.

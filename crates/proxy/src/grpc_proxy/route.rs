@@ -26,7 +26,8 @@ impl Proxy {
         let content_type = request.headers().get("content-type");
         let is_call =
             content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-        // Pages are the proxy's own responses to `/health`, `/metrics` and the like; any other path gets an error.
+        // Pages are the proxy's own responses to `/health`, `/metrics` and the like. If `has_only_pages` is true, any
+        // other path gets status 404.
         // The proxy is exclusive if it has a namespace or caches keys (leasing). All access to keys must then pass
         // through `self.keys`, so requests for a member's JSON gateway are not forwarded.
         let has_only_pages = port == Port::Metrics || (self.keys.is_exclusive() && !is_call);

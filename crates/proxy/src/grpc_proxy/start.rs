@@ -54,9 +54,9 @@ async fn run(call: &mut Call) -> Result<(), Exit> {
     let config = || Config::new(endpoints.iter().cloned());
     let client = connect(config(), &member_options)?;
     let call_client = connect_for_calls(config(), &member_options)?;
-    // All watches of a client share a stream, and members reply to a progress request only if no watch of the stream
-    // lags behind. The proxy needs these replies for the watches of its clients. So the registry's watch gets a client,
-    // and thereby a stream, of its own.
+    // All watches of a `Client` share a stream, and members reply to a progress request only if no watch of the stream
+    // lags behind. The proxy needs these replies for the watches that it serves. So the registry's watch gets its own
+    // `Client`, and thereby its own stream.
     let registry_client = connect(config(), &member_options)?;
     let keys = key_views(call, client, call_client.clone()).await?;
     let metrics_listener = match metrics_address {

@@ -62,7 +62,8 @@ fn replaced_entries_are_not_stable() {
     assert_eq!(log.stable_index(), 3);
 }
 
-/// Otherwise, the server would write the applied entries 2 and 3 to its store, although its log has others.
+/// The storage still contains the old entries 2 and 3. If they counted as stable, the server would write the results of
+/// the new entries 2 and 3 to its store, although its durable log contains the old ones.
 #[test]
 fn replaced_entries_do_not_become_stable_when_a_snapshot_arrives() {
     let mut log = log(&[1, 2, 3], 3);

@@ -256,7 +256,7 @@ fn errors_of_certificates_name_the_flag_or_the_file() {
     assert!(folder.path().join("data/fixtures/proxy").is_dir());
 }
 
-/// Listens with TLS, and returns the address.
+/// Returns a TLS listener with a certificate that `ca` has signed, and its address.
 async fn tls_listener(folder: &Path, ca: &Authority) -> (Listener, String) {
     let (cert, key) = ca.sign("", &["127.0.0.1"]).write(folder, "server");
     let options =

@@ -27,8 +27,11 @@ pub(super) struct ClientWatch {
     /// The first revision that the client has not received. For a watch without a start revision, this is 0 until the
     /// current revision is known.
     pub(super) next_revision: i64,
+    /// Whether the request filters out put events.
     pub(super) no_put: bool,
+    /// Whether the request filters out delete events.
     pub(super) no_delete: bool,
+    /// Whether the client has requested progress notifications (`progress_notify`).
     pub(super) wants_progress: bool,
     /// Whether the client was notified that the watch has started.
     pub(super) is_created: bool,
@@ -54,7 +57,7 @@ impl LaggingWatches {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a watch that has not received all events of its group.
+    /// Increases the counter for a watch that starts, or that falls behind its group.
     pub(super) fn add(&self) {
         *self.count() += 1;
     }
@@ -131,7 +134,7 @@ impl ClientWatch {
         }
     }
 
-    /// Waits until the client has read a message or has disconnected. The free slot in the queue stays reserved until
+    /// Waits until the queue has a free slot, or the client has disconnected. The slot stays reserved until
     /// the next `send`, so the caller must send a message afterwards.
     pub(super) async fn wait_for_space(&mut self) {
         self.space = self.sender.clone().reserve_owned().await.ok();

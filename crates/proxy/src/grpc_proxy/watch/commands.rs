@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 pub(super) enum Command {
     /// Adds a new watcher to the group.
     Join(ClientWatch),
-    /// Moves a watcher back to the shared watch. The watcher needed events that are older than those that the group
-    /// keeps, and has received them from a separate watch at a member.
+    /// Moves a watcher back to the shared watch. The watcher has used a separate watch at a member, because its
+    /// client's queue was full, or because it needed events that are older than those that the group keeps.
     Return(ClientWatch),
     /// Removes the watcher with this `ClientWatch::number`.
     Leave(u64),
@@ -65,7 +65,7 @@ impl Commands {
         }
     }
 
-    /// Closes the queue and returns true if it is empty. Otherwise, returns false, and the queue stays open.
+    /// If the queue is empty, closes it and returns true. Otherwise, returns false, and the queue stays open.
     pub(super) fn try_close(&self) -> bool {
         let mut queue = self.queue();
         queue.is_closed = queue.commands.is_empty();

@@ -28,7 +28,8 @@ limits::limit! {
     pub(super) const SHARED_WATCH_HISTORY: usize = 256, random_min 1;
 
     /// Time between two progress requests to a member while a client waits for a progress response. The request must be
-    /// repeated, because a member does not respond while a watch lags behind.
+    /// repeated, because a member does not respond while a watch lags behind. A separate watch also requests the
+    /// progress after this time without a response.
     pub(super) const SHARED_PROGRESS_INTERVAL: Duration = Duration::from_millis(200), random_min Duration::from_millis(1);
 }
 
@@ -242,7 +243,8 @@ impl Group {
             Command::Progress(progress) => {
                 let is_slow = |watch: &SeparateWatch| watch.sender.same_channel(&progress.sender);
                 if self.separate.values().any(is_slow) {
-                    // A watch of this client lags behind. A member would not respond then, and 0 has the same effect.
+                    // A watch of this client lags behind. A member would not respond in this case, so set 0, which
+                    // suppresses the response.
                     progress.min_revision.store(0, Ordering::Relaxed);
                 }
                 self.add_progress_request(progress);
@@ -315,7 +317,7 @@ impl Group {
             let bytes = response.encode_to_vec();
             for watch in self.shared.values_mut() {
                 // After a lost connection, a client continues after the revision of its last notification. So a watcher
-                // that starts in the future gets none, which would move its start backwards.
+                // that starts in the future gets no notification, because that would move its start backwards.
                 if watch.wants_progress && watch.next_revision <= revision + 1 {
                     watch.send(&response, &bytes);
                 }

@@ -413,7 +413,7 @@ async fn each_watch_of_a_stream_has_its_own_id() {
     let canceled = client.next().await;
     assert_eq!((canceled.watch_id, canceled.canceled), (7, true), "there is no watch 99");
     assert!(canceled.header.is_some(), "clients of etcd read the header of each response");
-    // An empty key is the first possible key.
+    // An empty key in the request stands for `\0`, the smallest possible key.
     let request = WatchCreateRequest { watch_id: 8, ..WatchCreateRequest::default() };
     client.watches.handle(Some(RequestUnion::CreateRequest(request)));
     assert!(client.next().await.created);
