@@ -93,6 +93,7 @@ impl ConnectionState {
 
 impl Drop for ConnectionState {
     fn drop(&mut self) {
+        // This removes the connection from the idle ones.
         self.set_busy();
     }
 }

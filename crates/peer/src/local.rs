@@ -1,8 +1,7 @@
-//! The headers that identify this member in every request and response, and the check whether another member is
-//! compatible.
+//! The headers that identify this member in requests and responses, and the check whether another member is compatible.
 //!
-//! Source: etcd rafthttp/{http,util}.go. Compat: etcd's client crashes if a version header is not a semantic version,
-//! so this member sends only version constants in these headers.
+//! Source: etcd rafthttp/{http,util}.go. Compat: a member that runs etcd crashes if a version header is not a semantic
+//! version, so this member sends only version constants in these headers.
 
 use crate::url::PeerUrl;
 use api::version::{MIN_CLUSTER_VERSION, VERSION};
@@ -36,7 +35,7 @@ pub struct Local {
 }
 
 impl Local {
-    /// Returns the headers of every request to a peer.
+    /// Returns the headers that identify this member in a request to a peer. Probes and standalone requests omit them.
     pub(crate) fn request_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(SERVER_FROM, header_value(&format_id(self.id)));

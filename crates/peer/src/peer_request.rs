@@ -87,8 +87,8 @@ pub enum RequestError {
 }
 
 impl Transport {
-    /// Sends a request to the peer with the member id `to`. Tries the peer's URLs in order, and returns the first
-    /// response, even if it has an error status.
+    /// Sends a request to the peer with the member id `to`. Tries the peer's URLs in order, starting with the current
+    /// one, and returns the first response, even if it has an error status.
     ///
     /// # Errors
     /// [`RequestError`].

@@ -91,7 +91,7 @@ impl PeerState {
         self.raft.note(self.id, traffic);
     }
 
-    /// Records that the peer has responded.
+    /// Records that the peer has accepted a stream, a posted message or a snapshot.
     pub(crate) fn set_active(&self) {
         let mut since = lock(&self.active_since);
         if since.is_none() {
@@ -100,7 +100,7 @@ impl PeerState {
         }
     }
 
-    /// Records that the peer could not be reached at `url`. If that is the current URL, switches to the next one.
+    /// Records that a request or a stream to `url` has failed. If that is the current URL, switches to the next one.
     pub(crate) fn set_inactive(&self, url: &PeerUrl, error: &dyn std::fmt::Display) {
         lock(&self.urls).unreachable(url);
         if lock(&self.active_since).take().is_some() {

@@ -19,7 +19,7 @@ pub type SnapshotBody = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 pub enum SnapshotOutcome {
     /// The peer has received the snapshot.
     Finished,
-    /// The peer has not received the snapshot.
+    /// The peer has not confirmed the snapshot. It may have received it nevertheless.
     Failed,
 }
 
@@ -36,7 +36,7 @@ pub enum Traffic {
     SendFailed { messages: u64 },
     /// A received message was dropped because the queue was full.
     ReceiveFailed,
-    /// The peer has stopped responding.
+    /// The peer has changed from active to inactive, because a stream, a posted message or a snapshot failed.
     Lost,
     /// The peer responded to a probe, a periodic request that measures the round-trip time.
     RoundTrip { took: Duration },

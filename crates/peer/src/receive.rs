@@ -29,7 +29,7 @@ pub(crate) struct RaftQueues {
 }
 
 impl RaftQueues {
-    /// Queues a message, unless a peer must not send it.
+    /// Queues a message for raft. Drops it if `rejection_reason` returns a reason, or if its queue is full.
     pub(crate) fn push(&self, message: Message) {
         if let Some(reason) = rejection_reason(&message, self.local_id) {
             warn!(peer = format_id(self.peer_id), reason, "ignored a message");

@@ -472,8 +472,8 @@ mod tests {
         }
     }
 
-    /// Sends `text` on a new connection, and never reads. Selects the connection for closing, and returns the time until
-    /// it is closed. The response to a request is larger than the buffers of the sockets. Needs a paused clock.
+    /// Sends `text` on a new connection, and never reads. Selects the connection for closing, and returns the time
+    /// until it is closed. The response to a request is larger than the buffers of the sockets. Needs a paused clock.
     async fn time_to_close(text: &str) -> Duration {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -79,9 +79,9 @@ async fn post(
         raft.note(id, Traffic::Sent { bytes: part.len() as u64 });
         io::Result::Ok(Frame::data(part))
     }));
-    // The time at which the connection received the last part of the body. It requests the next part only when it has
-    // space, so an old time means that the peer accepts no data. `None` while the connection waits for the source or
-    // for the response: both can take long, and are no stall.
+    // The time at which the connection most recently received a part of the body. It requests the next part only when
+    // it has space, so an old time means that the peer accepts no data. `None` while the connection waits for the
+    // source or for the response: both can take long, and are no stall.
     let idle_since = Arc::new(Mutex::new(None));
     let since = Arc::clone(&idle_since);
     let frames = stream::poll_fn(move |context| {

@@ -59,8 +59,9 @@ pub async fn get(
     Ok(MemberResponse { cluster_id, body: response.into_body() })
 }
 
-/// Sends a request to a member of the cluster on a new connection, and returns the response with any status. A member
-/// of another cluster rejects the request.
+/// Sends a request to a member of the cluster on a new connection, and returns the response with any status. The
+/// request contains `cluster_id` in a header. Only some paths check it: `/members/hashkv` rejects the id of another
+/// cluster, but `/version` does not.
 ///
 /// # Errors
 /// [`GetError`], except `Status`.

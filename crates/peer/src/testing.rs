@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 /// A stub of raft that only counts the messages and the reports from the transport.
 #[derive(Default)]
 pub(crate) struct NullRaft {
-    /// Received messages.
+    /// Received messages that were not rejected.
     pub processed: AtomicUsize,
     /// Set by a test: the number of messages to reject. Each rejection decrements it.
     pub rejections: AtomicUsize,
@@ -101,7 +101,7 @@ pub(crate) fn member_with_response(
 }
 
 /// Returns peer 2 from the view of member 1, and its URL. The peer sends the n-th response on the n-th connection, and
-/// closes it. Further connections receive no response.
+/// closes it. It closes further connections without a response.
 pub(crate) fn member_with_responses<const N: usize>(
     raft: &Arc<NullRaft>,
     responses: [&'static str; N],

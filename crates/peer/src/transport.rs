@@ -2,7 +2,7 @@
 //!
 //! Sending never waits: a message is either added to a bounded queue, or dropped and reported to raft. For each peer,
 //! there are streams in both directions (long-lived HTTP responses), a pipeline (separate POST requests) and a prober
-//! (which measures the round-trip time). A peer is active from its response until the next failure to reach it.
+//! (which measures the round-trip time). `peer_state.rs` defines when a peer is active.
 //!
 //! A remote is a member that is not a peer, or not yet, and to which the local member must nevertheless respond. It has
 //! only a pipeline.
@@ -48,7 +48,7 @@ pub(crate) struct Shared {
 struct Connections {
     peers: BTreeMap<u64, Peer>,
     remotes: BTreeMap<u64, Remote>,
-    /// Tasks of removed peers, which are joined when the transport stops.
+    /// One task for each removed peer or remote, which waits for its aborted tasks. `Transport::stop` joins these.
     stopping_tasks: JoinSet<()>,
     stopped: bool,
 }
@@ -197,7 +197,7 @@ impl Transport {
         lock(&self.shared.connections).peers.get(&id)?.state.active_since()
     }
 
-    /// Returns true if a member is connected and its connection was never lost.
+    /// Returns true if a peer is active, and has never changed from active to inactive.
     pub fn is_continuously_connected(&self, id: u64) -> bool {
         let connections = lock(&self.shared.connections);
         let peer = connections.peers.get(&id);
@@ -233,7 +233,8 @@ impl Transport {
             .is_some_and(|peer| peer.appends.is_attached() && peer.messages.is_attached())
     }
 
-    /// Stops all tasks and waits for them. Afterwards, the transport neither sends nor receives anything.
+    /// Stops all tasks and waits for them. Afterwards, the transport sends nothing and has no streams. `handle` still
+    /// passes posted messages and snapshots to raft, so the caller must also stop serving the peer port.
     pub async fn stop(&self) {
         lock(&self.shared.connections).stopped = true;
         self.remove_all_peers();

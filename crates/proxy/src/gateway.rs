@@ -341,7 +341,7 @@ mod tests {
         let mut client = TcpStream::connect(gateway).await.expect("the gateway listens");
         let (mut member, _) = listener.accept().await.expect("the gateway connects");
         let data = vec![7; 1 << 20];
-        let (sent, received) = tokio::join!(
+        let (response, request) = tokio::join!(
             async {
                 client.write_all(&data).await.expect("the member reads");
                 client.shutdown().await.expect("the connection is open");
@@ -358,8 +358,8 @@ mod tests {
                 request
             }
         );
-        assert_eq!(sent, b"done");
-        assert!(received == data, "{} of {} bytes arrive", received.len(), data.len());
+        assert_eq!(response, b"done");
+        assert!(request == data, "{} of {} bytes arrive", request.len(), data.len());
     }
 
     /// The gateway must close the client's connection, because the client would otherwise wait for a response.

@@ -179,7 +179,8 @@ mod tests {
                        2\r\n\0\x09\r\n";
         let ended = read_response(StreamKind::Append, invalid).await;
         assert_eq!(ended, ("stream holds a frame of unknown kind 9".to_owned(), 0));
-        // One chunk with a length of eight bytes and a raft heartbeat from member 2 to member 1, and then trailers.
+        // One chunk, and then trailers. The chunk has a length prefix of eight bytes, and a raft heartbeat from member
+        // 2 to member 1.
         let complete = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                         e\r\n\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02\r\n0\r\nX-Trailer: 1\r\n\r\n";
         let ended = read_response(StreamKind::Message, complete).await;
@@ -188,7 +189,7 @@ mod tests {
 
     #[tokio::test]
     async fn messages_are_decoded_across_any_chunk_boundary() {
-        // Each has a length of eight bytes before it. The message is a raft heartbeat from member 2 to member 1.
+        // Both start with a length prefix of eight bytes. `message` is a raft heartbeat from member 2 to member 1.
         let (message, link_heartbeat) =
             ("\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02", "\0\0\0\0\0\0\0\x02\x08\x08");
         let data = [message, message, link_heartbeat, message, message].concat();

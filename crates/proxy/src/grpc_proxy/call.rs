@@ -18,7 +18,7 @@ pub(super) struct Sent {
     pub(super) response: ResponseFuture,
     /// Sends the rest of the request.
     pub(super) body: SendStream<Bytes>,
-    /// Must be kept until the call ends, because the proxy pings only members with active calls.
+    /// Must be kept until the call ends, because by default the proxy pings only members with active calls.
     pub(super) call: ActiveCall,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct KeyViews {
     pub(super) client: Client,
     /// Executes the calls of clients. It has no time limit: a call ends when its client stops waiting.
     pub(super) call_client: Client,
-    /// The prefix that is added to each key.
+    /// The prefix that is added to each key; empty if there is no namespace.
     pub(super) namespace: String,
     /// Ensures that serializable reads never return older data than earlier responses. Unused if `leasing` is set.
     pub(super) ordered: Option<Ordered<Client>>,
@@ -135,8 +135,9 @@ const CLUSTER_SERVICES: [&str; 5] = [
 ];
 
 /// Returns true for a method that concerns the whole cluster, and is forwarded regardless of the views: `Compact`, and
-/// the methods of `CLUSTER_SERVICES`. Returns false for unknown paths, because a member may serve keys there, as its
-/// JSON gateway does.
+/// the methods of `CLUSTER_SERVICES`. `route.rs` handles its exceptions first, such as `LeaseTimeToLive` with a
+/// namespace (see `must_parse`). Returns false for unknown paths, because a member may serve keys there, as its JSON
+/// gateway does.
 pub(super) fn is_of_cluster(path: &str) -> bool {
     let method = path.strip_prefix('/').and_then(Method::by_name);
     method.is_some_and(|Method { name, .. }| {

@@ -28,7 +28,8 @@ limits::limit! {
     const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
 
     /// Time after a failed attempt to connect to a member during which the gRPC proxy skips this member. Without this
-    /// delay, each call would start another attempt and wait for it while no member is connected.
+    /// delay, each call would start another attempt and wait for it while no member is connected. It is also the
+    /// minimum age at which `Members::ready` replaces a connection that accepts no calls.
     pub(super) const PROXY_CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
@@ -36,7 +37,7 @@ limits::limit! {
 #[derive(Debug)]
 pub(super) struct Members {
     all: RwLock<Arc<[Arc<Member>]>>,
-    /// The number of calls so far, which selects the next member.
+    /// The number of times that `in_turn` has run. It selects the member to try first.
     next: AtomicUsize,
     /// Connects to members for gRPC calls.
     dialer: Dialer,
@@ -50,7 +51,7 @@ pub(super) struct Members {
 /// Settings of the pings that detect unresponsive members.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KeepAlive {
-    /// Time between two pings.
+    /// Initial time between two pings. `Activity::ping_less_often` raises it for a single member.
     pub(super) interval: Duration,
     /// Time limit for the reply to a ping.
     pub(super) timeout: Duration,
@@ -125,7 +126,7 @@ impl Members {
         self.changed.send_replace(());
     }
 
-    /// Returns all members. Each call starts one member later in the list.
+    /// Returns all members. The first one moves one position further in the list each time.
     fn in_turn(&self) -> impl Iterator<Item = Arc<Member>> {
         let (turn, all) = (self.next.fetch_add(1, Ordering::Relaxed), self.all());
         (0..all.len()).map(move |nth| Arc::clone(&all[turn.wrapping_add(nth) % all.len()]))
@@ -209,7 +210,8 @@ impl Member {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes a connection, so that no further calls use it. Does nothing if the member has another connection already.
+    /// Removes a connection, so that no further calls use it. `connection` is the `Arc` of `State::Connected`. Does
+    /// nothing if the member has another connection already.
     fn discard(&self, connection: &Arc<Instant>) {
         let mut state = self.state();
         if matches!(&*state, State::Connected(_, opened) if Arc::ptr_eq(opened, connection)) {

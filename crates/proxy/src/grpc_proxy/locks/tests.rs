@@ -96,6 +96,7 @@ async fn member(stream: DuplexStream, conversions: Arc<Vec<Conversion>>) {
         let conversions = Arc::clone(&conversions);
         tokio::spawn(async move {
             let (head, mut body) = request.into_parts();
+            // The request must be uncompressed, because a member may use the same encoding for its response.
             assert!(!head.headers.contains_key("grpc-encoding"), "the response is uncompressed");
             let is_it = |conversion: &&Conversion| conversion.0 == head.uri.path();
             let (path, [_, expected, response, _]) =
