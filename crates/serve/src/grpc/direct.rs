@@ -1,5 +1,6 @@
 //! Calls within this process. The services Lock and Election (`lock.rs`) consist of calls to KV,
-//! Watch and Lease. Each of these calls is checked like a call from a client.
+//! Watch and Lease. Each of these calls is checked like a call from a client, except that a watch
+//! skips the checks of `Call::admit`, which the call to the service has already passed.
 
 use crate::caller::Caller;
 use crate::concurrency::{LeaseStore, events_or_error};

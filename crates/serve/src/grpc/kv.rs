@@ -180,7 +180,8 @@ fn reject<T>(
     }
 }
 
-/// Compat: a transaction without operations is serializable, even if it compares keys.
+/// Returns true if all operations in both branches are serializable ranges. Compat: a transaction without operations is
+/// serializable, even if it compares keys.
 fn is_serializable(txn: &TxnRequest) -> bool {
     let serializable = |op: &RequestOp| match &op.request {
         Some(Op::RequestRange(range)) => range.serializable,

@@ -73,7 +73,8 @@ pub(crate) async fn defragment(
     call: Call<'_>,
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, Status> {
-    // The failpoints of etcd's defragmentation, which copies the database and renames the copy.
+    // These failpoints have etcd's names. The names refer to the steps of etcd's defragmentation, which copies the
+    // database and renames the copy.
     failpoint::hit("defragBeforeCopy");
     failpoint::hit("defragBeforeRename");
     let failed =

@@ -21,10 +21,11 @@ use std::ops::Range;
 pub(crate) struct RangeInParts {
     pub header: ResponseHeader,
     pub records: LocatedRange,
+    /// The memory that is reserved for the response; `None` only in tests.
     pub share: Option<MemoryShare>,
 }
 
-/// The response message.
+/// The message of a range response, which reads and encodes its records part by part.
 #[derive(Debug)]
 pub(crate) struct RangeMessage {
     records: LocatedRange,

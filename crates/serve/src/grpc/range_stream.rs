@@ -114,7 +114,8 @@ mod tests {
     use api::etcdserverpb::AuthRoleAddRequest;
     use server::Config;
 
-    /// If a stream kept its memory, two streams with half of the budget each would wait for each other.
+    /// If a stream kept the memory of a chunk while it reserves memory for the next one, the stream in this test would
+    /// wait for itself. With a larger budget, several streams would wait for each other.
     #[tokio::test]
     async fn a_chunk_releases_its_memory_before_the_next_one_is_read() {
         // The budget is 1 KiB and no chunk counts as small, so each chunk needs the whole budget.

@@ -1,9 +1,9 @@
 //! Explore, a gRPC service that only Quorate has: it lists and searches keys, returns their history, and undoes
 //! changes. The crate `mvcc` finds the keys in its index.
 //!
-//! All reads run on threads for blocking work. Each read first waits for a *turn*: a permit of the semaphore that
-//! limits concurrent large reads, so that they do not delay small calls. Each read is limited to a page, for which
-//! memory is reserved first.
+//! All reads run on threads for blocking work. Each read is limited to a page. A read first reserves memory for its
+//! page, and then waits for a *turn*: a permit of the semaphore that limits concurrent large reads, so that they do not
+//! delay small calls.
 
 mod history;
 mod list;
@@ -27,12 +27,13 @@ use server::Identity;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum bytes of a page of a list or search, so that no response is large. If the keys are long, a page
-    /// therefore has fewer entries than the client has requested.
+    /// Maximum bytes of a page of a list or search, and of the changes that an undo lists, so that no response is
+    /// large. If the keys are long, a page therefore has fewer entries than the client has requested.
     const KEYS_PAGE_BYTES: u64 = 256 << 10, random_min 1;
 }
 
-/// Maximum number of entries of a page, if the client sets no limit.
+/// Maximum number of entries of a page of a list, or of a whole search, if the client sets no limit. It is also the
+/// maximum number of changes that an undo lists.
 const KEYS_PAGE_ENTRIES: usize = 1000;
 
 /// The identified caller of one call, with the resources that its reads need.

@@ -28,7 +28,7 @@ limits::limit! {
     const UNDO_BYTES: u64 = 16 << 20, random_min 1;
 }
 
-/// Bytes of a transaction that are reserved for its header.
+/// Bytes of the maximum request size that are left for the header of a transaction. The changes may use the rest.
 const TXN_HEADER_BYTES: usize = 4 << 10;
 
 /// Estimated bytes of an entry of the response, in addition to its key.
@@ -76,9 +76,10 @@ struct Undo<'a> {
     dry_run: bool,
     /// Whether the request has a range of keys, and not a single key.
     is_range: bool,
-    /// The changes that were made so far.
+    /// The changes that were made so far or, in a dry run, that would be made.
     response: UndoResponse,
-    /// Approximate size of [`UndoResponse::changes`].
+    /// Estimated bytes of the entries for all changes so far, including those that did not fit into
+    /// [`UndoResponse::changes`].
     changes_bytes: u64,
 }
 
@@ -183,8 +184,8 @@ impl Undo<'_> {
                 {
                     attempts += 1;
                 }
-                // This occurs only with a single key. The client's put of the value was not too large, but this request is
-                // longer because of its comparison.
+                // Only a transaction with a single key can exceed `bytes_max` in `run`. The client's put of the value
+                // was not too large, but this request is longer because of its comparison.
                 Err(status) if status == api::Error::RequestTooLarge.into() => {
                     let key = go::quote(changes.first().map_or(&b""[..], |change| &change.key));
                     let text = format!(
@@ -200,8 +201,8 @@ impl Undo<'_> {
     /// Returns those previous leases of the deleted keys in `changes` that still exist.
     ///
     /// If a range is restored, also removes the deleted keys whose lease no longer exists from `changes`. Such a key,
-    /// for example a lock, belonged to a process that has ended, and would stay forever without a lease. A single
-    /// requested key is restored without its lease.
+    /// for example a lock, belonged to a process that has ended, and would stay forever without a lease. If the
+    /// request has a single key whose lease no longer exists, the key is restored without a lease.
     async fn existing_leases(&self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
         let needed: HashSet<i64> = changes.iter().filter_map(Change::old_lease).collect();
         if needed.is_empty() {
