@@ -54,9 +54,9 @@ pub(crate) fn is_grpc_call<B>(request: &Request<B>) -> bool {
         .is_some_and(|content_type| content_type.contains(CONTENT_TYPE))
 }
 
-/// The content type of a request, which the response must repeat.
+/// The content type of a request. The response repeats it if it names a subtype, as `application/grpc+proto` does.
 pub(crate) struct ContentType {
-    /// `None` for the usual `application/grpc`, which every response has by default.
+    /// `None` if the request names no subtype. The response then keeps its default, `application/grpc`.
     content_type: Option<HeaderValue>,
 }
 

@@ -1,6 +1,6 @@
 //! Limits the number of client connections, so that a member has file descriptors for its own files. A member that
-//! cannot open the next file of its log must stop. If the limit of open files is below about 860, connections can also
-//! use the reserved descriptors.
+//! cannot open the next file of its log must stop. Clients always get at least half of the descriptors. So if the limit
+//! of open files is below about 860, their connections can also use the reserved descriptors.
 //!
 //! Source: etcd `embed/serve.go`, `embed/etcd.go: configureClientListeners`.
 
@@ -39,7 +39,8 @@ pub struct ConnectionPermits(Arc<Semaphore>);
 
 impl ConnectionPermits {
     /// Creates the permits for clients. Their number is the limit of open files, minus the descriptors for the member's
-    /// own files, its peers and its `metrics_ports` metrics ports.
+    /// own files, its peers and its `metrics_ports` metrics ports (counted as one if there are none). However, clients
+    /// get at least half of the limit, and at least `CLIENT_CONNECTIONS_MIN` permits.
     #[must_use]
     pub fn for_open_files_limit(metrics_ports: usize) -> Self {
         let connections_max = connections_max(peer::open_files_max(), metrics_ports);

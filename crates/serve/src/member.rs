@@ -118,7 +118,7 @@ impl Opened {
     /// Starts the member.
     ///
     /// # Errors
-    /// Returns [`StartError::Member`].
+    /// Returns [`StartError::Member`], or `StartError::Tracing` if the address of the span collector is invalid.
     pub async fn start(self) -> Result<Member, StartError> {
         self.start_boxed().await
     }

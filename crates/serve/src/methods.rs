@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     #[expect(deprecated, reason = "the old name must return the same")]
-    fn methods_are_described_for_other_servers() {
+    fn request_streams_match_the_kind_and_the_deprecated_alias_matches_its_replacement() {
         for method in Method::all() {
             assert_eq!(method.has_request_stream(), method.kind().name() == "bidi_stream");
             for serializable in [false, true] {

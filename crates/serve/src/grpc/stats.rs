@@ -19,7 +19,7 @@ use server::describe;
 pub(super) struct Extent {
     /// The number of key-value pairs in the response.
     pub records: usize,
-    /// The number of keys in the range. It exceeds `records` if the request has a lower limit, or only counts keys.
+    /// The number of keys in the range. It exceeds `records` if `limit` truncates the result, or with `count_only`.
     pub count: i64,
     /// The encoded size of the response.
     pub bytes: usize,

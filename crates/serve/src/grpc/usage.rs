@@ -26,7 +26,7 @@ limits::limit! {
     const USAGE_ROWS_MAX: usize = 10_000, random_min 1;
 }
 
-/// The number of rows if the client does not limit them.
+/// The maximum number of rows in a response if the `limit` of the request is 0.
 const ROWS: usize = 100;
 
 /// Returns the rows with the highest load.
@@ -110,7 +110,7 @@ fn storage_message(sizes: KeySizes) -> Storage {
     }
 }
 
-/// Converts the limit of a request.
+/// Returns the maximum number of rows for the `limit` of a request.
 fn rows_max(limit: i64) -> Result<usize, Status> {
     match usize::try_from(limit) {
         Ok(0) => Ok(ROWS),
@@ -119,7 +119,7 @@ fn rows_max(limit: i64) -> Result<usize, Status> {
     }
 }
 
-/// Converts the period of a request.
+/// Converts the `period` of a request to a duration. Rejects a negative one, and one above `ACTIVITY_PERIOD_MAX`.
 fn time(milliseconds: i64) -> Result<Duration, Status> {
     let time = u64::try_from(milliseconds).ok().map(Duration::from_millis);
     let max = ACTIVITY_PERIOD_MAX.get();

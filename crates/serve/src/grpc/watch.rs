@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn watchers_receive_progress_notifications_on_request() {
+    async fn only_watchers_with_progress_notify_receive_periodic_notifications() {
         let interval = Duration::from_millis(10);
         let config = Config { watch_progress_interval: interval, ..Config::default() };
         let (member, caller) = (Member::start_with(config).await, Caller::default());

@@ -93,7 +93,7 @@ pub(super) struct MethodTotals {
     pub received: u64,
     /// Sent messages.
     pub sent: u64,
-    /// Successful calls.
+    /// Successful calls. Always 0 if the duration of calls is measured, because `RequestMetrics` then counts them.
     pub ok: u64,
 }
 

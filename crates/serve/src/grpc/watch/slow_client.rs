@@ -78,8 +78,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
     timeout(TIMEOUT, reached).await.expect("the member processes the requests");
 }
 
-/// A client that does not read loses no responses or events, and does not delay other clients. etcd also delays the
-/// responses and events of such a client until it reads.
+/// A client that does not read loses no responses or events, and does not delay other clients. As in etcd, its own
+/// responses and events wait until it reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reads_late_receives_all_responses_and_events() {
     let member = Member::start().await;

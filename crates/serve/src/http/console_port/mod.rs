@@ -1,12 +1,13 @@
 //! The port of the web console (`crates/console`). It serves the console's static files, and the API calls that the
 //! console's script sends from the browser.
 //!
-//! A call is a request to the JSON gateway, with the same checks as on the client port. Three rules differ:
+//! A call is a request to the JSON gateway, with the same checks as on the client port. These rules differ:
 //!
 //! - Only the console's own pages can send calls (`console::Rules`).
 //! - Only a token identifies the user. Cookies and client certificates are ignored, because a browser also adds them to
 //!   requests that another site sends to this port.
 //! - A call can name another member of the cluster (`remote.rs`), because browsers only reach this port.
+//! - A call cannot use a WebSocket: the header `Upgrade` is ignored.
 
 mod remote;
 
