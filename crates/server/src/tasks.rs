@@ -1,6 +1,6 @@
 //! Background tasks of a member, which `start.rs` spawns. They publish the member's name and URLs, set the version of
-//! the cluster, accelerate the first election, compact the store, revoke expired leases, and end requests that have
-//! timed out.
+//! the cluster, accelerate the first election, compact the store, revoke expired leases, end requests that have timed
+//! out, and stop the member after its removal from the cluster.
 //!
 //! Simulations have no tasks, and call the functions for leases directly.
 
@@ -36,7 +36,8 @@ limits::limit! {
     const LEASE_REVOKE_BATCH: usize = lease::REVOKE_BATCH, random_min 1;
     /// Maximum number of leases whose remaining time is recorded in one entry of the log, as in etcd.
     const LEASE_CHECKPOINT_BATCH: usize = lease::CHECKPOINT_BATCH, random_min 1;
-    /// The shortest time between two checks for expired leases, as in etcd. A lease can remain this much longer.
+    /// The shortest time between two checks for expired leases, as in etcd, so a lease can remain this long after it
+    /// has expired. Only after a full batch of revocations does the next check follow sooner (`REVOKE_PAUSE`).
     const LEASE_EXPIRY_PERIOD: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
     /// Time for which `advance_ticks` waits for connections to peers after the start, as in etcd. After that, the first
     /// election is not accelerated.

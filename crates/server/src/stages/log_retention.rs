@@ -16,7 +16,8 @@ limits::limit! {
     /// memory. A lower limit may not suffice while a slow network transfers a large store and clients write a lot.
     const RETAINED_LOG_BYTES_MAX: u64 = 1 << 30, random_min 1;
     /// Number of election timeouts without a message from a follower after which the log keeps no entries for it: 5 s
-    /// by default. A follower that is interrupted for a shorter time needs no second snapshot.
+    /// by default. Silence counts only after the transfer of the snapshot. A follower that is interrupted for a shorter
+    /// time needs no second snapshot.
     const SILENT_TIMEOUTS_MAX: u64 = 5, random_min 1;
 }
 

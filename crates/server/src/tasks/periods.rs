@@ -82,8 +82,10 @@ async fn a_member_that_does_not_lead_checks_leases_only_once_in_each_term() {
         assert!(timeout(Duration::from_secs(60), counted).await.is_err(), "the task does not end");
         polls
     };
-    // The start, the only check, and the timeout.
+    // The task is polled three times: at its start, for its only check, and when the timeout expires.
     assert_eq!(count_polls().await, 3);
+    // Only the lease timers were demoted above: in raft, `single` still leads. So the start of a term promotes them
+    // again, and the periodic checks resume.
     terms_tx.send(()).await.unwrap();
     assert!(count_polls().await > 50, "the leader checks each second");
     tokio::time::resume();

@@ -79,8 +79,8 @@ fn algorithm(method: &str) -> Option<Algorithm> {
 }
 
 impl Keys {
-    /// Loads the keys for a method from the contents of the files. `None` means that the option is not set. For the
-    /// HMAC methods, `private` is the shared secret, and `public` is ignored.
+    /// Loads the keys for a method from the contents of the files. `None` means that the option is not set or its
+    /// file is empty. For the HMAC methods, `private` is the shared secret, and `public` is ignored.
     pub(super) fn load(
         method: &str,
         public: Option<&[u8]>,

@@ -231,7 +231,7 @@ impl Shared {
         }
     }
 
-    /// Adds and removes tokens as recorded in the log.
+    /// Adds and removes tokens as recorded in the log. A revocation for one user also removes the cached password.
     pub(crate) fn update_tokens(&self, events: Vec<TokenEvent>) {
         for event in events {
             match event {

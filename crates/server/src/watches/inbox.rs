@@ -164,7 +164,8 @@ impl std::fmt::Debug for WatchCommands {
 }
 
 impl WatchHandle {
-    /// Returns a number that differs between streams. It repeats after about four billion streams.
+    /// Returns a number that differs between streams, for example to spread their progress notifications over time. It
+    /// repeats after about four billion streams.
     #[must_use]
     pub fn number(&self) -> u32 {
         u32::try_from(self.commands.id % u64::from(u32::MAX)).unwrap_or_default()

@@ -105,9 +105,10 @@ pub enum WatchItem {
     Canceled {
         /// The id of the watcher.
         watch_id: i64,
-        /// The present revision; 0 if the watcher's next events were compacted.
+        /// The present revision if the client canceled the watcher; 0 if its next events are compacted or unreadable.
         revision: i64,
-        /// The compact revision if the watcher's next events were compacted, and otherwise 0.
+        /// 0 if the client canceled the watcher. If its next events are compacted or unreadable, this is the compact
+        /// revision, but at least 1.
         compact_revision: i64,
     },
     /// There are no further events up to this revision.

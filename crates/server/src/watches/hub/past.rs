@@ -7,7 +7,8 @@ use mvcc::{KeyRange, PastChanges, Read as _, View};
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of changes that a lagging watcher receives in one turn. A transaction is never divided.
+    /// Number of changes after which a lagging watcher receives no further transaction in the same turn. A transaction
+    /// is never divided, so a turn can exceed this number.
     pub(super) const WATCH_CATCH_UP_CHANGES: usize = 1000, random_min 1;
     /// Bytes of changes after which a lagging watcher receives no further transaction in the same turn.
     pub(super) const WATCH_CATCH_UP_BYTES: u64 = 1 << 20, random_min 1;

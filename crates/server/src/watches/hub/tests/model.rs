@@ -109,7 +109,7 @@ impl Run {
         }
     }
 
-    /// One transaction that puts or deletes a few keys.
+    /// Runs a transaction that puts or deletes a few keys, and adds its changes to the model and to `unsent`.
     fn write(&mut self) {
         let Self { random, watching, .. } = self;
         let mut txn = watching.mvcc.begin(&mut watching.store);
@@ -140,7 +140,8 @@ impl Run {
         assert!(self.watching.stage.take(None));
     }
 
-    /// Replaces the store by one with the same data, as a snapshot of the leader does.
+    /// Simulates the installation of a snapshot. The store stays the same, but the watch stage never receives the
+    /// unsent changes. It is only notified of the new revision, and must read the changes from the store.
     fn replace_store(&mut self) {
         self.unsent.clear();
         self.watching.changes.replaced(self.watching.mvcc.revision(), self.compacted);
