@@ -119,7 +119,7 @@ impl<S: Storage> RawNode<S> {
     /// Proposes several entries at once: either all are accepted, or none. Cheaper than separate proposals.
     ///
     /// # Errors
-    /// Same as [`Self::propose`].
+    /// Same as [`Self::propose`], and `Error::Malformed` if `data` is empty.
     pub fn propose_all(&mut self, data: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
         let entry = |data| Entry { data: Some(data), ..Entry::default() };
         self.propose_entries(data.into_iter().map(entry).collect())
@@ -129,7 +129,8 @@ impl<S: Storage> RawNode<S> {
     /// progress, or if the change cannot be applied.
     ///
     /// # Errors
-    /// Same as [`Self::propose`].
+    /// Same as [`Self::propose`]. A leader also returns `Error::Malformed` for a change with an unknown type or
+    /// transition.
     pub fn propose_conf_change(&mut self, change: &impl MembershipChange) -> Result<(), Error> {
         let (kind, data) = change.to_entry();
         let (r#type, data) = (Some(kind.into()), Some(data));
@@ -191,7 +192,8 @@ impl<S: Storage> RawNode<S> {
     /// Returns all pending work. The next call does not return it again.
     ///
     /// # Panics
-    /// Without asynchronous storage writes, if `advance` was not called for the previous `Ready`.
+    /// Without asynchronous storage writes, if `advance` was not called for the previous `Ready`. This is detected only
+    /// if `advance` had messages to process.
     pub fn ready(&mut self) -> Ready {
         let allow_unstable = self.raft.allow_unstable();
         let raft = &mut self.raft;

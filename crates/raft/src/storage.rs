@@ -37,7 +37,7 @@ pub trait Storage {
     ///
     /// # Errors
     /// [`StorageError::Compacted`] if `low` is before the first entry,
-    /// [`StorageError::Unavailable`] if `high` is beyond the end of the log.
+    /// [`StorageError::Unavailable`] if `high` is greater than `last_index + 1`.
     fn entries(&self, low: u64, high: u64, size_max: u64) -> Result<Vec<Entry>, StorageError>;
 
     /// Returns the term of the entry at `index`. The lowest valid index is `first_index - 1`, the last compacted entry.

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn several_changes_or_an_explicit_transition_are_joint() {
+    fn several_changes_or_a_transition_other_than_auto_are_joint() {
         use ConfChangeTransition::{Auto, JointExplicit, JointImplicit};
         assert_eq!(change(Auto, "").enter_joint(), None);
         assert_eq!(change(Auto, "v1").enter_joint(), None);

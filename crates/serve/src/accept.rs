@@ -90,8 +90,8 @@ mod tests {
         keepalive_timeout: Duration::from_secs(20),
     };
 
-    /// An open port with two permits. [`run`] acquires a permit before it accepts a connection, so no permit is
-    /// available while one client is connected.
+    /// An open port with two permits. [`run`] acquires a permit before it accepts a connection. So while one client is
+    /// connected, no permit is available: that connection has one, and `run` has the other for the next client.
     struct Port {
         permits: ConnectionPermits,
         stop: watch::Sender<bool>,

@@ -117,7 +117,8 @@ pub struct Connection {
     /// yet.
     in_preparation: AtomicU64,
     opened_at: Instant,
-    /// The time at which the client last read a part of a response, in milliseconds since `opened_at`.
+    /// The time at which the client last read a part of a response, or at which a large response became ready to be
+    /// sent, in milliseconds since `opened_at`. Only updated while the connection has a share of the budget.
     last_progress: AtomicU64,
     /// The connection is in the list [`Shared::holders`].
     is_listed: AtomicBool,
@@ -288,6 +289,7 @@ impl Drop for ShareState {
 impl ShareState {
     fn prepared(&self) {
         if !self.is_prepared.swap(true, Ordering::Relaxed) {
+            // Restart `STALLED_CLIENT_TIMEOUT`, because the client could not read this response before.
             self.connection.record_progress();
             self.connection.in_preparation.fetch_sub(1, Ordering::Relaxed);
         }

@@ -103,8 +103,9 @@ impl<S: Storage> Raft<S> {
     /// Responds to a vote request whose term is not lower than this node's.
     pub(super) fn cast_vote(&mut self, message: &Message, kind: MessageType) {
         let from = message.from();
-        // This node can repeat its vote, or vote if it has neither voted nor a leader in this term. A pre-vote for a
-        // future term is always possible, because it is not recorded. `SecondVote` is a bug that only tests enable.
+        // This node can repeat its vote. It can cast a new one if it has not voted and knows no leader in this term. A
+        // pre-vote for a future term is always possible, because it is not recorded. `SecondVote` is a bug that only
+        // tests enable.
         let can_vote = self.vote == from
             || (self.vote == NONE && self.lead == NONE)
             || planted::is(Bug::SecondVote)

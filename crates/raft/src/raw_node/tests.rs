@@ -1,4 +1,5 @@
-//! Tests of messages that a node rejects, and of the old names of methods.
+//! Tests of messages that a node rejects, of the old names of methods, and of a membership change that is applied while
+//! a snapshot is being stored.
 
 use super::*;
 use crate::MemoryStorage;

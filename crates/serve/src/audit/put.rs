@@ -2,7 +2,7 @@
 //!
 //! A put is the most frequent change, and its line is created on the thread that applies entries, so it must be cheap.
 //! This code therefore copies user and key from the entry of the raft log to the line, and decodes nothing else.
-//! `write.rs` creates the lines of rejected puts, and of entries that this code cannot decode.
+//! `write.rs` creates the lines of puts that return an error, and of entries that this code cannot decode.
 
 use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;

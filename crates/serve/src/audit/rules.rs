@@ -3,8 +3,8 @@
 //! ```text
 //! skip user=backup; log method=Range,Txn prefix=/secrets/; skip prefix="/two words/"
 //! ```
-//! The first matching rule decides. If no rule matches, changes, logins and denied requests are logged, and reads that
-//! were not denied are not.
+//! The first matching rule decides. If no rule matches, changes, logins, backups (`Snapshot`) and denied requests are
+//! logged, and all other requests are omitted.
 //!
 //! Invariant: the rules are evaluated for each key of a request, and the request is omitted from the log only if they
 //! omit it for every key. So a transaction cannot hide a change by also including a skipped key.
@@ -46,7 +46,7 @@ impl fmt::Display for RuleError {
     }
 }
 
-/// The value of `method` that selects all requests that only read.
+/// The value of `method` that selects all requests of `Class::Read`. Logins and backups are not in that class.
 const READS: &str = "reads";
 
 /// The method name for the deletion of keys when their lease expires, which no client has requested.

@@ -117,8 +117,8 @@ impl AuditedClient {
         if !is_logged {
             return;
         }
-        let has_effect = result.err().is_none_or(may_take_effect);
-        let importance = if has_effect { Importance::High } else { Importance::Low };
+        let may_have_effect = result.err().is_none_or(may_take_effect);
+        let importance = if may_have_effect { Importance::High } else { Importance::Low };
         self.log.buffer.add(importance, |fields| {
             fields.text("user", &user).raw(&self.fields);
             fields.text("method", subject.method).raw(b",\"keys\":[");

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_shows_whether_the_last_stop_was_orderly() {
+    fn the_start_line_shows_whether_the_last_stop_was_orderly() {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("audit.log");
         let (start_line, stop_line) = ("\"event\":\"start\",\"gap\":false}", "\"event\":\"stop\"}");
