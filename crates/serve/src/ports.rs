@@ -121,8 +121,8 @@ async fn bind(
 
 /// Awaits `start`, the future that starts the member, and returns its result. Until then, connections to the peer ports
 /// are accepted and closed immediately. `empty` is set if the member has no data and must find out whether its cluster
-/// exists already (`Config::auto_join`). It then responds to the requests of other members that do the same, before
-/// their connections are closed.
+/// exists already (`Config::auto_join`). In that case, `empty` serves each connection before it is closed, so that
+/// other members without data learn that this member has none either.
 ///
 /// During its start, each member of a new cluster checks which other members already run. If the
 /// connections stayed open without a response, members that start together would wait for each

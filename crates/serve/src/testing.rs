@@ -59,7 +59,7 @@ impl Member {
 
     /// Returns a call of `method` that `Call::admit` has accepted. Panics if the call is rejected.
     pub(crate) async fn call<'a>(&'a self, caller: &'a Caller, method: Method) -> Call<'a> {
-        // `false`: the request is not serializable.
+        // `false`: the request is not a serializable range.
         let call = Call::admit(self.resources(), caller, method, false).await;
         call.expect("the caller may call all methods")
     }

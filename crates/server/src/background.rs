@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 pub(crate) enum Priority {
     /// The number to add to the thread's nice value, see nice(1).
     Nice(i32),
-    /// The thread runs only while a processor is idle. It is preempted as soon as another thread needs that processor.
-    /// If all processors stay busy, it never finishes.
+    /// The thread uses idle processor time (`SCHED_IDLE`). It is preempted as soon as another thread needs the
+    /// processor. While all processors are busy, it makes almost no progress.
     Idle,
 }
 

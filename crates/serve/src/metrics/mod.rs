@@ -3,8 +3,9 @@
 //! The `server` crate counts events in the member, and this module counts calls (`requests.rs`).
 //! For each scrape, [`Metrics`] writes all counters with their names, and computes the gauges.
 //!
-//! Names, types, help texts, labels and buckets are those of etcd 3.7.4; a test compares all of
-//! them. Metrics of features that do not exist are 0, as in an etcd that does not use them.
+//! Names, types, help texts, labels and buckets are those of etcd 3.7.4; a test compares all of them. Only the metrics
+//! named `quorate_*` do not exist in etcd. Metrics of features that Quorate lacks are 0, as in an etcd that does not
+//! use them.
 //!
 //! Source: the files `metrics.go` of etcd's server.
 
@@ -86,7 +87,7 @@ impl Metrics {
         if healthy { self.healthy.inc() } else { self.unhealthy.inc() }
     }
 
-    /// Counts a single health check.
+    /// Counts the result of the health check `name`. `kind` is its endpoint: `livez` or `readyz`.
     pub(crate) fn record_check(&self, kind: &'static str, name: &'static str, healthy: bool) {
         let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
         let results = checks.entry((kind, name)).or_default();

@@ -24,10 +24,10 @@ limits::limit! {
     /// Maximum time to collect spans for one request. A full batch is sent immediately.
     const SPAN_INTERVAL: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 
-    /// Time for a response of the collector.
+    /// Maximum time to wait for a response of the collector.
     const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_millis(1);
 
-    /// Time for which a member that stops waits until its last spans are sent.
+    /// Maximum time for which a member delays its shutdown to send its last spans.
     const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 

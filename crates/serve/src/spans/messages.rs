@@ -133,7 +133,8 @@ const SERVER: i32 = 2;
 /// Span flags: the trace is sampled, and the parent span is known to be in this process.
 const LOCAL_PARENT: u32 = 0x101;
 
-/// Span flags: the trace is sampled, and the parent span is known to be in another process.
+/// Span flags: the trace is sampled, and the parent span is known to be in another process. The span of every call has
+/// these flags, even if it has no parent.
 const REMOTE_PARENT: u32 = 0x301;
 
 /// `STATUS_CODE_ERROR`.

@@ -4,7 +4,7 @@
 //! calls ---- Tracer::start ... Span::end ---> queue ---> export.rs ---> collector, in batches
 //! ```
 //! If the client has sent a valid `traceparent` header, its `sampled` flag determines whether the call has a span.
-//! Calls without this header are sampled randomly.
+//! Calls without a valid header are sampled randomly.
 //!
 //! Invariant: no call waits for the collector. When the queue is full, spans are dropped, and their
 //! number is logged.
@@ -44,7 +44,7 @@ struct Shared {
     /// The random source: a hash function with a random key, applied to a counter.
     random: RandomState,
     random_counter: AtomicU64,
-    /// The number of spans that were dropped because the queue was full.
+    /// The number of spans that were dropped because the queue was full. The exporter resets it when it logs it.
     dropped: Arc<AtomicU64>,
 }
 

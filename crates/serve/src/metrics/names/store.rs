@@ -135,6 +135,7 @@ pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
             "Total size of the underlying database logically in use in bytes.",
             float(status.in_use_bytes),
         ),
+        // Counts only the images that are being written, for each of which etcd keeps a read transaction open.
         (
             "etcd_mvcc_db_open_read_transactions",
             "The number of currently open read transactions",
@@ -178,6 +179,7 @@ pub(super) fn compactions(page: &mut Page, metrics: &Metrics) {
         "The unix time of the last db compaction. Resets to 0 on start.",
         signed(metrics.compactions.last.get()),
     );
+    // This histogram has the longest pause of each compaction, and the next one has all pauses.
     page.histogram(
         "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
         "Bucketed histogram of index compaction pause duration.",

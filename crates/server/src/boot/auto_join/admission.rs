@@ -23,7 +23,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot;
 
 /// Time limit of one request for admission. The leader makes up to two membership changes (it removes the old entry and
-/// adds a learner), and waits up to twelve seconds for each.
+/// adds a learner). With the default election timeout, each can take twelve seconds: five to wait for enough healthy
+/// voters, and seven for the proposal (`Config::request_timeout`).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The reason why this member was not admitted.

@@ -12,8 +12,8 @@
 //!
 //! Invariants:
 //! - a member that does not reply may have data. So a member creates a cluster only after every other initial member
-//!   has replied that it would create the same one. The ids of a new cluster are computed from the flags, so members
-//!   that create it at the same time create only one;
+//!   has replied that it would create the same one, or that it has created it and this member was never active in it.
+//!   The ids of a new cluster are computed from the flags, so members that create it at the same time create only one;
 //! - a member that has lost its data joins as a learner with a new id if it was active, which means that it may have
 //!   voted or acknowledged entries. A removed member also joins in this way if it is started again, because its data is
 //!   set aside when it stops (`removed_data.rs`).
@@ -41,8 +41,11 @@ use waiting::WaitingLog;
 /// Time between two rounds of requests to the other members.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Waits until a member without data can join its cluster or create it. Returns `None` if there is no cluster to join:
-/// either the member already has data, or the caller must create the cluster.
+/// Waits until a member without data can join its cluster or create it.
+///
+/// Returns `None` without a search if the member has data, or if the configuration disables the search. Also returns
+/// `None` if the caller must start the member as an initial member of a new cluster, which other initial members may
+/// have created already.
 ///
 /// # Errors
 /// The errors of [`EmptyMember::of`].

@@ -33,7 +33,8 @@ pub(super) enum Reply {
 /// The reason why a member without data has to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// The cluster exists, and no majority of its voters runs.
+    /// The cluster with this id exists, but the requests for admission have found no leader. Either an election is in
+    /// progress, or no majority of the voters runs.
     NoLeader { cluster: u64 },
     /// Another reason. The details can differ from round to round.
     Other { reason: String, details: String },

@@ -35,7 +35,7 @@ fn config(others: &str) -> Config {
     }
 }
 
-/// A member that replies to each path with the body that `bodies` has for it, or with 404.
+/// Returns a member that replies to each path with the body that `bodies` has for it, or with 404.
 fn other(bodies: &[(&str, String)]) -> MockMember {
     let bodies: Vec<_> =
         bodies.iter().map(|(path, body)| ((*path).to_owned(), body.clone())).collect();
@@ -85,9 +85,9 @@ fn set_members(server: &Server, members: Vec<Member>) {
 #[tokio::test]
 async fn a_cluster_is_created_if_all_members_would_create_the_same() {
     let (same, different) = (empty(7), empty(8));
-    let silent = MockMember::start(|_, _| (500, Vec::new()));
+    let failing = MockMember::start(|_, _| (500, Vec::new()));
     assert_eq!(search(&format!("b={}", same.url)).await, Ok(None));
-    let urls = format!("b={},c={}", same.url, silent.url);
+    let urls = format!("b={},c={}", same.url, failing.url);
     assert_eq!(search(&urls).await, Err("no reply from c, which may have data".to_owned()));
     let error = search(&format!("b={},c={}", same.url, different.url)).await;
     let error = error.expect_err("c has other flags");

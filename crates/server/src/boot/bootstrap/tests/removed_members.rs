@@ -1,6 +1,6 @@
-//! Tests the start of a member that has lost its log, after a member was removed from its cluster.
+//! Tests the start of a member that has lost its log, after one of the two members of its cluster was removed.
 //!
-//! The data then lists only the last member of the cluster, and does not record whether it belongs to that member or to
+//! The data then lists only the remaining ("last") member, and does not record whether it belongs to that member or to
 //! the removed one. So the name or the peer URLs in the flags must match the listed member.
 
 use super::*;
