@@ -158,7 +158,8 @@ impl Server {
             let mut may_commit = false;
             loop {
                 let leader = match self.wait_for_leader(deadline).await {
-                    // `NoLeader` would report that the request has no effect.
+                    // A promotion that was already sent can still commit, so report a timeout. The client would take
+                    // `NoLeader` to mean that the request had no effect.
                     Err(_) if may_commit => return Err(timed_out()),
                     leader => leader?,
                 };

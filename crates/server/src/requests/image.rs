@@ -113,7 +113,7 @@ impl ImageStream {
     }
 }
 
-/// Counts the images that are being written, for the metrics.
+/// A guard that counts one image in the metric `images_open` while the image is being written.
 struct OpenImage<'a> {
     since: Instant,
     metrics: &'a Metrics,
@@ -168,7 +168,8 @@ impl Server {
     /// nothing for `BACKUP_STALL_TIMEOUT` (10 minutes).
     ///
     /// # Errors
-    /// [`api::Error::Stopped`]; errors of the store, as text.
+    /// [`api::Error::Stopped`]; `TooManyRequests` if the queue of the apply stage is full; errors of the store, as
+    /// text.
     pub async fn image(&self) -> Result<ImageStream, Error> {
         let (reply, image) = oneshot::channel();
         self.send_to_apply(ApplyRequest::Image { reply })?;

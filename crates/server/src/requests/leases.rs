@@ -189,11 +189,12 @@ impl Server {
         }
     }
 
-    /// Returns the times of a lease to another member, which forwards the request because it assumes that this member
-    /// leads.
+    /// Like `lease_times`, but never forwards the request. It serves the requests that other members forward to the
+    /// leader, and those of the leader's own clients.
     ///
     /// # Errors
-    /// [`api::Error::TimeoutWaitAppliedIndex`]; an error text if this member does not lead.
+    /// [`api::Error::TimeoutWaitAppliedIndex`]; an error text if this member does not measure the time of leases,
+    /// because it is not the leader, or has only just been elected.
     pub async fn lease_times_for_peer(
         &self,
         id: i64,
@@ -218,7 +219,7 @@ impl Server {
     /// on other members in ascending order.
     ///
     /// # Errors
-    /// [`api::Error::Stopped`].
+    /// [`api::Error::Stopped`], or `TooManyRequests` if the queue of the apply stage is full.
     pub async fn leases(&self) -> Result<Vec<i64>, Error> {
         let (reply, deadlines) = oneshot::channel();
         self.send_to_apply(ApplyRequest::Leases { reply })?;
@@ -397,7 +398,7 @@ mod tests {
     /// A CORRUPT alarm prevents the revocation. A client renews all its leases on one stream, so its other leases would
     /// expire if this renewal continued to wait.
     #[tokio::test]
-    async fn a_renewal_does_not_wait_for_a_lease_that_cannot_be_revoked() {
+    async fn a_renewal_stops_waiting_for_a_lease_that_cannot_be_revoked() {
         let _limit = EXPIRED_LEASE_TIMEOUT.set(Duration::from_millis(1));
         let (_dir, server) = start_with_lease().await;
         server.activate_alarm(AlarmType::Corrupt, 1).await.expect("the member is the leader");

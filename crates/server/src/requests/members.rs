@@ -4,8 +4,8 @@
 //! local view of this member: the membership that it has applied so far, and its own connections. The final decision is
 //! that of the state machine (`member::Cluster::validate`), which is the same on all members.
 //!
-//! A voter is *started* once it has published its name. It is *healthy* if it is connected to this member, and has been
-//! so either for `HEALTHY_TIME` or without any interruption.
+//! A voter is *started* once it has published its name. It is *healthy* if it is connected to this member, and either
+//! has never been disconnected, or reconnected more than `HEALTHY_TIME` ago.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
@@ -276,7 +276,7 @@ impl Server {
     }
 
     /// Returns the number of connected voters, and the number of voters that count as healthy. Both include this
-    /// member.
+    /// member if it is a voter.
     fn count_voters(&self, cluster: &Cluster) -> (usize, usize) {
         let healthy_since = failpoint::now() - HEALTHY_TIME.get();
         let active_since = |id| self.transport.active_since(id);
@@ -415,7 +415,7 @@ mod tests {
     use tokio::sync::watch;
 
     #[tokio::test]
-    async fn a_leadership_transfer_fails_on_a_follower_for_an_unknown_target_and_on_timeout() {
+    async fn a_leadership_transfer_fails_on_a_follower_or_for_an_unknown_target_or_on_timeout() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_follower().await;
         let to = server.peers()[0].0;

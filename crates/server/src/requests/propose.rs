@@ -78,7 +78,8 @@ impl Shared {
         self.submit_with(request, waiter, |id, data| Input::Propose { id, data })
     }
 
-    /// Like [`Server::propose_as_leader`]. If authentication is enabled, the request has the permissions of root.
+    /// Like [`Server::propose_as_leader`], but does not wait: `waiter` receives the result. Returns the id of the
+    /// request, or 0 as `submit` does. If authentication is enabled, the request has the permissions of root.
     pub(crate) fn submit_as_leader(&self, mut request: InternalRaftRequest, waiter: Waiter) -> u64 {
         let auth = self.auth();
         if auth.is_enabled() {

@@ -1,8 +1,8 @@
 //! Batches of lease renewals that a member forwards to its leader.
 //!
 //! Members that run etcd forward each renewal in a separate HTTP request. A leader that runs Quorate identifies itself
-//! in each response. From then on, followers that run Quorate collect the renewals that arrive during one request, and
-//! send them in the next one.
+//! in each response. After the first such response, a follower that runs Quorate sends batches: it collects the
+//! renewals that arrive while a request is in flight, and sends them together in the next request.
 //!
 //! The leader cannot renew a lease at once if the lease is unknown or has expired, or if the leadership is uncertain.
 //! The follower then forwards that renewal again in a request of its own, as etcd does (`forward.rs`). So such a lease
@@ -204,7 +204,7 @@ mod tests {
             let request = InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() };
             server.propose(request).await.expect("the lease is new");
         }
-        // The leader measures the time of leases from now on.
+        // This renewal returns only after the leader has started to measure the time of leases.
         assert_eq!(server.lease_renew(1).await, Ok(ttls[0]));
         (dir, server)
     }

@@ -89,7 +89,7 @@ impl Server {
         tokio::task::spawn_blocking(hash).await.ok()
     }
 
-    /// Returns the number of requests that wait to be applied.
+    /// Returns the number of this member's proposals that wait for a result, without membership changes.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.shared.waiters.pending()

@@ -1,4 +1,4 @@
-//! Prevents members before etcd 3.7 from applying requests that this member rejects.
+//! Makes members before etcd 3.7 accept and reject the same entries as this member.
 //!
 //! All members must make the same decision whether to accept or reject an entry. Otherwise, their
 //! data differs from then on. Older members decide differently in the five cases below. While the
@@ -73,8 +73,8 @@ impl Server {
             && self.cluster().version().is_none_or(|version| version < SAME_DECISIONS)
     }
 
-    /// Runs the permission checks that this member would run when applying the request, against the current users and
-    /// roles. A linearizable read first brings those up to date.
+    /// Runs the permission checks that this member would run when applying the request, and the stricter check of etcd
+    /// 3.5.1 for the revocation of a lease. A linearizable read first brings the users and roles up to date.
     async fn check_permissions(&self, request: &InternalRaftRequest) -> Result<(), Error> {
         self.linearizable().await?;
         let auth = self.auth();
@@ -91,7 +91,8 @@ impl Server {
         }
         Permissions::for_reads(&auth, user).check(request)?;
         // `for_reads` does not check leases. To revoke a lease or attach a key to it, the user needs write permission
-        // for all keys of the lease.
+        // for all keys of the lease. Root is exempt only in a transaction: for a revocation, members of 3.5.1 require a
+        // current auth revision even from root, and `check_write` checks that revision.
         let mut leases = Vec::new();
         if let Some(revoke) = &request.lease_revoke {
             leases.push(revoke.id);
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nested_deletion_is_copied_to_the_failure_branch_for_the_permission_check() {
+    fn a_nested_deletion_is_copied_to_the_failure_branch_for_the_auth_revision_check() {
         let (key, range_end) = ("d".into(), "e".into());
         let delete = DeleteRangeRequest { key, range_end, prev_kv: true };
         let nested = txn(vec![Request::RequestDeleteRange(delete.clone())]);
