@@ -120,8 +120,8 @@ pub(crate) struct PublishedRaftState {
     pub committed: AtomicU64,
     pub last_index: AtomicU64,
     pub leads: AtomicBool,
-    /// Whether this member is the leader and the only member, and has applied all entries that were committed when both
-    /// became true. A linearizable read then needs no message to another member.
+    /// Whether this member is the leader and the only member, and has applied all entries that were committed in
+    /// earlier terms or while there were other members. A linearizable read then needs no read index.
     pub is_single_voter_leader: AtomicBool,
 }
 

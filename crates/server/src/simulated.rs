@@ -61,7 +61,7 @@ pub struct Disk {
 pub enum Stage {
     /// Raft and the messages to peers.
     Driver,
-    /// The log: one group of appends, or the preparation of the next segment.
+    /// The log: one group of appends, the record of a local snapshot, or the preparation of the next segment.
     Log,
     /// The state machine: applies all available entries.
     Apply,
@@ -265,7 +265,7 @@ impl Member {
         lock(&self.parts.stages.apply)
     }
 
-    /// Returns true if a stage has work. The `ports` and `receivers` are the ends of the channels between the stages.
+    /// Returns true if a stage has work. Always true for the stages that run at intervals.
     #[must_use]
     pub fn has_work(&self, stage: Stage) -> bool {
         let (ports, receivers) = (&self.parts.ports, &self.parts.receivers);
@@ -487,7 +487,7 @@ impl Member {
         messages
     }
 
-    /// Proposes a request for the log. Returns its id, or 0 if it was rejected at once.
+    /// Proposes a request for the log. Returns its id, or 0 if the apply stage lags or the request is too large.
     pub fn submit(&self, request: InternalRaftRequest, waiter: Waiter) -> u64 {
         self.shared().submit(request, waiter)
     }

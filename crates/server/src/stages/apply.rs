@@ -38,7 +38,7 @@ use wal::snap::Snapshotter;
 pub(crate) trait EventHandler {
     /// A batch has changed keys, and the changes are visible to readers. `compacted` is the compact revision.
     fn changed(&mut self, changes: Vec<Arc<Changes>>, compacted: i64);
-    /// A batch has changed no keys, but the compact revision.
+    /// A batch has raised the compact revision, and has changed no keys.
     fn compacted(&mut self, compacted: i64);
     /// A snapshot has replaced the store, which now has this revision.
     fn replaced(&mut self, revision: i64, compacted: i64);
@@ -62,11 +62,11 @@ pub(crate) struct ApplyStage<O> {
     /// Finds the databases of snapshots that peers have sent.
     pub snapshotter: Snapshotter,
     pub store: Box<dyn StoreHandle>,
-    /// Term of the last entry applied since the start; 0 if there is none.
+    /// Term of the last entry applied, or snapshot installed, since the start; 0 if there is none.
     pub term: u64,
     /// Set if a leader's term started in the entries that are being applied.
     pub new_term: Option<lease::Terms>,
-    /// The compact revision that the watches know.
+    /// The compact revision that was last sent to the watches; -1 if there is none.
     pub compacted: i64,
     /// Whether a compaction may have work left. Also true after a start or a snapshot, because the store can contain an
     /// interrupted compaction, which then continues.

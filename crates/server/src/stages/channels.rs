@@ -46,9 +46,9 @@ pub(crate) struct DriverPorts {
     pub results: Receiver<Input>,
     /// Notified after each input and result. A notification that arrives while the driver is busy is kept.
     pub wake: Arc<Notify>,
-    /// Entries and hard states for the log to write.
+    /// Entries, hard states and received snapshots for the log to write.
     pub appends: WakingSender<Message>,
-    /// Committed entries for the apply stage.
+    /// Committed entries and received snapshots for the apply stage.
     pub applies: WakingSender<Message>,
     /// Closes when the member stops.
     pub stop: oneshot::Receiver<()>,

@@ -8,7 +8,7 @@
 //!
 //! Invariants:
 //! - the driver never waits for a disk, a peer or the apply stage. At most [`APPENDS_MAX`] appends and [`APPLIES_MAX`]
-//!   batches are outstanding, so they fit into the channels of the two stages. Further ones wait in the driver, so
+//!   batches are outstanding, and sending them to their stages never blocks. Further ones wait in the driver, so
 //!   that a slow stage delays no heartbeat, acknowledgement or vote;
 //! - a read completes once this member has applied the index that a quorum confirmed after the read arrived
 //!   (`read_index.rs`);
@@ -80,9 +80,9 @@ pub(crate) struct Driver {
     proposals: Vec<(u64, Bytes)>,
     /// Membership changes that wait for a leader.
     waiting_conf_changes: VecDeque<WaitingRequest<ConfChange>>,
-    /// Proposals that wait for a leader.
+    /// Proposals that wait for a leader, or for the end of a leadership transfer.
     waiting_proposals: VecDeque<WaitingRequest<Bytes>>,
-    /// Proposals forwarded by other members that wait for a leader, each with the tick after which it is dropped.
+    /// Forwarded proposals that wait for a leader or for the next group, each with the tick after which it is dropped.
     waiting_forwards: VecDeque<(u64, Message)>,
     proposal_groups: ProposalGroups,
     read_index: ReadIndex,

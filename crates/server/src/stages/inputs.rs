@@ -87,7 +87,7 @@ pub(crate) enum ApplyRequest {
     Snapshot { reply: oneshot::Sender<SnapshotState> },
     /// Requests the present state as an image, and the content of a raft snapshot for the same index.
     Image { reply: oneshot::Sender<(Image, SnapshotState)> },
-    /// Reclaims the space of all unused records.
+    /// Waits for the end of a compaction in progress, and then sends `StoreRequest::Defragment` to the store.
     Defragment { reply: oneshot::Sender<()> },
 }
 
@@ -111,7 +111,8 @@ pub(crate) enum StoreRequest {
     /// Writes and syncs all records whose entries are durable in the log; the store must never be ahead of the log.
     /// The reply is the index up to which the store is durable.
     Sync(oneshot::Sender<u64>),
-    /// Reclaims the space of all unused records. The reply is sent once no unused record remains.
+    /// Rewrites the sealed segments of which at least `THOROUGH_PERCENT` percent is unused, to reclaim that space. The
+    /// reply is sent once no such segment remains.
     Defragment(oneshot::Sender<()>),
     /// Closes the store and opens another one.
     Replace(Replacing),

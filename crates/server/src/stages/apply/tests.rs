@@ -356,7 +356,7 @@ fn a_compaction_that_is_requested_during_another_one_is_completed() {
 }
 
 /// A checkpoint records the remaining time of a lease, and a renewal removes the checkpoint. A lost log can have
-/// contained such a removal, so the lease would expire too early. A step of more than 1000 terms shows that the log was
+/// contained such a removal, so the lease would expire too early. If the term increases by more than 1000, the log was
 /// lost (`boot/recover.rs`), and `previous: 0` invalidates the checkpoints.
 #[test]
 fn checkpoints_of_leases_are_not_valid_after_the_loss_of_a_log() {

@@ -23,7 +23,8 @@ const NORMAL_TICK: Duration = Duration::from_millis(100);
 
 limits::limit! {
     /// Number of ticks without a completed append after which a leader tries to transfer the leadership. It retries at
-    /// the same interval. The value equals the default election timeout.
+    /// the same interval. The value equals the default election timeout. If ticks are shorter than `NORMAL_TICK`,
+    /// several of them count as one (`DiskStall::divisor`).
     pub(super) const DISK_STALL_TICKS: u32 = 10, random_min 1;
 }
 

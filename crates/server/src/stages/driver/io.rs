@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 
 /// The positions from which the leader decides whether a learner has caught up; `None` if this member is not the
 /// leader. The first value is the index up to which the other member's log is known to match the leader's, or `None` if
-/// that member does not exist. The second value is the leader's last index.
+/// that member does not exist. The second value is the last index on the leader's disk, or the commit index if that is
+/// higher.
 pub(crate) type LogPositions = Option<(Option<u64>, u64)>;
 
 /// An input of the driver. Large and rare variants are boxed, because thousands of inputs can wait.
@@ -23,35 +24,19 @@ pub(crate) enum Input {
     /// Advances the election timer by a number of ticks, so that an election can start earlier.
     Advance(u32),
     /// Proposes an entry for the log.
-    Propose {
-        id: u64,
-        data: Bytes,
-    },
+    Propose { id: u64, data: Bytes },
     /// Like `Propose`, but the entry is rejected instead of forwarded if another member leads.
-    ProposeAsLeader {
-        id: u64,
-        data: Bytes,
-    },
+    ProposeAsLeader { id: u64, data: Bytes },
     /// Proposes a membership change.
-    Configure {
-        id: u64,
-        change: ConfChange,
-    },
+    Configure { id: u64, change: ConfChange },
     /// Requests the [`LogPositions`] for the member `id`.
-    LogPositions {
-        id: u64,
-        reply: oneshot::Sender<LogPositions>,
-    },
+    LogPositions { id: u64, reply: oneshot::Sender<LogPositions> },
     /// Transfers the leadership to another voter.
-    TransferLead {
-        to: u64,
-    },
+    TransferLead { to: u64 },
     /// Requests the confirmation of a linearizable read, by its id.
     Read(u64),
     /// Requests the status of the raft node.
-    Status {
-        reply: oneshot::Sender<raft::Status>,
-    },
+    Status { reply: oneshot::Sender<raft::Status> },
     /// A message from a peer.
     Step(Box<Message>),
     /// The log stage has completed a message of `Outbox::appends`: its entries are durable.
@@ -59,18 +44,13 @@ pub(crate) enum Input {
     /// A batch is applied and visible to readers.
     Applied(Applied),
     /// A snapshot of the log is saved: older entries can be removed from memory, except for the last `keep`.
-    Compact {
-        snapshot: Box<Snapshot>,
-        keep: u64,
-    },
+    Compact { snapshot: Box<Snapshot>, keep: u64 },
     /// The transport could not send a message to the peer with this id.
     Unreachable(u64),
     /// The peer with this id has closed its peer port, so its process has probably exited.
     PeerExited(u64),
-    SnapshotSent {
-        to: u64,
-        status: raft::SnapshotStatus,
-    },
+    /// The transfer of a snapshot to the peer `to` has succeeded or failed.
+    SnapshotSent { to: u64, status: raft::SnapshotStatus },
 }
 
 /// The result of a batch in the apply stage.
@@ -99,8 +79,8 @@ pub(crate) struct Outbox {
     pub replies: Vec<(u64, Result<Reply, Error>)>,
     /// For metrics: the id of the last proposal that raft accepted in this step, and the time of the step.
     pub proposed: Option<(u64, Duration)>,
-    /// All requests up to this id that still wait for a result must fail with an unknown outcome, because their leader
-    /// has failed.
+    /// All proposals and membership changes up to this id that still wait for a result must fail with an unknown
+    /// outcome, because their leader has failed. Reads are not affected.
     pub lost_up_to: Option<u64>,
     /// The leader and this member's role, if they have changed.
     pub soft_state: Option<SoftState>,

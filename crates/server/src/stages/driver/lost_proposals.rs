@@ -51,22 +51,24 @@ impl LostProposals {
         }
     }
 
-    /// Returns true if it is not certain yet which proposals were lost.
+    /// Returns true if proposals were accepted before a change of the leader, and `take_lost` has not reported them.
     pub(super) fn has_unresolved(&self) -> bool {
         self.unresolved.is_some()
     }
 
-    /// Returns an id once it is certain that all proposals up to this id that still have no result are lost. Returns
-    /// each id only once. `applied_term` returns the term of the last applied entry, if it is known. `now` is the
-    /// current tick.
+    /// Returns the id of the last proposal before a change of the leader, once an entry of the next leader is applied
+    /// and the time for forwarding has passed. Proposals up to this id that still have no result then fail with an
+    /// unknown outcome. Returns the id once for each change.
+    ///
+    /// `applied_term` returns the term of the last applied entry, if it is known. `now` is the current tick.
     pub(super) fn take_lost(
         &mut self,
         applied_term: impl Fn() -> Option<u64>,
         now: u64,
     ) -> Option<u64> {
-        let is_certain = |unresolved: &mut Unresolved| {
+        let is_due = |unresolved: &mut Unresolved| {
             unresolved.due <= now && applied_term() >= Some(unresolved.term)
         };
-        self.unresolved.take_if(is_certain).map(|unresolved| unresolved.up_to)
+        self.unresolved.take_if(is_due).map(|unresolved| unresolved.up_to)
     }
 }
