@@ -159,8 +159,8 @@ mod tests {
     #[test]
     fn a_retention_below_an_hour_compacts_once_per_retention_period() {
         let done = run(AutoCompaction::Periodic(10 * MINUTE), 40, |_| true);
-        // There is no compaction in the first period. Later ones use the last revision recorded
-        // before the period.
+        // There is no compaction in the first period. Each compaction uses the revision that was recorded about a
+        // period earlier.
         assert_eq!(done, [(11, 1), (21, 10), (31, 20), (41, 30)]);
     }
 

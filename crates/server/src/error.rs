@@ -31,7 +31,8 @@ impl From<member::Rejected> for Error {
     }
 }
 
-/// An error that prevents the start of a member, or stops it.
+/// An error that prevents the start of a member, or stops it. The operations in `offline` and the code that saves a
+/// received database also return this type.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
     /// An error of the write-ahead log.
@@ -136,7 +137,7 @@ pub enum Fatal {
         /// Index of the last entry that the store has applied.
         store_end: u64,
     },
-    /// A log entry that no member can apply, or that no member creates.
+    /// A log entry that cannot be applied, or has a type that etcd never creates (`EntryConfChangeV2`).
     #[error("log entry {index}: {reason}")]
     Entry {
         /// The index of the entry.

@@ -37,7 +37,7 @@ pub struct Progress {
     pub total: u64,
 }
 
-/// Receives the progress every few megabytes, and at the end of each step.
+/// Receives the progress at the start and at the end of each step, and every few megabytes.
 pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
 /// Selects the progress reports to print: one every two seconds. If a report of a step was printed, the end of that

@@ -36,10 +36,10 @@ pub(crate) struct Log<'a> {
 /// The name of etcd's database.
 const DATABASE: &str = "db";
 
-/// The name of the database after its import; a number follows if there is such a file.
+/// The name of the database after its import. If this name is in use, a number is appended, as in `db.imported-2`.
 const IMPORTED: &str = "db.imported";
 
-/// An etcd database with entries that the store lacks.
+/// An etcd database that is open for reading.
 pub(crate) struct EtcdDatabase {
     pub path: PathBuf,
     pub reader: bolt::Reader<Database>,
@@ -228,7 +228,7 @@ mod tests {
             bolt::write_image(&mut database, PageBytes::default(), &mut bytes)
                 .expect("the image is valid");
             if is_damaged {
-                // The first page after the two that describe the database has the first keys.
+                // The first page after the two meta pages has the first keys.
                 bytes[2 * 4096..3 * 4096].fill(0);
             }
             std::fs::write(dirs.snap.join(DATABASE), bytes).expect("the directory is writable");

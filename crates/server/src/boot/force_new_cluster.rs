@@ -48,7 +48,7 @@ pub(crate) fn remove_others(
         info!("--force-new-cluster: the member is alone already; the flag can go");
         return Ok(false);
     }
-    // Promote the member first, because raft never has a configuration without a voter.
+    // Promote the member first, because raft does not allow a configuration without a voter.
     let promotion =
         is_learner.then(|| change(ConfChangeType::ConfChangeAddNode, id, promote_context(id)));
     let others = members.keys().filter(|other| **other != id);
@@ -83,8 +83,8 @@ pub(crate) fn remove_others(
 }
 
 /// Returns the members after all entries up to `commit` are applied, and whether each is a learner. This function does
-/// not validate the changes, so the result can contain a member whose addition will be rejected when it is applied. An
-/// entry that removes such a member has no effect.
+/// not validate the changes, so the result can contain a member whose addition will be rejected when it is applied.
+/// This is harmless: `remove_others` appends an entry that removes such a member, and that entry has no effect.
 fn members_at(machine: &StateMachine, entries: &[Entry], commit: u64) -> BTreeMap<u64, bool> {
     let stored = machine.cluster().members().map(|member| (member.id, member.is_learner));
     let mut members: BTreeMap<u64, bool> = stored.collect();

@@ -31,8 +31,9 @@ limits::limit! {
     /// Time that a member of a new cluster waits for the reply of each other initial member. It is short, because most
     /// of them have not started either. A joining member waits equally long for further replies after one has matched.
     const FOUNDERS_REPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
-    /// Time for which a member that joins a cluster repeats its requests if the replies are inconclusive: no reply
-    /// matches its flags and some members do not reply, or the replies contain different ids for it.
+    /// Time for which a member that joins a cluster repeats its requests if the replies are inconclusive: some
+    /// members do not reply and the other replies do not match its flags, or the replies contain different ids for it.
+    /// If no member replies, the start fails without a retry.
     const JOIN_RETRY_TIME: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
 }
 

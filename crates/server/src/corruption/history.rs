@@ -95,9 +95,9 @@ impl History {
     /// Returns the first revision of the next comparison, or `None` if there are no new changes. `to` is the last
     /// revision to compare, and `compacted` the compact revision, or -1 if there was no compaction.
     fn next(&self, to: i64, compacted: i64) -> Option<i64> {
-        let newest = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
+        let before_limit = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
         // Revision 1 contains no changes.
-        let before = self.compared.max(compacted).max(newest).max(1);
+        let before = self.compared.max(compacted).max(before_limit).max(1);
         (before < to).then_some(before + 1)
     }
 }

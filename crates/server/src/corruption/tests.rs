@@ -168,7 +168,7 @@ fn only_hashes_after_the_last_confirmed_one_are_compared_newest_first() {
     assert_eq!(revisions(&compactions), [4, 3, 2, 1]);
     assert_eq!(compactions.compare(LOCAL_ID, hashes[1], &[peer_hash(2, 7, 1)]), Some(vec![]));
     assert_eq!(revisions(&compactions), [4, 3]);
-    // Revision 2 was confirmed. Confirming the older revision 1 afterwards must not make it unchecked again.
+    // Revision 2 was confirmed, and must stay confirmed when the older revision 1 is confirmed afterwards.
     assert_eq!(compactions.compare(LOCAL_ID, hashes[0], &[peer_hash(2, 7, 0)]), Some(vec![]));
     assert_eq!(revisions(&compactions), [4, 3]);
 }

@@ -4,7 +4,7 @@
 //! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
 //! and the store does not show whether they do. A member that starts with such a store therefore serves no clients
 //! until a majority of the members, including itself, has the same keys. If its keys differ from those of any member
-//! that replies, it stops, and its files are not changed.
+//! that replies, it stops, and does not repair or remove its files.
 //!
 //! Later versions mark stores that cannot contain such writes, and do not compare them
 //! (`apply::StateMachine::may_lack_permission_checks`).
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 limits::limit! {
-    /// Time between two comparisons of all keys while too few members reply.
+    /// Time between two comparisons of all keys, if the first has failed or too few members have replied.
     const UNCHECKED_RETRY_PERIOD: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 

@@ -27,7 +27,7 @@ pub struct PeerMetrics {
     pub received_bytes: Counter,
     pub send_failures: Counter,
     pub receive_failures: Counter,
-    /// Number of times that the member stopped responding.
+    /// Number of times that the member became inactive, because a stream, a message or a snapshot failed.
     pub lost: Counter,
     /// Round-trip times to the member.
     pub round_trips: Histogram,

@@ -109,7 +109,8 @@ impl StageClock {
         let response = part(nanos(self.origin.elapsed()).saturating_sub(applied_at));
         let apply = part(self.apply_nanos.load(Ordering::Relaxed));
         // The entries of the applied batch can have reached the log in several writes. They were applied together, so
-        // all of them waited for the slowest of these writes.
+        // all of them waited for the slowest of these writes. The end of the batch is not recorded, so later writes to
+        // the log count too.
         let log = part(self.log.longest_from(self.applied_first.load(Ordering::Relaxed)));
         StageTimes { queue, log, raft: Duration::from_nanos(rest), apply, response }
     }
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn stage_times_add_up_to_the_duration_even_without_recorded_batches() {
+    fn stage_times_add_up_to_the_duration_with_missing_or_wrong_records() {
         let clock = StageClock::default();
         clock.logged(1, u64::MAX);
         let StageTimes { queue, log, raft, apply, response } = clock.times(1, ms(5), ms(7));

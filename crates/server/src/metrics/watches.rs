@@ -24,11 +24,11 @@ pub struct WatchMetrics {
     discarded: Counter,
     /// Time to create and queue a response with events. The first bucket of each histogram here ends at 1 ms.
     pub event_sends: Histogram,
-    /// Time to create a response with events, divided by the number of events.
+    /// Time to create and queue a response with events, divided by the number of events.
     pub event_sends_each: Histogram,
-    /// Time to create a response about a created or cancelled watcher.
+    /// Time to create and queue a response about a created or cancelled watcher.
     pub control_sends: Histogram,
-    /// Time to create a progress notification.
+    /// Time to create and queue a progress notification.
     pub progress_sends: Histogram,
     /// Streams that ended because a request could not be read.
     pub receive_failures: Counter,

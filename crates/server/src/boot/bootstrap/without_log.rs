@@ -19,9 +19,10 @@ use backend::Opened;
 use member::Cluster;
 use std::path::{Path, PathBuf};
 
-/// Rejects a `--wal-dir` without a log if the default directory has one. Also rejects a `--data-dir` that is the folder
-/// `member` of a data directory, or that only has the files of an unfinished restore or export. Call this before any
-/// directory is created.
+/// Checks the directories of a member whose log was not found. Call this before any directory is created. Rejects:
+/// - a `--wal-dir`, if the default directory has a log;
+/// - a `--data-dir` that has the files of an unfinished restore or export, and no folder `member`;
+/// - a `--data-dir` that is the folder `member` of a data directory.
 pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let data_dir = &config.data_dir;
     let default_log = data_dir.join("member").join("wal");
@@ -68,7 +69,8 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
 /// entries, the content of the database first replaces the store.
 ///
 /// # Errors
-/// [`Fatal::Config`] if other members may have entries that the database lacks. No existing file has changed.
+/// [`Fatal::Config`] if other members may have entries that the database lacks, or if the database has keys but no
+/// applied index. No existing file has changed.
 pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> {
     let opened = install::open_store(dirs)?;
     let store_end = opened.store.consistent_index();
