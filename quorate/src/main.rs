@@ -38,11 +38,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 static ALLOCATOR: pprof_alloc::PprofAlloc =
     pprof_alloc::PprofAlloc::new().with_default(pprof_alloc::Allocator::Mimalloc).with_pprof();
 
-/// etcd's exit codes: for an invalid flag, and for all other errors.
+/// etcd's exit code for usage errors, such as an unknown flag, and for settings rejected in `Phase::BeforeLog`.
 const BAD_FLAG: u8 = 2;
+/// etcd's exit code for all other errors, including other invalid settings.
 const FAILED: u8 = 1;
 
-/// The message for every error at the start. etcd's is "discovery failed", which misleads users.
+/// The message for a start that fails after the flags were verified. etcd's is "discovery failed", which misleads
+/// users.
 const NO_START: &str = "failed to start the server";
 
 fn main() -> ExitCode {

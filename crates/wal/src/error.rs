@@ -1,4 +1,4 @@
-//! Errors of the log. Each variant corresponds to a different reaction of the caller.
+//! Errors of the log.
 
 use std::path::PathBuf;
 

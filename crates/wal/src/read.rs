@@ -72,11 +72,11 @@ pub fn verify(fs: &dyn Fs, dir: &Path, start: &Snapshot) -> Result<HardState> {
 }
 
 /// Returns the snapshot records of the log whose index is at most the last commit index, oldest first. A member starts
-/// from the last of them. A record with a higher index is omitted: the member has received that snapshot, but crashed
-/// before the hard state that belongs to it reached the disk (etcd `wal.go: ValidSnapshotEntries`).
+/// from the newest of them that it can use. A record with a higher index is omitted: the member has received that
+/// snapshot, but crashed before its hard state reached the disk (etcd `wal.go: ValidSnapshotEntries`).
 ///
 /// # Errors
-/// The same as [`read_all`].
+/// `Error::NoSegment`, `Error::MissingSegment`, `Error::Corrupt` and `Error::Disk`.
 pub fn valid_snapshot_entries(fs: &dyn Fs, dir: &Path) -> Result<Vec<Snapshot>> {
     let segments = open_for_read(fs, dir, segment::all(fs, dir)?)?;
     let mut scan = scan(dir, &segments)?;

@@ -201,7 +201,8 @@ impl Encoder {
         );
     }
 
-    /// Appends a frame. `data` is the size of the data, and a function that appends the data.
+    /// Appends a frame. `data` is the size of the data, and a function that appends the data. With `None`, the record
+    /// has no data field.
     ///
     /// The CRC is a varint that precedes the data it covers, so its length is unknown while the data is encoded. This
     /// function leaves five bytes for the CRC, which 15 of 16 CRCs need, and moves the data if the CRC is shorter.

@@ -59,7 +59,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
 
 /// Copies the segment before its end is truncated. If the disk is full, only logs a warning, so that the member starts
 /// without a copy. Any other error is returned and prevents the start: the bytes to be removed are expected to be
-/// worthless, but if they are not, no other copy of them may exist.
+/// worthless, but if they are not, this segment could be their only copy.
 pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -> Result<()> {
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");

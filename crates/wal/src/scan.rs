@@ -308,6 +308,7 @@ fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u
             }
             let data = header.data.clone().map_or(&[][..], |range| &bytes[range]);
             let crc = crc32c::crc32c_append(running_crc.unwrap_or_default(), data);
+            // A CRC record can be the first of the scan, with no running CRC yet. `decode_record` checks it.
             if header.kind == Kind::Crc || crc == header.crc {
                 return FrameCheck::Valid(header, Bytes::copy_from_slice(data));
             }

@@ -1,7 +1,8 @@
 //! Names of segment files, and the selection of the segments to read.
 //!
 //! A segment is named `<seq>-<index>.wal`, with 16 hex digits for each number. `seq` starts at 0 and increases by one.
-//! `index` is the first raft index that the segment can contain. Files with other names are ignored.
+//! `index` is the raft index after the last one in the log when the segment was started. The segment can still contain
+//! lower indexes, if a new leader replaces uncommitted entries. Files with other names are ignored.
 
 use crate::scan::Source;
 use crate::{Error, Result};
@@ -14,7 +15,7 @@ use vfs::{File, Fs};
 pub(crate) struct Name {
     /// Position of the segment in the log, starting at 0.
     pub seq: u64,
-    /// First raft index that the segment can contain.
+    /// The log's last raft index plus one when the segment was started, or 0 for the first segment.
     pub index: u64,
 }
 

@@ -13,8 +13,8 @@
 //! Invariants:
 //! - The bytes up to `offset` are complete records. All bytes after it are zeros.
 //! - Each earlier segment ends with its last record, and was synced before the next segment got its name.
-//! - Preparing the next file is optional. If it cannot be created, the current segment grows beyond `segment_bytes`.
-//!   If no space can be reserved for it, it grows with each write.
+//! - If the next file cannot be created when the current segment is full, that segment grows beyond `segment_bytes`.
+//!   If the file is created then but no space can be reserved for it, the new segment grows with each write.
 //! - After a failed write or sync, nothing is written or synced again. Every call returns the first error, because the
 //!   state of the data on disk is unknown. The process should exit.
 //!
@@ -579,8 +579,8 @@ fn has_remains(file: &dyn File, offset: u64) -> Result<bool> {
 
 /// Overwrites the remains of torn writes after `offset` with zeros, and reserves the space of a whole segment. Without
 /// the zeros, a reader would take the remains after new records for further records. Unlike etcd, this syncs at once.
-/// Otherwise, the old bytes could reappear after another crash, directly after a new torn record, and be taken for its
-/// end.
+/// Otherwise, the old bytes could reappear after another crash, directly after a new torn record, and be read as the
+/// rest of that record.
 fn zero_after(file: &dyn File, offset: u64, segment_bytes: u64) -> Result<()> {
     let len = file.len()?.max(segment_bytes);
     if !planted::is(Bug::RemainsKept) {

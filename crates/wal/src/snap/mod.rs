@@ -8,8 +8,9 @@
 //! db                           etcd's database; not used by this crate
 //! ```
 //! Numbers have 16 hex digits. The write-ahead log has a record with the term and index of each snapshot. A `.snap`
-//! file and its directory entry are synced before this record is written. So each record has a file, but a file can
-//! exist without a record. This is why [`Snapshotter::load_newest_available`] needs the records of the log.
+//! file and its directory entry are synced before this record is written. So a crash cannot leave a record without its
+//! file, but it can leave a file without a record. This is why [`Snapshotter::load_newest_available`] needs the records
+//! of the log.
 //!
 //! Some rules are stricter than etcd's: files with other names are ignored, a file must contain the snapshot that its
 //! name describes, the envelope is decoded strictly, and a disk error is reported and not treated as a corrupt file.

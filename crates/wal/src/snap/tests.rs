@@ -173,8 +173,8 @@ fn an_interrupted_read_of_a_received_database_is_repeated() {
     assert_eq!(fs.read(&snapshotter.db_file_path(7).unwrap()).unwrap(), b"image");
 }
 
-/// A crash between the rename and the sync of the directory leaves an existing file whose name is not durable. If
-/// the same database is received again, `save_db_from` keeps that file, so it must still sync the directory.
+/// If the process exits between the rename and the sync of the directory, the file exists but its name is not durable.
+/// If the same database is received again, `save_db_from` keeps that file, so it must still sync the directory.
 #[test]
 fn the_name_of_an_existing_database_is_synced() {
     let (fs, snapshotter) = snapshotter();
@@ -286,6 +286,8 @@ fn corrupt_snapshots_with_the_same_name_are_all_kept() {
 #[test]
 fn a_save_replaces_a_longer_file_from_an_interrupted_write() {
     let (fs, snapshotter) = snapshotter();
+    // `save_snap` overwrites the first file. The second is a leftover that must not affect the received database;
+    // `save_db_from` does not reuse it, because its temporary names also contain the number of the transfer.
     for name in ["0000000000000001-0000000000000005.snap", "tmp.0000000000000010.snap.db"] {
         let path = Path::new("/snap").join(name);
         fs.open(&path, OpenMode::CreateNew).unwrap().write_at(&[7; 999], 0).unwrap();

@@ -379,7 +379,7 @@ fn check_lost_sectors(record: u64) {
         let zeros = vec![0; usize::try_from(end - start).unwrap()];
         fs.open(&path, OpenMode::Write).unwrap().write_at(&zeros, start).unwrap();
         let dir = Path::new(DIR);
-        // Readers treat it as the end of the log.
+        // The read-only functions treat the damaged record as the end of the log.
         assert_eq!(read_all(&*fs, dir, &Snapshot::default()).unwrap().entries.len(), 1);
         assert_eq!(crate::read_from(&*fs, dir, 1).unwrap().entries.len(), 1);
         crate::verify(&*fs, dir, &Snapshot::default()).unwrap();
