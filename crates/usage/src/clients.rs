@@ -1,8 +1,8 @@
 //! The open connections of clients with their figures, and the figures of closed connections by address.
 //!
-//! A request usually has the same prefix and user as the one before on the same connection. So a connection collects the
-//! figures of such requests, and adds them to the tables of prefixes and users when a request differs, or when the
-//! figures are read. Processors rarely compete for the memory of these tables.
+//! A request usually has the same prefix and user as the one before on the same connection. So a connection collects
+//! the figures of such requests, and adds them to the tables of prefixes and users when a request differs, or when
+//! the figures are read. As a result, processors rarely compete for the memory of these tables.
 //!
 //! Other clients use a different prefix each time. So the first request with a prefix is added to the table at once,
 //! which is cheaper than collecting the figures of a single request.
@@ -24,10 +24,11 @@ limits::limit! {
     pub(crate) const CLOSED_CLIENTS_MAX: usize = 896, random_min 2;
 }
 
-/// The open connection of a client. It is closed when this is dropped.
+/// A handle for the figures of a client's open connection. Dropping it records that the connection is closed.
 #[derive(Debug)]
 pub struct Client {
     pub(crate) clients: Arc<Clients>,
+    /// The key of the connection in `Connections::open`.
     number: u64,
     connection: Arc<Connection>,
 }
@@ -133,7 +134,7 @@ impl Connection {
         self.address.map_or_else(|| LOCAL.to_owned(), host).into_bytes().into()
     }
 
-    /// Returns the address.
+    /// Returns the address with the port.
     fn name(&self) -> Box<[u8]> {
         let name = |address: SocketAddr| address.to_string();
         self.address.map_or_else(|| LOCAL.to_owned(), name).into_bytes().into()
@@ -274,7 +275,7 @@ impl Clients {
         self.closed.start_period();
     }
 
-    /// Passes the rows of all open connections and closed ones to `visit`. Returns the load that a row can lack.
+    /// Passes the rows of all open and closed connections to `visit`. Returns the maximum load that a row can lack.
     pub(crate) fn visit(&self, mut visit: impl FnMut(&Row)) -> Loads {
         let connections = self.connections();
         connections.open.values().for_each(|open| visit(&open.row(open.name())));

@@ -1,4 +1,4 @@
-//! [`Figures`], the counted work of a prefix, a client or a user, and [`load`], the estimate of its cost.
+//! [`Figures`], the counted work of a prefix, a client or a user, and `Figures::load`, the estimate of its cost.
 
 use api::quoratepb::Activity;
 
@@ -50,7 +50,8 @@ const LOADS: [f64; COUNTERS] = [
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counters([u64; COUNTERS]);
 
-/// Counted work. It is a request if it has a counter of requests, and otherwise additional work of an earlier one.
+/// Amounts to add to counters. If one of the counters counts requests (`Counter::is_of_requests`), the work is a new
+/// request. Otherwise, it belongs to an earlier request.
 pub(crate) type Work<const N: usize> = [(Counter, u64); N];
 
 impl Counter {
@@ -197,7 +198,7 @@ impl Figures {
         self.counters.0.iter().all(|count| *count == 0)
     }
 
-    /// Returns the ids with the majority of the requests; 0 if there is none.
+    /// Returns the ids that probably have the majority of the requests. An id is 0 if its vote has no clear winner.
     pub(crate) fn majorities(&self) -> Ids {
         let requests = self.counters.requests();
         let majority = |vote: Vote| vote.majority(requests).unwrap_or_default();
@@ -232,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_wins_only_with_a_majority_of_the_requests() {
+    fn an_id_wins_only_if_its_remaining_votes_are_a_quarter_of_the_requests() {
         let mut vote = Vote::default();
         assert_eq!(vote.majority(0), None);
         for (id, votes) in [(1, 1), (2, 1), (3, 1), (2, 2), (4, 1), (2, 4), (0, 1)] {

@@ -6,7 +6,7 @@ limits::limit! {
     const PREFIX_BYTES_MAX: usize = 256, random_min 1;
 }
 
-/// Returns the prefix of a key: the part up to its last slash, or nothing for a key without a slash.
+/// Returns the prefix of a key: the part up to and including its last slash. It is empty if there is no slash.
 #[must_use]
 #[inline]
 pub fn of_key(key: &[u8]) -> &[u8] {
@@ -79,7 +79,7 @@ mod tests {
         check("", "\0", "");
         check("/a/", "\0", "");
         check("/registry/pods/", "/registry/pods0", "/registry/pods/");
-        // The next part of a list.
+        // A later page of a paginated list.
         check("/registry/pods/a/b\0", "/registry/pods0", "/registry/pods/");
         check("/registry/pods/a", "/registry/pods/c", "/registry/pods/");
         check("/registry/pods", "/registry/pods/c", "/registry/");

@@ -1,7 +1,8 @@
 //! [`Table`], figures by name with limited memory: for prefixes, closed clients and users.
 //!
 //! If a shard of the table is full, its rows with the least load are merged into their parents: `/a/b/` into `/a/`. So
-//! the sum of a prefix with all prefixes below it stays exact. The load that a row can lack is its shard's error.
+//! the sum of all rows stays exact, but a row that is created again lacks its earlier load. Each shard keeps an upper
+//! bound for this missing load, its `error`.
 //!
 //! Invariants:
 //! - The row without a name is never merged.
@@ -41,7 +42,7 @@ struct Shard {
     /// users cannot choose such names.
     rows: HashMap<u64, Row, BuildHasherDefault<HashedKey>>,
     name_bytes: usize,
-    /// The load that a row can lack, because the row was merged into its parent and then created again.
+    /// The maximum load that a row can lack, because the row was merged into its parent and then created again.
     error: Loads,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Row {
     pub recent: Figures,
     /// Before the current period.
     pub older: Figures,
-    /// The written bytes up to the time from which on [`Usage::most_written_prefixes`] measures the growth.
+    /// The baseline of [`Usage::most_written_prefixes`]: the written bytes above this number count as growth.
     ///
     /// [`Usage::most_written_prefixes`]: crate::Usage::most_written_prefixes
     pub earlier_written_bytes: u64,
@@ -135,7 +136,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
     pub(crate) fn merge(&self, row: Row) {
         let hash = hash_name(&self.hasher, &row.name);
         let Some(row) = self.shard(hash).merge(hash, row, self.limits) else { return };
-        let _merging = self.lock_rows();
+        let _merging = self.lock_merging();
         let mut rows = vec![row];
         // This ends, because the names of merged rows become shorter.
         while let Some(row) = rows.pop() {
@@ -151,7 +152,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
 
     /// Starts a new period.
     pub(crate) fn start_period(&self) {
-        let _merging = self.lock_rows();
+        let _merging = self.lock_merging();
         for shard in &self.shards {
             let mut shard = shard.lock();
             for row in shard.rows.values_mut() {
@@ -161,9 +162,9 @@ impl<const SHARDS: usize> Table<SHARDS> {
         }
     }
 
-    /// Passes all rows to `visit`. Returns the load that a row can lack.
+    /// Passes each row to `visit`, with the hash of its name. Returns the maximum load that a row can lack.
     pub(crate) fn visit(&self, mut visit: impl FnMut(u64, &mut Row)) -> Loads {
-        let _merging = self.lock_rows();
+        let _merging = self.lock_merging();
         let mut error = Loads::default();
         for shard in &self.shards {
             let mut shard = shard.lock();
@@ -202,7 +203,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
         let names = names.filter(|(hash, _)| address(self.shard(*hash)) == first);
         let is_kept = |(hash, name): &(u64, Vec<u8>)| {
             self.add(*hash, name, &figures);
-            // Only merged rows cause an error.
+            // The error bound stays 0 until rows are merged.
             self.visit(|_, _| ()).recent <= 0.0
         };
         names.take_while(is_kept).count()
@@ -214,7 +215,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
         self.shards[id(hash >> 32) as usize % SHARDS].lock()
     }
 
-    fn lock_rows(&self) -> MutexGuard<'_, ()> {
+    fn lock_merging(&self) -> MutexGuard<'_, ()> {
         self.merging.lock()
     }
 }

@@ -1,4 +1,4 @@
-//! Compares the figures with a plain count of each request.
+//! Tests of `Usage` through its public functions.
 
 use crate::clients::CLOSED_CLIENTS_MAX;
 use crate::tables::{SHARDS, USERS_PER_SHARD_MAX};
@@ -35,7 +35,7 @@ fn row(
 }
 
 #[test]
-fn each_group_has_the_main_names_of_the_others() {
+fn each_row_names_the_client_prefix_and_user_of_most_of_its_requests() {
     let usage = Usage::default();
     let clients = [address(1, 7), address(1, 8), address(2, 9), None];
     let [a, b, c, local] = clients.map(|address| usage.connect(address));
@@ -99,7 +99,7 @@ fn the_rows_above_the_limit_are_in_the_total() {
     assert_eq!(most_written, [(b"/999/"[..].into(), 999), (b"/998/"[..].into(), 998)]);
 }
 
-/// Otherwise, an alert about sudden growth would miss it.
+/// If only the totals since the start counted, an alert about sudden growth would miss a new prefix.
 #[test]
 fn a_new_prefix_that_grows_is_among_the_most_written() {
     let usage = Usage::default();
@@ -119,7 +119,7 @@ fn a_new_prefix_that_grows_is_among_the_most_written() {
     assert_eq!(names(), old);
     write(b"/new/", 15);
     for _ in 0..3 {
-        // Other callers can follow at once.
+        // One call does not hide the growth from the next calls, which can come from other callers.
         assert_eq!(names(), [&old[..], &[row("/new/", 15)]].concat());
     }
     (0..12).for_each(|_| drop(names()));
@@ -160,8 +160,8 @@ fn sum_below(counts: &BTreeMap<Vec<u8>, f64>, prefix: &[u8]) -> f64 {
     below.map(|(_, load)| load).sum()
 }
 
-/// The figures equal a plain count: for each prefix within the error, and exactly for all prefixes below one that has a
-/// row.
+/// The load of each prefix is below a plain count by at most the reported error. The sum over all prefixes below a
+/// parent is exact for three parents that have too much load to be merged.
 #[test]
 fn the_figures_equal_a_plain_count() {
     const CLIENTS: usize = 10_000;
@@ -209,7 +209,7 @@ fn the_figures_equal_a_plain_count() {
         for parent in [&b""[..], b"/registry/", b"/registry/7/"] {
             assert_eq!(sum_below(&rows, parent), sum_below(counts, parent));
         }
-        // The error is small compared with the load of the 1000 frequent prefixes.
+        // The error is small compared with the load of one of the 1000 frequent prefixes.
         assert!(response.error < 0.3 * total / 2000.0, "{}", response.error);
     }
     let response = usage.activity(Group::Client, false, usize::MAX);

@@ -157,6 +157,8 @@ const RETRY_PERIOD: Duration = Duration::from_millis(50);
 
 /// Repeats an operation on a data directory of Quorate as long as it fails because a server uses the directory, at most
 /// for `timeout`; zero means no limit. Returns the result of the last attempt.
+///
+/// `Fatal` is the error type of all operations in `server::offline`. A locked directory is fatal only for a server.
 pub(crate) fn wait_for_server<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, Fatal>,

@@ -16,6 +16,7 @@ use std::collections::HashSet;
 pub(crate) struct Status {
     /// CRC-32C of the names of all buckets, and of their keys and values.
     hash: u32,
+    /// The revision of the last record in the bucket `key`; 0 if the bucket is empty.
     pub(crate) revision: i64,
     /// Number of live keys at the last revision.
     pub(crate) keys: usize,

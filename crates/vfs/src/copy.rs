@@ -1,5 +1,6 @@
-//! Two helpers for the write-ahead log and the store: [`copy_remains`] saves the unreadable part of a damaged file
-//! before it is removed, and [`PeriodicSync`] limits the unsynced data of long copies.
+//! Helpers for the write-ahead log and the store. [`copy_remains`] saves the unreadable part of a damaged file before
+//! it is removed, and `unused_name` finds a name for such a copy. [`PeriodicSync`] limits the unsynced data of long
+//! copies.
 
 use crate::{File, Fs, OpenMode, Result, UNSYNCED_COPY_BYTES};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,8 @@ limits::limit! {
 }
 
 /// Copies `file` from offset `from` to its end into the new file `to`. Syncs the content of the copy, but not its
-/// directory. Ranges of zeros take no space in the copy. Returns false, and keeps no copy, if there are only zeros.
+/// directory. A part (`ASIDE_COPY_BYTES`) with only zeros takes no space in the copy. Returns false, and keeps no copy,
+/// if there are only zeros.
 ///
 /// # Errors
 /// The error of the system. An incomplete copy is removed if possible.
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_copy_is_synced_after_each_part() {
+    fn a_long_copy_is_synced_when_its_unsynced_bytes_reach_the_limit() {
         let _limit = UNSYNCED_COPY_BYTES.set(10);
         let fs = MemFs::new();
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();

@@ -27,7 +27,7 @@ pub(super) struct Disk {
     pub(super) fault: Fault,
     /// False if all attempts to lock a file fail.
     pub(super) has_locks: bool,
-    /// Operations on files since the recording was started; `None` if no recording is active.
+    /// Operations on files that `MemFs::recorded` has not returned yet; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
 }
 
@@ -38,9 +38,10 @@ pub struct FileAccess {
     pub operation: Operation,
     /// The name by which the file was opened.
     pub path: PathBuf,
-    /// The offset of the first byte, or 0 for a sync.
+    /// The offset of a read or write; 0 for other operations.
     pub offset: u64,
-    /// The number of bytes.
+    /// The size of the buffer for a read or write, the new length of the file for `SetLen` and `Allocate`, or 0 for a
+    /// sync.
     pub bytes: usize,
 }
 
@@ -53,7 +54,7 @@ pub(super) enum Fault {
         at: u64,
         kind: io::ErrorKind,
     },
-    /// The `nth` sync from now fails: 1 is the next one. 0 means that no sync fails.
+    /// The `nth` sync of a file from now fails: 1 is the next one. 0 means that no sync fails.
     Sync {
         nth: u64,
     },
