@@ -48,12 +48,15 @@ impl Drop for Unfinished {
 }
 
 /// Installs a handler for `SIGHUP`, `SIGINT` and `SIGTERM` that removes the unfinished files, and then terminates the
-/// process. Programs that handle these signals themselves must not call this function.
+/// process. Programs that handle these signals themselves must not call this function. If `SIGHUP` is ignored, as under
+/// `nohup`, it stays ignored.
 ///
 /// # Errors
 /// The error of the operating system.
 pub fn clean_up_on_signals() -> io::Result<()> {
-    let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let hangup = (!is_hangup_ignored(&status)).then_some(SIGHUP);
+    let mut signals = Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup))?;
     let wait = move || {
         for signal in signals.forever() {
             // Keep the lock, so that no new file is listed before the process exits.
@@ -63,6 +66,14 @@ pub fn clean_up_on_signals() -> io::Result<()> {
         }
     };
     std::thread::Builder::new().name("signals".to_owned()).spawn(wait).map(drop)
+}
+
+/// Returns true if a process ignores `SIGHUP`. `status` is its file `status` in `/proc`.
+fn is_hangup_ignored(status: &str) -> bool {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    // The lowest bit stands for signal 1.
+    mask.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0)
 }
 
 /// Removes files and directories.
@@ -76,6 +87,22 @@ fn remove_all(paths: &[PathBuf]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_ignored_hangup_is_detected() {
+        for (option, is_ignored) in [("--ignore-signal=HUP", true), ("--default-signal=HUP", false)]
+        {
+            let mut env = std::process::Command::new("env");
+            env.args(["--ignore-signal=INT", option, "cat", "/proc/self/status"]);
+            let status = env.output().expect("env starts").stdout;
+            assert_eq!(
+                is_hangup_ignored(&String::from_utf8_lossy(&status)),
+                is_ignored,
+                "{option}"
+            );
+        }
+        assert!(!is_hangup_ignored(""));
+    }
 
     #[test]
     fn unfinished_files_are_listed_until_they_have_their_final_name() {
