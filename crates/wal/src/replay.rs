@@ -36,9 +36,9 @@ limits::limit! {
     /// entries. Above the limit, the data of the oldest applied entries is dropped, and a follower that needs them
     /// receives a snapshot. Entries that are not applied always keep their data.
     pub(crate) const REPLAYED_BYTES_MAX: u64 = 64 << 20, random_min 1;
-    /// Entries with up to this number of bytes keep their data regardless of `REPLAYED_BYTES_MAX`. Membership changes
-    /// are smaller, and a starting member needs their data. Entries of a type other than `EntryNormal` keep their data
-    /// at any size.
+    /// Entries with up to this number of bytes keep their data regardless of `REPLAYED_BYTES_MAX`. Entries that set a
+    /// member's attributes or the cluster version are smaller, and the import of an etcd directory reads them.
+    /// Configuration changes keep their data at any size.
     pub(crate) const REPLAYED_SMALL_BYTES: usize = 4096, random_min 2048;
 }
 
@@ -171,9 +171,13 @@ impl Replay {
             }
             return Ok(());
         }
-        let entries = &mut self.contents.entries;
+        let entries = &self.contents.entries;
         let next = self.start.index() + 1 + entries.len() as u64;
         if entry.index() > next {
+            // After a snapshot from a leader, the log continues with the entry that follows the snapshot.
+            if let Some(snapshot) = self.superseded_by() {
+                return Err(Error::Superseded { start: self.start.index(), snapshot });
+            }
             let found = format!("entry {}", entry.index());
             return Err(scan.corrupt_record(format!("entry {next} or earlier"), found));
         }

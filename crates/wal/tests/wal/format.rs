@@ -384,6 +384,19 @@ fn a_log_cannot_be_read_from_before_a_received_snapshot() {
 }
 
 #[test]
+fn the_gap_before_a_received_snapshot_is_no_corruption() {
+    let fs = mem();
+    let mut wal = create(&fs);
+    wal.save(&state(1, 1, 1), &[entry(1, 1, b"x")]).unwrap();
+    wal.save_snapshot(&snapshot(100, 2)).unwrap();
+    wal.save(&state(2, 0, 100), &[]).unwrap();
+    wal.save(&state(2, 0, 100), &[entry(2, 101, b"y")]).unwrap();
+    wal.close().unwrap();
+    let error = wal::read_all(&*fs, Path::new(DIR), &Snapshot::default()).unwrap_err();
+    assert!(matches!(error, Error::Superseded { start: 0, snapshot: 100 }), "{error}");
+}
+
+#[test]
 fn a_log_can_be_read_from_an_older_snapshot() {
     let fs = mem();
     let mut wal = create(&fs);
