@@ -9,7 +9,9 @@ use crate::grpc::call::Call;
 use crate::grpc::handler::{Messages, Reply, malformed};
 use crate::grpc::service::{CallReplies, GrpcService};
 use crate::methods::Method;
-use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse};
+use api::etcdserverpb::{
+    MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
+};
 use api::quoratepb::{
     ActivityRequest, ActivityResponse, LeaseClientsRequest, LeaseClientsResponse,
 };
@@ -75,44 +77,43 @@ impl Remote {
         }
         let token = caller.credentials.token.as_deref().unwrap_or(INVALID_TOKEN);
         let client = self.connect(urls, token).map_err(status)?;
-        match method {
+        let reply = match method {
             Method::Status => {
-                forward::<StatusRequest, StatusResponse>(
-                    &client,
-                    "/etcdserverpb.Maintenance/Status",
-                    requests,
-                )
-                .await
+                let path = "/etcdserverpb.Maintenance/Status";
+                let response =
+                    forward::<StatusRequest, StatusResponse>(&client, path, requests).await?;
+                check_responder(self.id, response.header.as_ref())?;
+                Reply::new(response)
             }
             Method::MoveLeader => {
-                forward::<MoveLeaderRequest, MoveLeaderResponse>(
-                    &client,
-                    "/etcdserverpb.Maintenance/MoveLeader",
-                    requests,
-                )
-                .await
+                let path = "/etcdserverpb.Maintenance/MoveLeader";
+                let response =
+                    forward::<MoveLeaderRequest, MoveLeaderResponse>(&client, path, requests)
+                        .await?;
+                check_responder(self.id, response.header.as_ref())?;
+                Reply::new(response)
             }
             Method::UsageActivity => {
-                forward::<ActivityRequest, ActivityResponse>(
-                    &client,
-                    "/quoratepb.Usage/Activity",
-                    requests,
-                )
-                .await
+                let path = "/quoratepb.Usage/Activity";
+                let response =
+                    forward::<ActivityRequest, ActivityResponse>(&client, path, requests).await?;
+                check_responder(self.id, response.header.as_ref())?;
+                Reply::new(response)
             }
             Method::UsageLeaseClients => {
-                forward::<LeaseClientsRequest, LeaseClientsResponse>(
-                    &client,
-                    "/quoratepb.Usage/LeaseClients",
-                    requests,
-                )
-                .await
+                let path = "/quoratepb.Usage/LeaseClients";
+                let response =
+                    forward::<LeaseClientsRequest, LeaseClientsResponse>(&client, path, requests)
+                        .await?;
+                check_responder(self.id, response.header.as_ref())?;
+                Reply::new(response)
             }
             _ => {
                 let text = format!("the console sends {} only to its own member", method.name());
-                Err(Status::new(Code::Unimplemented, text))
+                return Err(Status::new(Code::Unimplemented, text));
             }
-        }
+        };
+        Ok(CallReplies::One(reply))
     }
 
     /// Returns the certificates of this server for connections to other members.
@@ -144,15 +145,28 @@ async fn forward<Request, Response>(
     client: &Client,
     path: &'static str,
     mut requests: Messages,
-) -> Result<CallReplies, Status>
+) -> Result<Response, Status>
 where
     Request: Message + Default,
     Response: Message + Default + 'static,
 {
     let request = requests.next().await.transpose()?.unwrap_or_default();
     let request = Request::decode(request).map_err(|_| malformed())?;
-    let reply: Response = client.call(path, &request).await.map_err(status)?;
-    Ok(CallReplies::One(Reply::new(reply)))
+    client.call(path, &request).await.map_err(status)
+}
+
+/// Fails if `header` shows that another member than `id` has responded. This happens if members advertise the same
+/// client URL, such as `localhost:2379` or that of a load balancer.
+pub(super) fn check_responder(id: u64, header: Option<&ResponseHeader>) -> Result<(), Status> {
+    let responder = header.map_or(0, |header| header.member_id);
+    if responder == 0 || responder == id {
+        return Ok(());
+    }
+    let text = format!(
+        "the client URLs of the member {id:x} lead to the member {responder:x}: give each member its own \
+         --advertise-client-urls"
+    );
+    Err(Status::new(Code::Unavailable, text))
 }
 
 /// Converts an error of the forwarded call to a gRPC status.
