@@ -43,7 +43,8 @@ limits::limit! {
     /// a lower value, a slow network would start prompt periods.
     const COMMIT_WAIT: Duration = Duration::from_millis(4), random_min Duration::from_millis(1);
     /// Upper bound of the time that a follower waits for delayed entries to be committed. The time grows towards this
-    /// bound if disks or networks are slow.
+    /// bound if commits become slower gradually. If they always take longer than `COMMIT_WAIT`, the follower writes
+    /// nearly all entries at once.
     const COMMIT_WAIT_MAX: Duration = Duration::from_millis(40), random_min Duration::from_millis(1);
     /// Maximum length of a prompt period. While a member is down, a request waits at the end of each period, so a lower
     /// limit would delay requests more often.
