@@ -209,7 +209,7 @@ async fn a_lock_that_could_not_be_released_is_released_later() {
     // and is repeated.
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoLeader));
     server.set_next_outcome("Txn", Outcome::FailWith(crate::Code::Cancelled, "a proxy stops"));
-    lock.unlock().await.expect_err("the release fails with Cancelled");
+    lock.unlock().await.expect_err("the release fails with NoLeader");
     let lock = timeout(millis(1000), second.lock("a"))
         .await
         .expect("the release is retried in the background");

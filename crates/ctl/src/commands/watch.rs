@@ -365,7 +365,8 @@ mod tests {
     impl Read for EndAfter {
         fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
             let deadline = Instant::now() + Duration::from_secs(60);
-            while !self.0.text().contains(self.1) && Instant::now() < deadline {
+            while !self.0.text().contains(self.1) {
+                assert!(Instant::now() < deadline, "the output never contains {:?}", self.1);
                 std::thread::yield_now();
             }
             Ok(0)
