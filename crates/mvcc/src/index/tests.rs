@@ -159,11 +159,11 @@ fn the_index_matches_a_map_model_after_random_changes() {
             }
             assert_eq!(index.get(&key).is_some(), model.contains_key(&key));
         }
-        check(&index, &model, 6000);
+        check(&index, &model, end);
         clones.iter().for_each(|(index, model, main)| check(index, model, *main));
         let mut builder = IndexBuilder::default();
         model.iter().for_each(|(key, items)| builder.push(key, items));
-        check(&builder.finish(), &model, 6000);
+        check(&builder.finish(), &model, end);
 
         // Add a tombstone to every key, even if it is already deleted. The compaction must then remove all keys.
         let all_keys: Vec<_> = model.keys().cloned().collect();
