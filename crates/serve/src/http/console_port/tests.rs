@@ -208,7 +208,7 @@ async fn the_member_header_accepts_only_ids_of_cluster_members() {
 #[test]
 fn the_response_of_another_member_than_the_selected_one_is_an_error() {
     let header = |member_id| api::etcdserverpb::ResponseHeader { member_id, ..Default::default() };
-    let check = super::remote::check_responder;
+    let check = remote::check_responder;
     assert!(check(7, Some(&header(7))).is_ok());
     assert!(check(7, None).is_ok(), "the response to a leadership transfer has no header");
     let error = check(7, Some(&header(8))).expect_err("member 8 has responded");
