@@ -11,13 +11,13 @@ pub trait ReadAt {
     /// Returns the length in bytes.
     ///
     /// # Errors
-    /// The error of the system.
+    /// An I/O error.
     fn byte_len(&self) -> Result<u64>;
 
     /// Fills `buffer` with the bytes at `offset`.
     ///
     /// # Errors
-    /// [`ErrorKind::UnexpectedEof`] if there are not enough bytes, or the error of the system.
+    /// [`ErrorKind::UnexpectedEof`] if there are not enough bytes, or another I/O error.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> Result<()>;
 }
 

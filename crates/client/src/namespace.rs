@@ -47,8 +47,8 @@ impl<K: Kv> Namespace<K> {
         match &**end {
             // An empty end selects a single key.
             [] => {}
-            // In etcd's API, the end `\0` selects all keys from `key` on. In the view, the range must stop at the end
-            // of the prefix.
+            // In etcd's API, the end `\0` selects all keys from `key` on. In the view, the range must stop after the
+            // last key with the prefix.
             [0] => *end = prefix_end(&self.prefix),
             _ => *end = [&*self.prefix, end].concat().into(),
         }

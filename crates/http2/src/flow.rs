@@ -49,6 +49,7 @@ impl ReceiveWindow {
     /// Counts all received bytes as consumed. Returns the increment for a WINDOW_UPDATE, if one is due.
     #[must_use]
     pub(crate) fn consume_all(&mut self) -> Option<u32> {
+        // `size - available` includes the bytes in `consumed`, so they must not be counted twice.
         self.consumed = 0;
         self.consume(self.size - self.available)
     }

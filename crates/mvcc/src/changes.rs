@@ -25,11 +25,12 @@ pub struct Change {
     pub revision: Revision,
     /// True if the key was deleted.
     pub tombstone: bool,
-    /// The encoded `mvccpb.KeyValue` for watchers: for a put, as stored; for a deletion, the key and `mod_revision`.
+    /// The encoded `mvccpb.KeyValue` for watchers. For a put, it is the stored record. For a deletion, it contains only
+    /// the key and `mod_revision`.
     pub record: Bytes,
     /// Number of times that the key was put since its creation, including this put, or 0 for a deletion.
     pub version: i64,
-    /// The lease of a put, or 0 if there is none.
+    /// The lease of a put. It is 0 for a put without a lease, and for a deletion.
     pub lease: i64,
     /// Location of the previous record, if the key was live before the transaction. Only watchers with `prev_kv` need
     /// to read it.

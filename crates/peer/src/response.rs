@@ -29,7 +29,7 @@ pub fn http_error(status: StatusCode, text: &str) -> Response<ResponseBody> {
     go::http_error(status, text).map(body)
 }
 
-/// Returns the response 405 for a request whose HTTP method is not `allowed`.
+/// Returns the response 405 for a request with a wrong HTTP method. `allowed` is the value of its `Allow` header.
 pub fn method_not_allowed(allowed: &'static str) -> Response<ResponseBody> {
     go::http_method_not_allowed(allowed).map(body)
 }

@@ -52,26 +52,27 @@ pub(crate) async fn failing_listener() -> Listener {
     let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
     let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
     let listener = listener.expect("a port is free");
-    // `accept` fails on a socket that was shut down. To do that, find the listener's file descriptor through `/proc`.
+    // `accept` fails on a socket that was shut down. `shutdown` needs the listener's file descriptor, so find that
+    // descriptor through `/proc`.
     let address = listener.local_address().expect("it has an address");
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     // The system lists its sockets with hexadecimal addresses, and the inode in the tenth column. `0100007F` is
     // 127.0.0.1 in little-endian order.
-    let own = format!("0100007F:{:04X}", port.expect("a port"));
+    let hex_address = format!("0100007F:{:04X}", port.expect("a port"));
     let sockets = std::fs::read_to_string("/proc/self/net/tcp").expect("a list of sockets");
     let mut sockets = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let socket = sockets.find(|columns| columns[1] == own).expect("the listener is open");
+    let socket = sockets.find(|columns| columns[1] == hex_address).expect("the listener is open");
     let link = format!("socket:[{}]", socket[9]);
-    let is_own = |file: &i32| {
+    let is_listener = |file: &i32| {
         std::fs::read_link(format!("/proc/self/fd/{file}")).is_ok_and(|found| found == *link)
     };
-    let file = (0..1 << 16).find(is_own).expect("the listener is open");
+    let file = (0..1 << 16).find(is_listener).expect("the listener is open");
     shutdown(file, Shutdown::Both).expect("the listener is open");
     listener
 }
 
-/// Runs a future for `time` on tokio's paused clock. Returns the times at which it was polled, in milliseconds since
-/// the start.
+/// Returns the times at which a future is polled, in milliseconds since the start. Runs the future for `time` on
+/// tokio's paused clock.
 pub(crate) async fn active_times(future: impl Future, time: Duration) -> Vec<u128> {
     let (start, mut future, mut times) = (Instant::now(), pin!(future), Vec::new());
     let running = poll_fn(|context| {
@@ -80,7 +81,7 @@ pub(crate) async fn active_times(future: impl Future, time: Duration) -> Vec<u12
     });
     drop(timeout(time, running).await);
     // `timeout` polls the future once more when the time is over. That poll does not count.
-    times.retain(|active| *active < time.as_millis());
+    times.retain(|polled| *polled < time.as_millis());
     times.dedup();
     times
 }

@@ -2,6 +2,8 @@
 //!
 //! The functions that read take no locks, so a member can use the log at the same time. Like etcd's read mode, they
 //! treat a torn tail (the incomplete end of a log after a crash) as the end of the log. Only [`purge`] changes files.
+//!
+//! A concurrent purge can make a read fail, even with `Error::Corrupt`, because it removes and truncates old segments.
 
 use crate::planted::{self, Bug};
 use crate::replay::Replay;
@@ -25,8 +27,8 @@ pub fn read_all(fs: &dyn Fs, dir: &Path, start: &Snapshot) -> Result<Contents> {
     replay.finish()
 }
 
-/// Reads the entries from `index` on, even if the log has no record of a snapshot before them. This is for programs
-/// that show a log. Unlike the result of [`read_all`], the entries can have a gap, where the member received a snapshot
+/// Reads the entries from `index` on, even if the log has no record of a snapshot before them. This is for tools such
+/// as `dump-logs`. Unlike the result of [`read_all`], the entries can have a gap, where the member received a snapshot
 /// from a leader instead of entries.
 ///
 /// # Errors
@@ -58,9 +60,11 @@ pub fn read_from(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Contents> {
     Ok(contents)
 }
 
-/// Checks each record of the log in `dir` from the snapshot `start` on, and that the log contains that snapshot.
-/// Returns the last hard state (etcd `wal.go: Verify`). The indexes of the entries are not checked, because they have a
-/// gap where the member received a snapshot from a leader.
+/// Checks each record of the log in `dir` from the snapshot `start` on. Fails if the log does not contain that
+/// snapshot. Returns the last hard state (etcd `wal.go: Verify`).
+///
+/// The indexes of the entries are not checked, because they can have a gap where the member received a snapshot from a
+/// leader. Only a read that starts at that snapshot, or at a later one, skips the gap.
 ///
 /// # Errors
 /// The same as [`read_all`].
@@ -118,6 +122,7 @@ pub fn purge(fs: &dyn Fs, dir: &Path, max: usize) -> Result<Vec<PathBuf>> {
         let file = fs.open(&path, OpenMode::Write)?;
         match file.try_lock() {
             Ok(()) => fs.remove(&path)?,
+            // A deliberate bug that the simulator must find. It is always off without the feature `planted-bugs`.
             Err(e) if e.is_locked() && planted::is(Bug::PurgesLockedSegments) => {
                 fs.remove(&path)?
             }

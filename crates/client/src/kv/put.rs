@@ -11,7 +11,7 @@ use std::pin::Pin;
 #[derive(Debug, Clone)]
 #[must_use = "it is sent when it is awaited"]
 pub struct Put<K = ()> {
-    /// The client that sends the request, or `()` for a put that is part of a transaction.
+    /// The `Kv` that executes the request, such as a `Client` or a `Namespace`. `()` for a put in a transaction.
     store: K,
     request: PutRequest,
 }
@@ -24,12 +24,13 @@ impl Put {
 }
 
 impl<K> Put<K> {
+    /// Returns a put that `store` executes when the put is awaited.
     pub(super) fn of(store: K, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Put<K> {
         let (key, value) = (key.into().into(), value.into().into());
         Put { store, request: PutRequest { key, value, ..PutRequest::default() } }
     }
 
-    /// Attaches the key to a lease. When the lease expires, the key is deleted. 0 means no lease.
+    /// Attaches the key to a lease. When the lease expires or is revoked, the key is deleted. 0 means no lease.
     pub fn lease(mut self, lease: i64) -> Self {
         self.request.lease = lease;
         self

@@ -16,8 +16,8 @@ pub(super) static LS: Command = Command::leaf(
     "Lists the keys and folders directly below a prefix",
 )
 .details(
-    "A folder is the part of a key up to the next slash, and is followed by the keys in it. The time\n\
-     does not depend on their number.",
+    "A folder is the part of a key up to the next slash. For a folder, the command prints only the\n\
+     number of its keys, so large folders do not slow it down.",
 )
 .examples(&[
     "ls /registry/ # the folders with the number of their keys, and the keys with their sizes",
@@ -35,7 +35,7 @@ pub(super) static SEARCH: Command = Command::leaf(
 .details("A key matches if its name contains each text, in any order. Values are not searched.")
 .examples(&["search web prod --prefix /registry/pods/ # pods whose name contains web and prod"])
 .flags(&[
-    Flag::text("prefix", "searches only keys with this prefix, in the rest of their names"),
+    Flag::text("prefix", "searches only keys with this prefix, in the part after it"),
     Flag::switch("match-case", "distinguishes upper and lower case"),
     LIMIT,
     REV,
@@ -50,13 +50,13 @@ pub(super) static UNDO: Command = Command::leaf(
     "Restores a key, or all keys with a prefix, as they were at a revision",
 )
 .details(
-    "Keys that did not exist at the revision are deleted. A deleted key gets its lease back if the\n\
-     lease still exists; other keys keep their present lease. With --prefix, the keys of expired\n\
-     leases, such as old locks, are not restored.\n\
+    "Keys that did not exist at the revision are deleted. A key that the command recreates gets its\n\
+     old lease if that lease still exists; other keys keep their present lease. With --prefix, the\n\
+     keys of expired leases, such as old locks, are not restored.\n\
      \n\
      Many keys are restored in several transactions. If another client changes one of the keys at the\n\
-     same time, the command fails and prints how many keys were restored before. It can be repeated.\n\
-     Without --command-timeout, the command waits until all keys are restored.",
+     same time, the command fails and prints how many keys it has already restored. You can then run\n\
+     it again. Without --command-timeout, the command waits until all keys are restored.",
 )
 .examples(&[
     "undo /app/ --prefix --revision 1042 --dry-run # prints the changes without making them",

@@ -2,7 +2,8 @@
 //!
 //! - Every header block is decoded, even if its stream is closed, because decoding updates HPACK's dynamic table,
 //!   which must stay equal to the client's.
-//! - An incomplete block is buffered, up to `header_list_bytes_max` bytes and a limited number of frames.
+//! - An incomplete block is buffered. Each CONTINUATION frame is checked against `header_list_bytes_max` and a limit on
+//!   the number of frames. Only the maximum frame size limits the first frame.
 
 use super::flood::RAPID_RESET_TIME;
 use super::{Connection, Event, Phase, StreamData};
@@ -33,6 +34,7 @@ impl<T: StreamData> Connection<T> {
         head: FrameHead,
         payload: &[u8],
     ) -> Result<Option<Event>, Violation> {
+        // Id 0 stands for the whole connection, not for a stream.
         if head.id == 0 {
             return Err(Violation::protocol("HEADERS of no stream"));
         }
@@ -50,6 +52,7 @@ impl<T: StreamData> Connection<T> {
         head: FrameHead,
         payload: &[u8],
     ) -> Result<Option<Event>, Violation> {
+        // A CONTINUATION frame must continue an incomplete header block of the same stream.
         let block = self.block.as_mut().filter(|block| block.id == head.id);
         let block = block.ok_or(Violation::protocol("CONTINUATION of no block"))?;
         block.bytes.extend_from_slice(payload);
@@ -61,6 +64,7 @@ impl<T: StreamData> Connection<T> {
         if block.bytes.len() > self.options.header_list_bytes_max as usize
             || block.frames as usize > frames_max
         {
+            // The block is too large or has too many frames. This is also an error if this frame completes the block.
             return Err(Violation::excessive_load("a block of fields without end"));
         }
         if !head.has(frame::END_HEADERS) {
@@ -93,6 +97,7 @@ impl<T: StreamData> Connection<T> {
             // The client can have sent these trailers before it learned that the server has finished the stream
             // (`closing.rs`).
             if self.closing.ignores(id) {
+                // `idle_frame` counts a frame without effect. It is unrelated to the stream state "idle" of the RFC.
                 self.flood.idle_frame(self.now)?;
                 if end {
                     self.closing.remove(id);
@@ -125,11 +130,11 @@ impl<T: StreamData> Connection<T> {
     /// Handles the header block at the end of a request.
     fn handle_trailers(&mut self, key: Key, end: bool) -> Result<Option<Event>, Violation> {
         let stream = self.streams.get_mut(key).expect("it was found");
-        let misses_body = stream.remaining_body.is_some_and(|len| len > 0);
+        let is_body_short = stream.remaining_body.is_some_and(|len| len > 0);
         let malformed = self.fields.malformed().is_some() || has_pseudo_header(&self.fields);
         let reason = if stream.request_ended {
             Reason::STREAM_CLOSED
-        } else if !end || malformed || misses_body {
+        } else if !end || malformed || is_body_short {
             Reason::PROTOCOL_ERROR
         } else if self.fields.is_too_large() {
             Reason::FRAME_SIZE_ERROR
@@ -169,6 +174,8 @@ impl<T: StreamData> Connection<T> {
         let key = self.streams.insert(Stream {
             id,
             data: T::default(),
+            // A cancellation before this time is a "rapid reset": the client causes work without waiting for the
+            // response. Too many of them close the connection (`flood.rs`).
             rapid_until: self.now + RAPID_RESET_TIME.get(),
             request_ended: end,
             head_sent: false,

@@ -29,8 +29,8 @@ pub(super) struct FastCall<H: Handler> {
     message_reader: MessageReader,
     /// The state that the driver shares with the call's [`Responder`].
     pub(super) state: Arc<CallState<H::Response>>,
-    /// The number of entries for this call in the driver's `deadlines`: one if the client has set a timeout, and one if
-    /// the last response message is sent in parts.
+    /// The number of entries for this call in the heap `Driver::deadlines`. The client's timeout adds one. A response
+    /// message that is sent in parts adds another, so that a slow client cannot keep the source of the parts in use.
     pub(super) deadlines: u8,
     /// The part of the client's media type after `application/grpc`, such as `+proto`. The response
     /// has the same media type.
@@ -60,6 +60,7 @@ where
             Ok(timeout) => timeout,
             Err(rejection) => return self.reject(key, &rejection, subtype.as_deref()),
         };
+        // `idle_states` is a pool of the states of closed streams, which saves an allocation for each call.
         let state = self.idle_states.state_for(key, &self.outbox);
         let mut responder = Responder::new(Arc::clone(&state));
         let head = Head::new(fields, timeout);
@@ -96,7 +97,7 @@ where
         }
     }
 
-    /// Sets a deadline for a call. Returns true if an entry was added to `deadlines`.
+    /// Sets a deadline for a call. Returns true if an entry was added to the heap `Driver::deadlines`.
     pub(super) fn set_deadline(&mut self, key: Key, timeout: Option<Duration>) -> bool {
         let Some(timeout) = timeout else { return false };
         self.connection.set_timeout(key, timeout);
@@ -200,9 +201,9 @@ where
 
     /// Ends a call whose deadline has expired, if it is still open.
     ///
-    /// A fast call normally receives the status `DeadlineExceeded`. The stream of a service call is reset. So is that
-    /// of a fast call whose response has unsent data, because a status in the middle of a message would look like a
-    /// broken response. Clients know the reason from their own deadline.
+    /// A fast call normally receives the status `DeadlineExceeded`. If its response has unsent data, its stream is
+    /// reset instead, because a status in the middle of a message would look like a broken response. The stream of a
+    /// service call is always reset. After a reset, clients know the reason from their own deadline.
     pub(super) fn expire(&mut self, key: Key) {
         let status = Status::deadline_exceeded();
         let has_unsent_data = self.connection.has_unsent_data(key);
@@ -224,6 +225,9 @@ where
             // The call ended earlier, and `remove_closed` has already reported this to `deadlines`.
             _ => return,
         }
+        // The heap counts the deadlines of open calls, and `call_ended` subtracts one: here the expired deadline, and
+        // in `remove_closed` each remaining deadline of the call. If the heap has too many deadlines of ended calls,
+        // `call_ended` also removes them all. The closure returns true for the open calls, whose deadlines are kept.
         self.deadlines.call_ended(|key| self.connection.stream(key).is_some());
     }
 
@@ -247,10 +251,10 @@ where
 
 impl<S, H: Handler, F> Driver<S, H, F> {
     /// Ends the calls of all streams that were closed: notifies the handler or the service, and
-    /// removes the deadlines.
+    /// reports their deadlines to the heap as no longer needed.
     pub(super) fn remove_closed(&mut self) {
         while let Some(closed) = self.connection.next_closed() {
-            let (state, deadlines) = match closed.data {
+            let (state, deadline_count) = match closed.data {
                 Call::Unassigned => continue,
                 Call::Fast(fast) => {
                     fast.state.close();
@@ -264,7 +268,8 @@ impl<S, H: Handler, F> Driver<S, H, F> {
                     (call.state, call.has_deadline.into())
                 }
             };
-            for _ in 0..deadlines {
+            // Each `call_ended` subtracts one from the heap's number of deadlines of open calls (see `expire`).
+            for _ in 0..deadline_count {
                 self.deadlines.call_ended(|key| self.connection.stream(key).is_some());
             }
             self.idle_states.add(state);

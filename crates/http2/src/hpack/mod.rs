@@ -1,7 +1,7 @@
 //! Header compression (HPACK, RFC 7541).
 //!
-//! The decoder is complete. The encoder uses no dynamic table: gRPC responses have three short
-//! fields, so a table would save few bytes.
+//! The decoder supports the whole RFC. The encoder uses no dynamic table: gRPC responses have three short fields, so a
+//! table would add state to each connection and save few bytes.
 
 pub(crate) mod decode;
 pub(crate) mod encode;

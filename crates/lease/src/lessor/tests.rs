@@ -1,8 +1,7 @@
 //! Tests of leases and their keys, in memory and as stored.
 //!
-//! The arguments of `grant` are the store, the lease id, the time to live, and the minimum time to live, which is
-//! usually 2 here. The number that `Lessor::load` takes is also that minimum. All times are in seconds. Lease id 0
-//! means no lease.
+//! The calls are `grant(store, lease_id, ttl, min_ttl)` and `Lessor::load(buckets, min_ttl, keys)`. The minimum time to
+//! live, `min_ttl`, is usually 2 here. All times are in seconds. Lease id 0 means no lease.
 
 use super::*;
 use backend::{Opened, Options, open};
@@ -121,8 +120,8 @@ fn stored_leases_are_loaded_and_checked() {
 #[test]
 fn the_minimum_ttl_is_one_and_a_half_election_timeouts() {
     let tick = Duration::from_millis(100);
-    // The first argument is the election timeout in ticks. 1.5 times that number is rounded down to whole ticks, and
-    // the result is rounded up to seconds.
+    // The first argument is the election timeout in ticks. `min_ttl` multiplies it by 1.5, rounds down to whole ticks,
+    // and then rounds up to whole seconds.
     assert_eq!(min_ttl(10, tick), 2);
     assert_eq!(min_ttl(50, Duration::from_millis(100)), 8);
     assert_eq!(min_ttl(11, Duration::from_secs(1)), 16);

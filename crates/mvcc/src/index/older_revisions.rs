@@ -17,7 +17,8 @@ impl OlderRevisions {
         self.0.as_ref()?.get(index)?.as_deref()
     }
 
-    /// Returns the mutable entry of the key at `index`. Copies the list first if another copy of the leaf shares it.
+    /// Returns a mutable reference to the entry of the key at `index`, so that the caller can change it. Extends the
+    /// list if it is too short, and copies it first if another copy of the leaf shares it.
     pub(crate) fn change(&mut self, index: usize) -> &mut Option<Arc<RevisionChunks>> {
         let all = Arc::make_mut(self.0.get_or_insert_default());
         if all.len() <= index {
@@ -28,21 +29,21 @@ impl OlderRevisions {
 
     /// Adds a key without older revisions.
     pub(crate) fn insert(&mut self, index: usize) {
-        if let Some(all) = self.list_from(index) {
+        if let Some(all) = self.list_containing(index) {
             all.insert(index, None);
         }
     }
 
     /// Removes a key with its older revisions.
     pub(crate) fn remove(&mut self, index: usize) {
-        if let Some(all) = self.list_from(index) {
+        if let Some(all) = self.list_containing(index) {
             all.remove(index);
         }
     }
 
     /// Removes the entries from `index` on, and returns them as the list for the right half of a split leaf.
     pub(crate) fn split_off(&mut self, index: usize) -> Self {
-        let right = self.list_from(index).map(|all| Arc::new(all.split_off(index)));
+        let right = self.list_containing(index).map(|all| Arc::new(all.split_off(index)));
         self.release_if_empty();
         let mut right = Self(right);
         right.release_if_empty();
@@ -65,8 +66,8 @@ impl OlderRevisions {
         }
     }
 
-    /// Returns the list for changing it, or `None` if it ends before `index`.
-    fn list_from(&mut self, index: usize) -> Option<&mut Vec<Option<Arc<RevisionChunks>>>> {
+    /// Returns a mutable reference to the whole list, or `None` if the list ends before `index`.
+    fn list_containing(&mut self, index: usize) -> Option<&mut Vec<Option<Arc<RevisionChunks>>>> {
         self.0.as_mut().filter(|all| index < all.len()).map(Arc::make_mut)
     }
 }

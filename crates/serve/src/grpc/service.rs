@@ -50,14 +50,16 @@ impl GrpcService {
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn new(server: &server::Server, metrics: Arc<RequestMetrics>) -> Self {
+        // `Turns` is the semaphore that limits concurrent large reads. The crate `http2` defines it and its default
+        // size, because its connections use such a semaphore for large responses.
         let turns = http2::Options::default().turns;
         let resources =
             Resources::new(server.clone(), Budget::default(), turns, metrics.usage.clone());
         Self { resources, metrics }
     }
 
-    /// Calls a method, and counts the call. `client` identifies the connection and has its credentials. `headers` are
-    /// those of this call.
+    /// Calls a method, and counts the call. `client` identifies the connection and has its credentials. The handler
+    /// receives a `Caller` for this call only, which combines `client` with the `headers` of the call.
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -70,7 +72,7 @@ impl GrpcService {
         let requests = self.count_requests(method, requests);
         match dispatch::handler(method) {
             Handler::Unary(handler) => {
-                // Compat: as in etcd, a unary call without a message fails before it is counted.
+                // Compat: as in etcd, a unary call without a message does not count as started or handled.
                 let request = single(requests, Code::Unknown, "EOF").await?;
                 // `count_call` needs `serializable` only on a learner, so other members skip the decoding.
                 let is_learner = self.resources.server().is_learner();
@@ -117,9 +119,9 @@ impl GrpcService {
     ) -> Option<CountedCall> {
         let server = self.resources.server();
         let is_counted = !server.is_learner() || method.is_served_by_learner(serializable);
-        let warning = server.config().warning_request;
+        let slow_threshold = server.config().warning_request;
         is_counted.then(|| {
-            CountedCall::start(&self.metrics, method, headers, &client.connection, warning)
+            CountedCall::start(&self.metrics, method, headers, &client.connection, slow_threshold)
         })
     }
 
@@ -139,7 +141,7 @@ impl GrpcService {
     }
 }
 
-/// Calls a method, and records the call in the audit log if there is one. While that log cannot be written, a call that
+/// Calls a method. If the audit log is enabled, records the call in it. While that log cannot be written, a call that
 /// changes data is rejected if `--audit-log-on-error` requires this. `encode` returns the encoded response for the
 /// audit log, or no bytes for a stream.
 async fn call_with_audit<T>(
@@ -149,6 +151,8 @@ async fn call_with_audit<T>(
     encode: fn(&T) -> Vec<u8>,
 ) -> Result<T, Status> {
     let Incoming { method, caller, .. } = &incoming;
+    // `requester.call` only starts the audit record. The record is logged when it is completed or dropped, so a
+    // cancelled call is logged too.
     let audit = match caller.audited() {
         Some(requester) => requester.call(*method, &request)?,
         None => None,

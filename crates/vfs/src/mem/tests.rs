@@ -51,7 +51,7 @@ fn unsynced_sectors_and_names_can_be_lost() {
 }
 
 #[test]
-fn a_planned_failure_occurs_once_and_a_power_failure_is_permanent() {
+fn an_injected_failure_occurs_once_and_a_power_failure_is_permanent() {
     let fs = MemFs::new();
     let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
     fs.fail_nth(2);
@@ -61,13 +61,14 @@ fn a_planned_failure_occurs_once_and_a_power_failure_is_permanent() {
     // The failed write has written the first half of its bytes.
     assert_eq!(contents(&fs, "/f").unwrap(), b"abcdef");
     file.write_at(b"ij", 6).unwrap();
+    // One more operation, the sync, succeeds before the power fails.
     fs.fail_power_after(1);
     file.sync_data().unwrap();
     assert!(file.write_at(b"kl", 8).is_err());
     assert!(file.sync_data().is_err());
     assert!(file.write_at(b"mn", 10).is_err());
-    // The write during which the power failed (`kl`) is in the live state, so a crash can keep it. The later one is
-    // not.
+    // The power failed during the write of `kl`, so reads return these bytes, and a crash can keep them. The write of
+    // `mn` had no effect.
     assert_eq!(contents(&fs, "/f").unwrap(), b"abcdefijkl");
 }
 
@@ -139,6 +140,7 @@ fn a_freed_file_is_empty_after_its_removal() {
     file.append(b"abcd").unwrap();
     file.sync_all().unwrap();
     fs.sync_dir(Path::new("/a")).unwrap();
+    // `free` releases the space of a removed file. It has no effect while the file has a name.
     file.free();
     assert_eq!(file.len().unwrap(), 4);
     fs.remove_dir_all(Path::new("/a")).unwrap();

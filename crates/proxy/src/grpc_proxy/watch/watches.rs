@@ -1,5 +1,5 @@
-//! [`Watches`]: the groups of clients that share a watch at a member (`group.rs`), and the requests of these groups to
-//! the members.
+//! [`Watches`] stores the watch groups (`group.rs`), and starts their upstream watches. The clients of a group share
+//! one upstream watch, which is a watch that the proxy has at a member.
 
 use super::super::counters::Counters;
 use super::commands::Commands;
@@ -8,7 +8,7 @@ use client::{Client, Kv, Namespace, Result, Watcher, pb};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The properties that the watches of a group have in common.
+/// The key that identifies a group in `Watches`. All watches of a group have the same range and the same `prev_kv`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct WatchRange {
     pub(super) key: Bytes,
@@ -42,7 +42,7 @@ impl Watches {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a watch at a member. It reports the changes from `start_revision` on; 0 means from now on.
+    /// Starts an upstream watch. It reports the changes from `start_revision` on; 0 means from now on.
     pub(super) async fn start(&self, range: &WatchRange, start_revision: i64) -> Result<Watcher> {
         let request = pb::WatchCreateRequest {
             key: range.key.clone(),

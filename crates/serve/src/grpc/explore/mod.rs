@@ -32,19 +32,20 @@ limits::limit! {
     const KEYS_PAGE_BYTES: u64 = 256 << 10, random_min 1;
 }
 
-/// Maximum number of entries of a page of a list, or of a whole search, if the client sets no limit. It is also the
-/// maximum number of changes that an undo lists.
+/// The default for the `limit` of a request: the number of entries in one page of a list, or in all responses of a
+/// search. An undo has no `limit`, and lists at most this number of changes in its response.
 const KEYS_PAGE_ENTRIES: usize = 1000;
 
-/// The identified caller of one call, with the resources that its reads need.
+/// Runs the reads of one call, with the permissions of its caller.
 struct Reader {
     resources: Resources,
     connection: Arc<Connection>,
     identity: Identity,
 }
 
-/// The result of a read, with the state that was read, and a share of the memory budget.
+/// The result of a read, with its share of the memory budget.
 struct ReadResult<T> {
+    /// The view of the store from which the result was read.
     view: View,
     result: T,
     /// The size of the result in bytes.
@@ -106,8 +107,8 @@ impl Reader {
         }
     }
 
-    /// Adds a read of `keys` keys with this prefix to the usage statistics (`count.rs`). `bytes` is the size of its
-    /// result.
+    /// Records a completed read in the usage statistics (`count.rs`). `keys` is the number of keys that were read with
+    /// this prefix, and `bytes` is the size of the result.
     fn count(&self, prefix: &[u8], keys: u64, bytes: u64) {
         let sender = sender(&self.connection, &self.identity);
         self.resources.usage.read(sender, usage::prefix::of_key(prefix), keys, bytes);
@@ -118,6 +119,7 @@ impl Reader {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
+        // `Turns::next` acquires a permit of the semaphore.
         let turn = self.resources.turns.clone().next().await;
         let task = self.resources.runtime.spawn_blocking(move || {
             let result = work();

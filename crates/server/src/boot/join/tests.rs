@@ -1,5 +1,9 @@
 //! Tests the requests that a member without data sends before its first start. The other members are mocks. Unless a
 //! test sets another name, the starting member is `a`.
+//!
+//! `Fatal::Forgotten` is the error for a member that has started before and has lost its data. `FOUNDERS_REPLY_TIMEOUT`
+//! is the time that an initial member waits for the other initial members. A joining member waits equally long for
+//! further replies after the first matching one, so tests that need all replies increase this limit.
 
 use super::*;
 use crate::peer_api::mock::{MockMember, json_of};
@@ -23,19 +27,21 @@ async fn serve(listener: TcpListener, members: String) {
     }
 }
 
-/// Lets member `a`, with the peer URL `http://h:1`, join the members `b` and `c`. Both reply with a list of `b` and
-/// `c`, followed by their element of `replies`: either a comma and the JSON of `a`, or nothing if they do not know `a`.
-async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
+/// Lets member `a`, with the peer URL `http://h:1`, join the members `b` and `c`. Each of them replies with a JSON
+/// list of `b` and `c`, and appends its element of `entries_of_a` to that list. An element is a comma and the JSON of
+/// `a`, or is empty if the replying member does not know `a`.
+async fn join(entries_of_a: [&str; 2]) -> Result<JoinedCluster, Fatal> {
     let mut listeners = Vec::new();
-    for _ in replies {
+    for _ in entries_of_a {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.expect("a port is free"));
     }
-    let url =
-        |its: &TcpListener| format!("http://{}", its.local_addr().expect("the listener is bound"));
+    let url = |listener: &TcpListener| {
+        format!("http://{}", listener.local_addr().expect("the listener is bound"))
+    };
     let (b, c) = (url(&listeners[0]), url(&listeners[1]));
-    for (listener, own) in listeners.into_iter().zip(replies) {
+    for (listener, entry_of_a) in listeners.into_iter().zip(entries_of_a) {
         let others = format!(r#"{{"id":1,"peerURLs":["{b}"]}},{{"id":2,"peerURLs":["{c}"]}}"#);
-        tokio::spawn(serve(listener, format!("[{others}{own}]")));
+        tokio::spawn(serve(listener, format!("[{others}{entry_of_a}]")));
     }
     let members = format!("a=http://h:1,b={b},c={c}");
     let initial_cluster = InitialCluster::parse(&members).expect("the URLs are valid");
@@ -51,17 +57,17 @@ async fn join(replies: [&str; 2]) -> Result<JoinedCluster, Fatal> {
 #[tokio::test]
 async fn one_matching_reply_is_enough_to_join() {
     let active = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a","clientURLs":["http://h:9"]}"#;
-    let [added, replaced] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
+    let [old, new] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
     // Member 7 has replaced member 5. A lagging member lists no member with this URL, or still lists member 5.
     for lagging in ["", active] {
-        let joined = join([lagging, &replaced]).await.expect("one reply matches");
+        let joined = join([lagging, &new]).await.expect("one reply matches");
         assert_eq!((joined.id, joined.cluster_id), (7, 0xc1));
     }
     let unknown = join(["", ""]).await.expect_err("no reply matches").to_string();
     assert!(unknown.contains("member count is unequal"), "{unknown}");
     // The id is rejected if any reply shows that a member with this id has started before.
     let without_client_urls = r#",{"id":5,"peerURLs":["http://h:1"],"name":"a"}"#;
-    for replies in [[active, &added], [&added, active], [without_client_urls, &added]] {
+    for replies in [[active, &old], [&old, active], [without_client_urls, &old]] {
         let error = join(replies).await.expect_err("the member has lost its data");
         assert!(matches!(error, Fatal::Forgotten { id: 5, .. }), "{error}");
     }
@@ -73,13 +79,14 @@ async fn a_member_does_not_join_while_the_others_report_different_ids() {
         JOIN_RETRY_TIME.set(Duration::from_millis(1)),
         FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20)),
     );
-    // Member 5 has never started, and member 7 with the same URL has replaced it. So both replies match the flags.
-    let [replaced, added] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
-    for replies in [[&*replaced, &*added], [&*added, &*replaced]] {
+    // Member 5 has never started, and member 7 with the same URL has replaced it. So both replies match
+    // `--initial-cluster`.
+    let [old, new] = [5, 7].map(|id| format!(r#",{{"id":{id},"peerURLs":["http://h:1"]}}"#));
+    for replies in [[&*old, &*new], [&*new, &*old]] {
         let error = join(replies).await.expect_err("one member lags behind").to_string();
         assert!(error.contains("different ids of this member"), "{error}");
     }
-    assert_eq!(join([&added, &added]).await.expect("both members report the same id").id, 7);
+    assert_eq!(join([&new, &new]).await.expect("both members report the same id").id, 7);
 }
 
 #[tokio::test]
@@ -136,11 +143,14 @@ async fn an_initial_member_without_client_urls_is_rejected_after_losing_its_data
     let members = config.initial_cluster.members(&config.initial_cluster_token);
     let members = member::members_json(&members.expect("the members are valid"));
     members_and_version.lock().expect("the lock is not poisoned").0 = members;
+    // The version 3.0.0 means that the cluster has not decided on a version yet.
     let started = check_new(&config, &Dialer::plain()).await;
     started.expect("the cluster has no version before all members have started");
     members_and_version.lock().expect("the lock is not poisoned").1 = "3.7.0";
     let client_urls = vec!["http://h:2".to_owned()];
     let with_client_urls = Config { advertise_client_urls: client_urls, ..config.clone() };
+    // With this configuration, an earlier start would have published client URLs. The reply lists none, so the member
+    // has never started, whatever the cluster's version is.
     let started = check_new(&with_client_urls, &Dialer::plain()).await;
     started.expect("a member with client URLs has never published them");
     let error =
@@ -164,9 +174,9 @@ async fn errors_name_the_members_without_a_usable_reply() {
     let config = Config { name: "a".to_owned(), initial_cluster, ..Config::default() };
     let error = JoinedCluster::request(&config, &Dialer::plain()).await;
     let error = error.expect_err("no reply has members").to_string();
-    let etcds = "cannot fetch cluster info from peer urls: could not retrieve cluster \
-                 information from the given URLs (";
-    assert!(error.starts_with(etcds), "{error}");
+    let etcd_prefix = "cannot fetch cluster info from peer urls: could not retrieve cluster \
+                       information from the given URLs (";
+    assert!(error.starts_with(etcd_prefix), "{error}");
     assert!(error.contains(&format!("{}: it knows no members yet", joining.url)), "{error}");
     assert!(error.contains(&invalid.url) && error.contains(&down.url), "{error}");
     assert!(error.contains("must not contain a user name"), "{error}");
@@ -175,12 +185,12 @@ async fn errors_name_the_members_without_a_usable_reply() {
 #[tokio::test]
 async fn failed_requests_are_retried_if_no_reply_matches() {
     let members = Arc::<Mutex<String>>::default();
-    let (present, mut requests) = (Arc::clone(&members), 0);
+    let (members_of_mock, mut requests) = (Arc::clone(&members), 0);
     let lagging =
         MockMember::start(|_, _| (200, br#"[{"id":1,"peerURLs":["http://h:9"]}]"#.to_vec()));
     let other = MockMember::start(move |path, _| {
         requests += usize::from(path == "/members");
-        let members = present.lock().expect("the lock is not poisoned").clone();
+        let members = members_of_mock.lock().expect("the lock is not poisoned").clone();
         (if requests == 1 { 500 } else { 200 }, members.into_bytes())
     });
     let urls = format!("a=http://h:1,b={},c={}", lagging.url, other.url);
@@ -194,7 +204,7 @@ async fn failed_requests_are_retried_if_no_reply_matches() {
     assert_eq!(joined.expect("the second reply matches").id, 5);
 }
 
-/// One reply does not match the flags, and another member has not replied. `Ok(None)` requests another round.
+/// One reply does not match `--initial-cluster`, and another member has not replied. `Ok(None)` requests another round.
 #[test]
 fn requests_are_retried_until_the_retry_time_has_elapsed() {
     let _limit = JOIN_RETRY_TIME.set(Duration::from_millis(700));
@@ -208,7 +218,7 @@ fn requests_are_retried_until_the_retry_time_has_elapsed() {
 
 #[test]
 fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
-    let error = |name: &str, version: Version| {
+    let try_join = |name: &str, version: Version| {
         let initial_cluster =
             InitialCluster::parse("a=http://h:1,b=http://h:2").expect("the URLs are valid");
         let config = Config { name: name.to_owned(), initial_cluster, ..Config::default() };
@@ -219,10 +229,10 @@ fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
     let own = member::SERVER_VERSION;
     // Only the major and minor numbers are compared, so a higher patch number is accepted.
     let newer = Version { minor: own.minor + 1, patch: 0, ..own };
-    assert_eq!(error("a", Version { patch: own.patch + 1, ..own }), Ok(5));
-    let text = error("a", newer).expect_err("the cluster is newer");
+    assert_eq!(try_join("a", Version { patch: own.patch + 1, ..own }), Ok(5));
+    let text = try_join("a", newer).expect_err("the cluster is newer");
     assert!(text.starts_with("incompatible with current running cluster"), "{text}");
-    let text = error("c", own).expect_err("the initial cluster has no member c");
+    let text = try_join("c", own).expect_err("the initial cluster has no member c");
     assert_eq!(text, r#"couldn't find local name "c" in the initial cluster configuration"#);
 }
 

@@ -1,5 +1,5 @@
-//! Tests the responses on one watch stream. The tests change a store directly, and run the watch stage on their own
-//! thread.
+//! Tests the responses on one watch stream. The tests change a store directly, and run the watch stage on the
+//! test's thread.
 
 mod model;
 mod watchers;
@@ -46,7 +46,7 @@ impl WatchOutbox for Pausing {
     }
 }
 
-/// A watch stage with one open stream, whose id is 1, and the store that the stage reads.
+/// The test fixture: a watch stage with one open stream, whose id is 1, and the store that the stage reads.
 struct Watching {
     stage: HubStage,
     changes: ChangesSender,
@@ -66,6 +66,7 @@ impl Watching {
         hub.open(1, Box::new(client.clone()));
         let parker = Parker::new();
         let (_, changes, inputs, streams) = inbox::channel(&parker);
+        // Count the stream as open, because `ChangesSender::send` drops all changes while no stream is open.
         streams.add();
         let stage = HubStage { hub, views, metrics: Arc::default(), inputs, parker, streams };
         Self { stage, changes, client, store, mvcc }
@@ -114,6 +115,7 @@ impl Watching {
 
     /// Runs the stage until it has no work left.
     fn settle(&mut self) {
+        // `take(None)` processes the queued inputs without waiting. It returns false if the stage must stop.
         assert!(self.stage.take(None));
         while self.stage.has_lagging() {
             self.stage.catch_up();
@@ -163,7 +165,8 @@ fn progress_is_sent_after_a_period_without_events() {
     }
 }
 
-/// The stage receives no changes for the revisions in a snapshot, only `replaced`. It must read them from the store.
+/// `ChangesSender::replaced` reports that a snapshot has replaced the store, but does not send the changes in that
+/// snapshot. The stage must read them from the store.
 #[test]
 fn events_of_an_installed_snapshot_are_sent() {
     let mut watching = Watching::start();
@@ -238,7 +241,7 @@ fn a_watcher_that_a_compaction_has_canceled_keeps_its_id_until_its_client_cancel
 /// Returns the number of events in each response to a watcher of all keys that starts at the first change, revision 2.
 /// `transactions` has the number of puts in each transaction. The values of the transactions have 0, 500, 20, 3000 and
 /// 1 bytes, in this order.
-fn past_events(transactions: &[usize]) -> Vec<usize> {
+fn event_counts(transactions: &[usize]) -> Vec<usize> {
     let mut watching = Watching::start();
     for (count, bytes) in transactions.iter().zip([0, 500, 20, 3000, 1]) {
         let puts = ["a", "b", "c", "d"].map(|key| (key, bytes));
@@ -254,19 +257,19 @@ fn past_events(transactions: &[usize]) -> Vec<usize> {
 #[test]
 fn catch_up_responses_are_limited_by_the_number_of_changes() {
     let _limit = WATCH_CATCH_UP_CHANGES.set(4);
-    assert_eq!(past_events(&[3, 1, 2, 4, 1]), [4, 6, 1]);
-    assert_eq!(past_events(&[2, 3, 1, 1, 2]), [5, 4], "a transaction is never split");
+    assert_eq!(event_counts(&[3, 1, 2, 4, 1]), [4, 6, 1]);
+    assert_eq!(event_counts(&[2, 3, 1, 1, 2]), [5, 4], "a transaction is never split");
 }
 
 #[test]
 fn no_event_is_lost_if_both_limits_of_a_response_are_exceeded() {
     let _limits = (WATCH_CATCH_UP_CHANGES.set(3), WATCH_CATCH_UP_BYTES.set(1));
-    assert_eq!(past_events(&[1, 1, 1, 1, 1]), [1, 1, 1, 1, 1]);
+    assert_eq!(event_counts(&[1, 1, 1, 1, 1]), [1, 1, 1, 1, 1]);
 }
 
 #[test]
 fn catch_up_responses_are_limited_by_their_size() {
-    // Returns the bytes that these transactions count towards the limit, with the same values as in `past_events`.
+    // Returns the bytes that these transactions count towards the limit, with the same values as in `event_counts`.
     let bytes = |transactions: &[usize]| {
         let mut watching = Watching::start();
         for (count, bytes) in transactions.iter().zip([0, 500, 20]) {
@@ -283,13 +286,15 @@ fn catch_up_responses_are_limited_by_their_size() {
         lengths.sum::<u64>()
     };
     // A response ends with the first transaction that exceeds the limit.
-    let two = bytes(&[1, 3]);
-    let _limit = WATCH_CATCH_UP_BYTES.set(two);
-    assert_eq!(past_events(&[1, 3, 2, 1]), [6, 1], "the third transaction exceeds the limit");
-    let _limit = WATCH_CATCH_UP_BYTES.set(two - 1);
-    assert_eq!(past_events(&[1, 3, 2, 1]), [4, 3], "the second transaction exceeds the limit");
+    let first_two_bytes = bytes(&[1, 3]);
+    let _limit = WATCH_CATCH_UP_BYTES.set(first_two_bytes);
+    assert_eq!(event_counts(&[1, 3, 2, 1]), [6, 1], "the third transaction exceeds the limit");
+    let _limit = WATCH_CATCH_UP_BYTES.set(first_two_bytes - 1);
+    assert_eq!(event_counts(&[1, 3, 2, 1]), [4, 3], "the second transaction exceeds the limit");
 }
 
+/// Tests `WatchStage`, the public wrapper of a hub without a queue. The fixture's own stage, a `HubStage`, only
+/// provides the view of the store here.
 #[test]
 fn a_watch_stage_without_a_thread_sends_the_events_of_watched_keys() {
     let mut watching = Watching::start();
@@ -319,8 +324,9 @@ fn responses_wait_until_the_client_reads() {
     assert_eq!((received(), hub.blocked.len()), (2, 0));
 }
 
-/// Responses to requests are never dropped, however many wait. etcd loses none either, because it delays the requests
-/// instead. This matters because clients recreate thousands of watchers at once after a lost connection.
+/// The hub queues any number of responses to requests, and drops none. This matters because clients recreate thousands
+/// of watchers at once after a lost connection. etcd drops none either: it delays further requests while its queue of
+/// responses is full.
 #[test]
 fn a_client_that_reads_late_receives_the_responses_to_all_its_requests() {
     const WATCHERS: i64 = 5000;
