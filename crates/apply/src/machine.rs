@@ -25,8 +25,10 @@ pub struct Settings {
     pub max_learners: usize,
     /// Whether the remaining times of leases are stored. Must be equal on all members.
     pub persist_checkpoints: bool,
-    /// Size of the store in bytes at which clients of this member receive an error for writes; `None` for no quota. The
-    /// writes are applied nevertheless, so members can have different quotas.
+    /// Quota for the size of this member's store in bytes; `None` for no quota. Can differ between members.
+    ///
+    /// Compat: as in etcd, a write that exceeds the quota is still applied, although its client receives an error. The
+    /// member then raises a NOSPACE alarm, which makes all members reject further writes.
     pub quota_bytes: Option<u64>,
 }
 
@@ -36,8 +38,9 @@ pub struct Settings {
 pub enum LeaseEvent {
     Granted(lease::Lease),
     Revoked { id: i64 },
-    // `remaining` is encoded like `lease::Lease::remaining_ttl`: seconds if positive, a term and milliseconds if
-    // negative, and 0 for no checkpoint.
+    // `remaining` is the remaining time of the lease, encoded like `lease::Lease::remaining_ttl`. A positive value is
+    // in seconds. A negative value packs two numbers: the leader's term and the remaining milliseconds. 0 means that
+    // there is no checkpoint.
     Checkpointed { id: i64, remaining: i64 },
 }
 
@@ -203,7 +206,8 @@ impl StateMachine {
         Ok(StoreHandles { reader, flusher, compactor })
     }
 
-    /// Returns the current state as an image. Must be called between two batches.
+    /// Returns a point-in-time view of the state, from which a database file can be written, for example for a
+    /// snapshot. Must be called between two batches.
     #[must_use]
     pub fn image(&self) -> Image {
         Image {
@@ -275,6 +279,8 @@ impl StateMachine {
 
     /// Commits changes that this member made without a log entry since the last batch, such as a finished compaction,
     /// and makes them visible. The consistent index and its term do not change.
+    ///
+    /// Must be called between two batches. Otherwise, it would commit a part of a batch with the previous index.
     pub fn commit_local_changes(&mut self) {
         self.store.commit(self.store.consistent_index(), self.store.term());
         self.mvcc.publish();
@@ -319,13 +325,13 @@ impl StateMachine {
         self.store.term()
     }
 
-    /// Returns the keys.
+    /// Returns the MVCC layer, which contains the keys and their revisions.
     #[must_use]
     pub fn mvcc(&self) -> &Mvcc {
         &self.mvcc
     }
 
-    /// Returns the keys and the store below them, for the steps of a compaction.
+    /// Returns the MVCC layer and the backend store, for the steps of a compaction.
     pub fn mvcc_and_store(&mut self) -> (&mut Mvcc, &mut Store) {
         (&mut self.mvcc, &mut self.store)
     }
@@ -351,15 +357,15 @@ impl StateMachine {
     /// Returns true if the keys could differ from those of other members, because the first version of Quorate, which
     /// did not check permissions, may have written to this store while authentication was enabled.
     ///
-    /// Returns false if authentication is disabled. That version cannot apply the entry that disables authentication,
-    /// so it cannot have written with authentication enabled and then have left the store with it disabled.
+    /// Returns false if authentication is disabled. The first version cannot apply the entry that disables
+    /// authentication. So if that version made unchecked writes, it left the store with authentication enabled.
     #[must_use]
     pub fn may_lack_permission_checks(&self) -> bool {
         self.auth.is_enabled() && !image::were_permissions_checked(self.store.buckets())
     }
 
-    /// Records that no missing permission check has affected the keys, so that `may_lack_permission_checks` returns
-    /// false. The mark is stored with the next commit.
+    /// Records that the store contains only permitted writes, so that `may_lack_permission_checks` returns false. The
+    /// mark is stored with the next commit.
     pub fn mark_permissions_checked(&mut self) {
         image::mark_permissions_checked(&mut self.store);
     }

@@ -40,8 +40,8 @@ impl<K: Kv> Ordered<K> {
         Ordered { store, max_revision: Arc::default() }
     }
 
-    /// Returns a view of another store with the same data, such as a client of another user. Both views share the
-    /// highest revision.
+    /// Returns a second view, of `store`, that shares the highest recorded revision with this view. `store` must have
+    /// the same data as this view's store; for example, it can be a client of another user.
     pub fn of<L: Kv>(&self, store: L) -> Ordered<L> {
         Ordered { store, max_revision: Arc::clone(&self.max_revision) }
     }
@@ -111,9 +111,9 @@ impl<K: Kv> Kv for Ordered<K> {
     }
 }
 
-/// Returns a linearizable copy of a serializable transaction. A transaction is serializable, so that a member executes
-/// it without the leader, if all its operations are serializable reads, or if it has none. In the second case, the copy
-/// gets a read of the first compared key, which makes it linearizable.
+/// Returns a linearizable copy of a serializable transaction. A transaction is serializable if all its operations are
+/// serializable reads, or if it has no operations. A member executes such a transaction without the leader. If there
+/// are no operations, the copy gets a read of the first compared key, which makes it linearizable.
 ///
 /// Returns `None` if the transaction is linearizable already, or has neither operations nor comparisons.
 fn linearizable(txn: &pb::TxnRequest) -> Option<pb::TxnRequest> {

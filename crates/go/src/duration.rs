@@ -26,11 +26,11 @@ pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
     let mut sum: i128 = 0;
     while !rest.is_empty() {
         let (whole, after) = split_digits(rest);
-        let (part, after) = match after.strip_prefix('.') {
+        let (decimals, after) = match after.strip_prefix('.') {
             Some(after) => split_digits(after),
             None => ("", after),
         };
-        if whole.is_empty() && part.is_empty() {
+        if whole.is_empty() && decimals.is_empty() {
             return Err(invalid());
         }
         let is_number = |letter: char| letter == '.' || letter.is_ascii_digit();
@@ -50,7 +50,7 @@ pub fn parse_duration(text: &str) -> Result<i64, ParseError> {
         };
         rest = after;
         let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
-        sum += i128::from(whole) * unit_nanos + fraction(part, unit_nanos);
+        sum += i128::from(whole) * unit_nanos + fraction(decimals, unit_nanos);
         // The sum has no sign yet. 2^63 is still valid if the duration is negative.
         if sum > 1 << 63 {
             return Err(invalid());
@@ -70,9 +70,10 @@ fn split_digits(text: &str) -> (&str, &str) {
 fn fraction(digits: &str, unit_nanos: i128) -> i128 {
     let (mut number, mut scale) = (0_u64, 1.0);
     for digit in digits.bytes() {
-        let longer = number.checked_mul(10).and_then(|all| all.checked_add((digit - b'0').into()));
-        let Some(longer) = longer.filter(|number| *number <= 1 << 63) else { break };
-        (number, scale) = (longer, scale * 10.0);
+        let next_number =
+            number.checked_mul(10).and_then(|shifted| shifted.checked_add((digit - b'0').into()));
+        let Some(next_number) = next_number.filter(|number| *number <= 1 << 63) else { break };
+        (number, scale) = (next_number, scale * 10.0);
     }
     (number as f64 * (unit_nanos as f64 / scale)) as i128
 }
@@ -102,7 +103,7 @@ pub fn format_duration(duration: Duration) -> String {
         1_000_000..1_000_000_000 => (1_000_000, "ms"),
         _ => (1_000_000_000, "s"),
     };
-    let (mut whole, part) = (nanos / unit_nanos, nanos % unit_nanos);
+    let (mut whole, fraction_nanos) = (nanos / unit_nanos, nanos % unit_nanos);
     let mut text = String::new();
     if unit == "s" && whole >= 60 {
         let (hours, minutes) = (whole / 3600, whole / 60 % 60);
@@ -110,10 +111,10 @@ pub fn format_duration(duration: Duration) -> String {
         whole %= 60;
     }
     text += &whole.to_string();
-    if part > 0 {
+    if fraction_nanos > 0 {
         let digits = unit_nanos.ilog10() as usize;
-        let part = format!(".{part:0digits$}");
-        text += part.trim_end_matches('0');
+        let decimals = format!(".{fraction_nanos:0digits$}");
+        text += decimals.trim_end_matches('0');
     }
     text + unit
 }

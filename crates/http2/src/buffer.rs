@@ -86,12 +86,12 @@ impl Buffer {
 
     /// Fills `slices` with the first slices of the buffer, for a vectored write. Returns the number of filled elements.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let mut set = 0;
+        let mut filled = 0;
         for (slice, bytes) in slices.iter_mut().zip(self.pieces()) {
             *slice = IoSlice::new(bytes);
-            set += 1;
+            filled += 1;
         }
-        set
+        filled
     }
 
     /// Returns the first slice.
@@ -129,6 +129,7 @@ impl Buffer {
     }
 }
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Minimum size in bytes of a piece of a message that is sent without a copy. Copying a shorter piece is faster
     /// than sending it as a separate slice.
@@ -144,8 +145,8 @@ mod tests {
 
     fn contents(buffer: &Buffer) -> Vec<u8> {
         let mut slices = [IoSlice::new(&[]); 8];
-        let set = buffer.slices(&mut slices);
-        slices[..set].iter().flat_map(|slice| slice.iter().copied()).collect()
+        let filled = buffer.slices(&mut slices);
+        slices[..filled].iter().flat_map(|slice| slice.iter().copied()).collect()
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(crate) const INCOMPATIBLE_VERSION: &str = "incompatible version";
 /// Response body with status 412 if the sender belongs to another cluster.
 pub(crate) const CLUSTER_ID_MISMATCH: &str = "cluster ID mismatch";
 
-/// The identity of this member.
+/// The identity of the local member, which it sends to its peers.
 #[derive(Debug, Clone)]
 pub struct Local {
     /// The member's id.
@@ -35,7 +35,10 @@ pub struct Local {
 }
 
 impl Local {
-    /// Returns the headers that identify this member in a request to a peer. Probes and standalone requests omit them.
+    /// Returns the headers that identify this member in a request to a peer.
+    ///
+    /// Two kinds of requests do not use this method: probes (`probe.rs`), and requests that a member sends without a
+    /// `Transport`, for example while it starts (`standalone_request.rs`).
     pub(crate) fn request_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(SERVER_FROM, header_value(&format_id(self.id)));

@@ -55,6 +55,7 @@ async fn send_probe(peer: &PeerState, url: &PeerUrl) -> Result<(), String> {
     }
     let health: serde_json::Value =
         serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
+    // A healthy peer responds with `"OK": true`.
     if health["OK"] == true { Ok(()) } else { Err("says that it is not well".to_owned()) }
 }
 
@@ -99,14 +100,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_probe_succeeds_only_with_status_200_and_ok_true() {
-        for (status, body, well) in [
+        for (status, body, is_healthy) in [
             (200, r#"{"OK":true,"NOW":"2026-01-02T15:04:05Z"}"#, true),
             (200, r#"{"OK":false}"#, false),
             (200, "OK", false),
             (503, r#"{"OK":true}"#, false),
         ] {
             let (url, _) = server(status, body).await;
-            assert_eq!(send_probe(&member(), &url).await.is_ok(), well, "{status} {body}");
+            assert_eq!(send_probe(&member(), &url).await.is_ok(), is_healthy, "{status} {body}");
         }
     }
 }

@@ -18,8 +18,8 @@ limits::limit! {
     /// the next member.
     const GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(100);
 
-    /// Pause of the gateway after the system fails to accept a connection, as with too many open files. A lower
-    /// `--retry-delay`, the time between attempts to reach failed members, is raised to this value.
+    /// Pause of the gateway after the system fails to accept a connection, as with too many open files. It is also the
+    /// minimum, not the default, of `--retry-delay`: the time between attempts to reach failed members.
     const GATEWAY_RETRY_DELAY: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lower_priorities_are_used_after_all_others_have_failed() {
+    async fn a_higher_priority_number_is_used_after_all_other_members_have_failed() {
         let ((one, first), (two, _second)) = (member(1).await, member(2).await);
         let gateway = start(vec![of_service(&two, 10, 0), of_service(&one, 0, 0)]).await;
         for _ in 0..5 {

@@ -25,7 +25,8 @@ failpoint::planted_bugs! {
         ReadByRemovedLeader,
         /// A follower accepts an append without comparing the preceding entry.
         AppendBlindlyAccepted,
-        /// For an outdated append, a follower acknowledges the last index of the message instead of its commit index.
+        /// A follower ignores an append that starts within its committed entries, but acknowledges all entries of the
+        /// message. The correct reply acknowledges only the follower's commit index.
         WholeMessageAcknowledged,
         /// A follower keeps entries that conflict with the leader's.
         ConflictKept,
@@ -39,7 +40,8 @@ failpoint::planted_bugs! {
         SecondVote,
         /// A pre-vote request raises the receiver's term.
         PreVoteRaisesTerm,
-        /// A configuration takes effect when it is appended, not when it is applied.
+        /// A leader switches to a new configuration when it appends the change. That is the rule of the raft thesis,
+        /// but this crate, like etcd, requires that a change takes effect only when it is applied.
         ConfigurationAtAppend,
         /// A snapshot's metadata has an index that is too high by one.
         SnapshotOffByOne,
@@ -51,8 +53,9 @@ failpoint::planted_bugs! {
 /// The faulty variant of [`ProgressTracker::committed`] for [`Bug::LearnerCounted`]. It requires as many
 /// acknowledgements as a majority of the voters, but counts those of learners too.
 pub(crate) fn committed_with_learners(tracker: &ProgressTracker) -> u64 {
-    let quorum = tracker.config.voters.incoming.len() / 2;
+    // The index of the last member of a majority, in the descending list `matched`.
+    let quorum_index = tracker.config.voters.incoming.len() / 2;
     let mut matched: Vec<u64> = tracker.progress.values().map(|member| member.matched).collect();
     matched.sort_unstable_by(|one, other| other.cmp(one));
-    matched.get(quorum).copied().unwrap_or_default()
+    matched.get(quorum_index).copied().unwrap_or_default()
 }

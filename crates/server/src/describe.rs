@@ -115,8 +115,8 @@ impl Fields {
         self
     }
 
-    fn switch(mut self, name: &str, on: bool) -> Self {
-        if on {
+    fn boolean(mut self, name: &str, value: bool) -> Self {
+        if value {
             self.0.push(format!("{name}:true"));
         }
         self
@@ -134,9 +134,9 @@ pub fn put(put: &PutRequest) -> String {
         .bytes("key", &put.key)
         .number("value_size", size(put.value.len()))
         .number("lease", put.lease)
-        .switch("prev_kv", put.prev_kv)
-        .switch("ignore_value", put.ignore_value)
-        .switch("ignore_lease", put.ignore_lease)
+        .boolean("prev_kv", put.prev_kv)
+        .boolean("ignore_value", put.ignore_value)
+        .boolean("ignore_lease", put.ignore_lease)
         .text()
 }
 
@@ -150,9 +150,9 @@ pub fn range(range: &RangeRequest) -> String {
         .number("revision", range.revision)
         .number("sort_order", range.sort_order.into())
         .number("sort_target", range.sort_target.into())
-        .switch("serializable", range.serializable)
-        .switch("keys_only", range.keys_only)
-        .switch("count_only", range.count_only)
+        .boolean("serializable", range.serializable)
+        .boolean("keys_only", range.keys_only)
+        .boolean("count_only", range.count_only)
         .text()
 }
 
@@ -162,7 +162,7 @@ pub fn delete_range(delete: &DeleteRangeRequest) -> String {
     Fields::default()
         .bytes("key", &delete.key)
         .bytes("range_end", &delete.range_end)
-        .switch("prev_kv", delete.prev_kv)
+        .boolean("prev_kv", delete.prev_kv)
         .text()
 }
 

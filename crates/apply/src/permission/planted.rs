@@ -15,7 +15,7 @@ failpoint::planted_bugs! {
         DeleteUnchecked,
         /// A deletion returns the previous values without read permission.
         DeletePreviousUnchecked,
-        /// A range request that is a log entry of its own needs no read permission.
+        /// A range request that passes through the raft log, outside of a transaction, needs no read permission.
         RangeUnchecked,
         /// A range in a transaction needs no read permission.
         RangeInTxnUnchecked,

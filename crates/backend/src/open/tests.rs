@@ -14,10 +14,10 @@ use vfs::{MemFs, Operation};
 #[test]
 fn the_commit_after_a_full_segment_starts_the_next_segment() {
     let _limit = STORE_SEGMENT_BYTES.set(1000);
-    for (bytes, second) in [(999, 0), (1000, 1)] {
+    for (bytes, expected_segment) in [(999, 0), (1000, 1)] {
         let mut store = TestStore::new(Options::default());
         assert_eq!(store.frame(bytes - FIRST_FRAME).segment, 0);
-        assert_eq!(store.frame(100).segment, second, "{bytes}");
+        assert_eq!(store.frame(100).segment, expected_segment, "{bytes}");
     }
 }
 
@@ -117,8 +117,8 @@ fn torn() -> (MemFs, PathBuf) {
     (store.fs.duplicate(), path)
 }
 
-/// If the disk is too full for the `.broken` copy of a torn frame, `open` cuts the frame off without a complete copy.
-/// After any other error, `open` fails and leaves the segment unchanged.
+/// If the disk is too full for the `.broken` copy of a torn frame, `open` removes the incomplete copy, and still cuts
+/// off the frame. After any other error, `open` fails and leaves the segment unchanged.
 #[test]
 fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
     let (image, path) = torn();
@@ -170,7 +170,8 @@ fn delete_all(store: &mut TestStore) -> Vec<crate::Location> {
     locations
 }
 
-/// Options with which the commit of `delete_all` is divided into four frames, in segments 0 to 3.
+/// Options with which the commit of `delete_all` is divided into four frames of at most 500 bytes. Each further frame
+/// of a commit starts a new segment, even if the current one is not full. So the frames are in segments 0 to 3.
 const SMALL_PARTS: Options =
     Options { segment_bytes: 10_000, commit_part_bytes: 500, rewrite_percent: 50 };
 
@@ -181,11 +182,11 @@ fn a_very_large_deletion_continues_in_the_next_segments() {
     let locations = delete_all(&mut store);
     let segments: Vec<u32> = locations.iter().map(|location| location.segment).collect();
     assert_eq!((segments[0], segments[39]), (0, 3), "{segments:?}");
-    for is_written in [false, true] {
+    for pass in ["before the flush", "after the flush"] {
         for (sub, location) in (0..).zip(&locations) {
             let record = store.opened.reader.get(*location).unwrap();
             let key = crate::RevisionKey::new(Revision { main: 2, sub }, true);
-            assert_eq!(record.key(), key.as_bytes(), "{is_written}");
+            assert_eq!(record.key(), key.as_bytes(), "{pass}");
         }
         store.flush();
     }
@@ -209,8 +210,8 @@ fn a_multi_segment_commit_is_rolled_back_if_its_last_part_is_missing() {
     drop(store.opened);
     let last = Name::new(3).path(Path::new("/store"));
     let len = store.fs.open(&last, OpenMode::Read).unwrap().len().unwrap();
-    // `kept` is the remaining length of the last segment: no file, its head, its head and checkpoint, or all but a
-    // byte.
+    // `kept` is the remaining length of the last segment: no file, only the segment's header, the header and the
+    // checkpoint, or all but one byte.
     for kept in [None, Some(HEAD_BYTES as u64), Some(FIRST_FRAME as u64), Some(len - 1)] {
         let fs = store.fs.duplicate();
         match kept {

@@ -13,7 +13,8 @@ pub(super) struct Table {
     pub cells: Vec<Cell>,
 }
 
-/// The results for one combination of parameters. The CSV file has them in a line of the type `DATA`.
+/// A cell of a heatmap: the results for one combination of parameters. In the CSV file, it is a whole line of the type
+/// `DATA`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Cell {
     /// Reads per write.
@@ -63,14 +64,14 @@ impl Table {
     /// Parses the output of [`Table::to_csv`] or of etcd's script, even after a spreadsheet has saved it again.
     pub(super) fn from_csv(name: &str, text: &str) -> Result<Table> {
         // Spreadsheets can add lines above the column names.
-        let names_columns = |line: &str| {
+        let is_header_line = |line: &str| {
             let is_outside_name = |c: char| c.is_whitespace() || matches!(c, '"' | '\u{feff}');
             let names = line.split([',', ';', '\t']).map(|name| name.trim_matches(is_outside_name));
             ["type", "ratio"]
                 .iter()
                 .all(|wanted| names.clone().any(|name| name.eq_ignore_ascii_case(wanted)))
         };
-        let lines_above = text.lines().take_while(|line| !names_columns(line)).count();
+        let lines_above = text.lines().take_while(|line| !is_header_line(line)).count();
         let text: String = text.lines().skip(lines_above).flat_map(|line| [line, "\n"]).collect();
         ensure!(
             !text.is_empty(),

@@ -44,6 +44,7 @@ fn merged_maps_have_the_precedence_of_gos_decoder() {
         let raw = read(text);
         [Flag::Name, Flag::DataDir].map(|flag| raw.get(flag).to_owned())
     };
+    // This line only defines the anchor `a`. `name` and `data-dir` have no effect inside `client-transport-security`.
     let common = "client-transport-security: &a {name: a, data-dir: d}\n";
     for (text, name) in [
         ("<<: *a\nname: own\n", "own"),
@@ -144,6 +145,7 @@ fn invalid_files_are_rejected() {
         parse("name:\u{a0}a\nwal-dir: b\n", "c.yml").expect_err("the YAML is invalid").to_string();
     assert!(spaces.ends_with("line 1 has a no-break space after the colon"), "{spaces}");
     check("? [a]\n: b\n", "error converting YAML to JSON: yaml: invalid map key");
+    // A recursive alias: the list contains itself.
     check("name: &a [*a]", "error converting YAML to JSON: yaml: no value");
     // Six levels of nine aliases each would expand to 9^6 values.
     let levels = (1..7)
@@ -210,6 +212,7 @@ fn byte_order_marks_select_the_encoding() {
 fn probable_mistakes_are_noted() {
     let raw = read("data_dir: d\ngrpc-keepalive-interval: 5\nwal-dir: \u{201c}/w\u{201d}\n");
     assert_eq!(raw.get(Flag::WalDir), "/w");
+    // The log also shows the `message` of each note. For the duration, it states that the unit is nanoseconds.
     let notes: Vec<_> = raw.notes().iter().map(|note| (&*note.setting, &*note.reason)).collect();
     assert_eq!(
         notes,

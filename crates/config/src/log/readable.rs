@@ -42,6 +42,7 @@ pub(super) fn format(line: &Line<'_>, time: &str) -> String {
         let _ = write!(text, "{before}{name}: {value}");
     }
     text.push_str(if remaining.is_empty() { "" } else { ")" });
+    // `plain` escapes the control characters in user data.
     plain(&text) + "\n"
 }
 
@@ -54,22 +55,22 @@ fn value_text(value: &Value) -> String {
     }
 }
 
-/// Escapes control characters and characters that change the layout, so that the text is safe for a terminal. Tabs and
-/// line breaks stay. The lines after a break are indented, so that they cannot look like new log lines.
+/// Returns plain text that is safe for a terminal: escapes control characters and characters that change the layout.
+/// Tabs and line breaks stay. The lines after a break are indented, so that they cannot look like new log lines.
 pub(super) fn plain(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
-            '\n' => plain.push_str("\n    "),
-            '\t' => plain.push(c),
+            '\n' => escaped.push_str("\n    "),
+            '\t' => escaped.push(c),
             c if c.is_control() || changes_layout(c) => {
                 // Writing to a string cannot fail.
-                let _ = write!(plain, "\\u{:04x}", u32::from(c));
+                let _ = write!(escaped, "\\u{:04x}", u32::from(c));
             }
-            c => plain.push(c),
+            c => escaped.push(c),
         }
     }
-    plain
+    escaped
 }
 
 /// Returns true for an invisible character that can disguise the surrounding text: marks and overrides of the writing

@@ -5,9 +5,9 @@ use super::TextOutput;
 /// The rows of a table, with headings.
 #[derive(Debug, Default)]
 pub struct Rows {
-    /// The headings.
+    /// The column headings.
     pub head: &'static [&'static str],
-    /// The cells of each row.
+    /// The cells of each row. A row must have one cell for each heading.
     pub rows: Vec<Vec<String>>,
 }
 
@@ -22,7 +22,7 @@ const DASH: &str = "\u{2500}";
 const BAR: char = '\u{2502}';
 
 impl Rows {
-    /// Writes comma-separated lines without headings, for scripts.
+    /// Writes the format `--write-out=simple`, for scripts: comma-separated lines without headings.
     pub fn simple(&self, out: &mut TextOutput) {
         for row in &self.rows {
             out.line(format_args!("{}", row.join(", ")));

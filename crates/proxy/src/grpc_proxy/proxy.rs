@@ -22,6 +22,7 @@ pub(super) enum Port {
 #[derive(Debug)]
 pub(super) struct Proxy {
     pub(super) members: Members,
+    /// The proxy's own clients of the cluster, and the views through which it accesses keys, such as a namespace.
     pub(super) keys: KeyViews,
     /// The addresses of the cluster's proxies, which clients receive instead of the member list.
     pub(super) registry: Arc<Registry>,

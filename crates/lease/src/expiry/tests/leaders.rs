@@ -1,9 +1,12 @@
 //! Tests of lease expiry across changes of the leader. Checkpoints of the previous leader can be rejected, or lost with
 //! its leadership.
 //!
-//! A checkpoint records the remaining time of a lease in the log. There are two kinds: etcd's, which need
-//! `Options::checkpoints`, and term checkpoints (`term_checkpoint.rs`). The argument 9 of `due` and `due_checkpoints`
-//! is the maximum number of results, and exceeds the number of leases in each test.
+//! A checkpoint records the remaining time of a lease in the log. There are two kinds. etcd's checkpoints need
+//! `Options::checkpoints`. Term checkpoints (`term_checkpoint.rs`) are Quorate's own, and are only valid for the next
+//! leader. They let an idle lease expire even if the leader changes often.
+//!
+//! The argument 9 of `due` and `due_checkpoints` is the maximum number of results, and exceeds the number of leases in
+//! each test.
 
 use super::*;
 use std::collections::{BTreeSet, VecDeque};
@@ -109,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// Renews a lease as a server does: if the log contains a checkpoint, its removal must be applied before.
+    /// Renews a lease as a server does: if the lease has a checkpoint, the renewal waits until its removal is applied.
     fn renew(&mut self, id: i64) {
         let promised = self.promised.get(&id).copied().unwrap_or_default();
         match self.members[self.leader].renew(id, self.now) {
@@ -188,7 +191,8 @@ impl Cluster {
         {
             assert_eq!(member.by_expiry(), ids, "member {number}");
         }
-        // The longest time to live, the extension, the spread of the deadlines, a retry, and a reserve.
+        // All leases must expire within this time: 40 s for the longest time to live, 1 s for `EXTENSION`, 5 s by which
+        // a new leader can spread the deadlines, 3 s for the retry of a revocation, and a margin of 10 s.
         let end = self.now + s(40 + 1 + 5 + 3 + 10);
         while self.now < end {
             self.now += s(1);
@@ -224,7 +228,7 @@ fn a_lease_never_expires_within_its_ttl_after_a_renewal() {
 }
 
 /// Returns the leader of `terms.current`, with one lease and with the feature gate for etcd's checkpoints enabled.
-fn leader_with_gate(terms: Terms, lease: Lease) -> Expiry {
+fn leader_with_etcd_checkpoints(terms: Terms, lease: Lease) -> Expiry {
     let mut expiry = Expiry::new(Options { checkpoints: true });
     expiry.load([lease]);
     expiry.start_term(terms);
@@ -235,7 +239,7 @@ fn leader_with_gate(terms: Terms, lease: Lease) -> Expiry {
 #[test]
 fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
     let terms = Terms { current: 5, previous: 3 };
-    let mut first = leader_with_gate(terms, lease(1, 1000));
+    let mut first = leader_with_etcd_checkpoints(terms, lease(1, 1000));
     let mut remaining_ttl = 0;
     for second in 0..=1000 {
         for (id, remaining) in first.due_checkpoints(s(second), 9) {
@@ -248,7 +252,8 @@ fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
     // Each later leader, even one that runs etcd, starts from this checkpoint and does not replace it.
     for current in 6..9 {
         let terms = Terms { current, previous: current - 1 };
-        let mut next = leader_with_gate(terms, Lease { id: 1, ttl: 1000, remaining_ttl });
+        let mut next =
+            leader_with_etcd_checkpoints(terms, Lease { id: 1, ttl: 1000, remaining_ttl });
         assert_eq!(next.remaining(1, s(0)), Ok(TimeToLive { granted: 1000, remaining: 102 }));
         assert_eq!((next.next_checkpoint(), next.due_checkpoints(s(50), 9)), (None, vec![]));
         assert_eq!(next.renew(1, s(50)), Ok(Renewal::RemoveCheckpointFirst));
@@ -260,7 +265,7 @@ fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
 
 #[test]
 fn a_checkpoint_that_was_lost_with_the_leadership_shortens_no_lease() {
-    let mut expiry = leader_with_gate(Terms { current: 5, previous: 3 }, lease(1, 400));
+    let mut expiry = leader_with_etcd_checkpoints(Terms { current: 5, previous: 3 }, lease(1, 400));
     assert_eq!(expiry.due_checkpoints(s(301), 9), [(1, 100)]);
     expiry.start_term(Terms { current: 6, previous: 5 });
     // The checkpoint above never entered the log. The leader of term 6 can have renewed the lease, because renewals are
@@ -279,8 +284,8 @@ fn an_idle_lease_expires_although_the_leader_often_changes() {
         let mut leader = leader_of(terms, [Lease { id: 1, ttl: 60, remaining_ttl }]);
         for millis in (0..3000).step_by(500) {
             if !leader.due(ms(millis), 9).is_empty() {
-                // Each term lasts three seconds, and its last checkpoint is after two. So the 60 seconds of the lease
-                // take about 90.
+                // Each term lasts three seconds, and its last checkpoint is two seconds after its start. So the lease
+                // loses two seconds in each term, and its 60 seconds take about 90.
                 assert!((s(80)..s(95)).contains(&now), "{now:?}");
                 return;
             }

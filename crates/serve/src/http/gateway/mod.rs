@@ -33,7 +33,7 @@ const PATH: &str = "/v3/";
 const OLD_PATH: &str = "/v3beta/";
 
 /// The path of the OpenAPI description (`openapi.rs`), which etcd's gateway does not have.
-const DESCRIPTION: &str = "/v3/openapi.json";
+const OPENAPI_PATH: &str = "/v3/openapi.json";
 
 /// Returns the unescaped path of a gateway request, with the current prefix instead of the old one.
 /// Returns `None` if the path has neither prefix, or has a malformed escape sequence.
@@ -77,7 +77,7 @@ async fn call_method(
     is_post: bool,
     request: Request<Body>,
 ) -> Response {
-    if path == DESCRIPTION && !is_post {
+    if path == OPENAPI_PATH && !is_post {
         return json(StatusCode::OK, whole(openapi::description()));
     }
     let Some(method) = routes::find(path) else {
@@ -93,15 +93,17 @@ async fn call_method(
         Err(status) => return error_response(&status),
     };
     let max = grpc.resources.server().config().max_request_bytes;
+    // A unary method returns an error as a JSON status. A streaming method wraps the status: `{"error":{...}}`.
     let response_for_error =
         if grpc_method.is_unary() { error_response } else { response::failed_stream };
     let headers = request::call_headers(request.headers());
-    // Set if a request on the console port names the member that must execute the call.
+    // The web console has its own port (`console_port/`). It adds `Remote` to a request that names the member that must
+    // execute the call.
     let remote = request.extensions().get::<Remote>().cloned();
     let replies = deadline.limit(async {
         let has_one_message = !grpc_method.has_request_stream();
         let requests = request::messages(method, has_one_message, max, request.into_body()).await;
-        // The call has not started yet, so the error has the same format for all methods.
+        // The call has not started yet, so even a streaming method returns this error in the unary format.
         let requests = requests.map_err(|status| error_response(&status))?;
         let replies = match remote {
             Some(remote) => remote.call(grpc, grpc_method, &headers, caller, requests).await,
