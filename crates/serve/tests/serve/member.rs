@@ -210,7 +210,8 @@ async fn the_console_sends_calls_to_the_client_urls_of_other_members() {
     };
     let (new, _port) = add_learner(Vec::new()).await;
     let (other, _other_port) = add_learner(vec![format!("http://{client}")]).await;
-    let own_id = format!("\"member_id\":\"{}\"", member.server().id());
+    // The call for that learner reaches the first member, and the error names the member that has responded.
+    let own_id = format!("lead to the member {:x}:", member.server().id());
     let transfer = "maintenance/transfer-leadership";
     for (id, path, body, expected) in [
         (new, "maintenance/status", "{}", "has not published its client URLs yet"),
