@@ -84,7 +84,7 @@ impl RangeQuery {
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
     }
 
-    pub(crate) fn is_by_key(&self) -> bool {
+    fn is_by_key(&self) -> bool {
         matches!(self.sort_target, SortTarget::Key)
     }
 

@@ -49,19 +49,18 @@ pub struct ChunkEnd {
 }
 
 impl View {
-    /// Returns the result of `query` in chunks of about `chunk_bytes` bytes. The query must have neither filters nor a
-    /// descending order.
+    /// Returns the result of `query` in chunks of about `chunk_bytes` bytes. The query must have neither a sort order nor
+    /// filters.
     ///
-    /// A chunk starts after the last key of the previous one. So records that are sorted by another field than the key
-    /// are returned in a single chunk. etcd splits them too, and then omits and repeats keys.
+    /// Compat: as in etcd, a sort target without a sort order sorts each chunk, and the next chunk starts after the key
+    /// of the last record. Unless the target is the key, such a stream can omit and repeat keys.
     #[must_use]
     pub fn stream(self, mut query: RangeQuery, chunk_bytes: usize) -> RangeStream {
         if query.revision == 0 {
             query.revision = self.revision();
         }
         let remaining = if query.limit == 0 { i64::MAX } else { query.limit };
-        let chunk_records =
-            if query.is_by_key() { FIRST_CHUNK.min(remaining) } else { query.limit };
+        let chunk_records = FIRST_CHUNK.min(remaining);
         RangeStream {
             view: self,
             query,
@@ -122,9 +121,6 @@ impl RangeStream {
         let revision = result.revision;
         if self.query.count_only {
             return ChunkEnd { count: result.count, more: false, revision };
-        }
-        if !self.query.is_by_key() {
-            return ChunkEnd { count: result.count, more: result.more, revision };
         }
         let rest = if result.more { self.count_after(result) } else { 0 };
         ChunkEnd { count: self.sent + rest, more: result.more, revision }

@@ -564,21 +564,6 @@ fn a_limited_stream_counts_the_remaining_keys() {
 }
 
 #[test]
-fn a_stream_that_is_not_sorted_by_key_equals_the_range() {
-    let mut member = Member::open(&MemFs::new());
-    for number in (0..30).rev() {
-        member.put(&format!("{number:02}"), "value");
-    }
-    for limit in [0, 12, 30, -1] {
-        let sorted = RangeQuery { limit, sort_target: SortTarget::Mod, ..query("0", "\0") };
-        let range = member.views.latest().range(&sorted).unwrap();
-        let chunk = member.views.latest().stream(sorted, 10).next_chunk().unwrap().unwrap();
-        assert_eq!(chunk.records, range.records, "limit {limit}");
-        assert_eq!(chunk.end.map(|end| (end.count, end.more)), Some((30, limit == 12)));
-    }
-}
-
-#[test]
 fn a_stream_returns_large_values_one_by_one() {
     let mut member = Member::open(&MemFs::new());
     for number in 0..25 {
