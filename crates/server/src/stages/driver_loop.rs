@@ -205,15 +205,25 @@ impl<O: OutputHandler> DriverLoop<O> {
             applies.iter().all(|apply| apply.snapshot.is_none())
                 && entries().all(|entry| apply::is_quick(entry.data()))
         };
+        let entry_count = entries().count();
+        // Without peers, this thread also syncs the log. If it sent the responses of concurrent requests one after the
+        // other, it would delay the later responses and the next sync.
+        let sends_responses =
+            !driver.is_single_member() || (entry_count == 1 && ports.inputs.is_empty());
         let mut connections = WokenTasks::default();
-        if (1..=INLINE_ENTRIES_MAX.get()).contains(&entries().count())
+        if (1..=INLINE_ENTRIES_MAX.get()).contains(&entry_count)
             && driver.outstanding_applies() == applies.len()
             && (driver.is_single_member() || is_quick())
             && let Ok(mut apply) = stages.apply.try_lock()
         {
-            let (result, woken) = collect_wakes(|| apply.run(std::mem::take(&mut applies)));
-            result?;
-            connections = woken;
+            let mut run = || apply.run(std::mem::take(&mut applies));
+            if sends_responses {
+                let (result, woken) = collect_wakes(run);
+                result?;
+                connections = woken;
+            } else {
+                run()?;
+            }
             has_run_stage = true;
         }
         let are_stages_running =
@@ -234,9 +244,11 @@ mod tests {
     use super::*;
     use crate::Config;
     use crate::assemble::Parts;
+    use crate::inline_task::InlineTask;
     use crate::simulated::Stage as SimulatedStage;
     use crate::simulated::testing::{NoPeers, SingleMember, parts, put};
     use crate::stages::channels;
+    use futures_util::FutureExt as _;
     use raft::{MemoryStorage, RawNode};
     use raftpb::{ConfState, Message, MessageType};
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -368,6 +380,39 @@ mod tests {
         // The total number of new entries after each turn: a turn takes at most two of the five requests.
         assert_eq!(entries, [2, 4, 5]);
         assert!(results.iter().all(|result| matches!(result.try_recv(), Ok(Ok(_)))));
+    }
+
+    /// Sends a put for a connection that waits for the response. Returns the connection, and a counter of the
+    /// responses that it has sent.
+    fn submit_from_connection(single: &SingleMember) -> (InlineTask, Arc<AtomicUsize>) {
+        let (sent, (sender, response)) = (Arc::<AtomicUsize>::default(), oneshot::channel());
+        let counter = Arc::clone(&sent);
+        let mut connection = InlineTask::new(net::boxed(async move {
+            response.await.unwrap();
+            counter.fetch_add(1, Ordering::Relaxed);
+        }));
+        assert!((&mut connection).now_or_never().is_none());
+        single.member.submit(put("key", "value"), Box::new(|_| sender.send(()).unwrap()));
+        (connection, sent)
+    }
+
+    #[test]
+    fn a_single_member_sends_a_response_itself_only_without_concurrent_requests() {
+        // The number of concurrent requests, the size of a batch, and how many responses the driver's thread sends.
+        // With batches of one, only the last request has none waiting after it.
+        for (requests, batch_size, inline) in [(1, 2, 1), (2, 2, 0), (3, 1, 1)] {
+            let _limit = DRIVER_BATCH_MAX.set(batch_size);
+            let mut single = SingleMember::start(Config::default());
+            let connections: Vec<_> =
+                (0..requests).map(|_| submit_from_connection(&single)).collect();
+            single.settle();
+            let sent = connections.iter().map(|(_, sent)| sent.load(Ordering::Relaxed));
+            assert_eq!(sent.sum::<usize>(), inline, "{requests} requests");
+            for (connection, sent) in connections {
+                assert!(connection.now_or_never().is_some());
+                assert_eq!(sent.load(Ordering::Relaxed), 1);
+            }
+        }
     }
 
     #[test]
