@@ -37,8 +37,7 @@ limits::limit! {
 /// progress responses.
 pub(super) const PENDING_PROGRESS_MAX: usize = 128;
 
-/// The state of a group. Each watcher is in one of the fields `shared`, `separate`, `without_revision` and
-/// `awaiting_revision`.
+/// The state of a group. Each watcher is in one of the fields `shared`, `separate`, `unchecked` and `checking`.
 struct Group {
     commands: Commands,
     /// The error with which the group has ended, for the tasks of the separate watches.
@@ -53,12 +52,12 @@ struct Group {
     shared: HashMap<u64, ClientWatch>,
     /// The watchers with a separate watch, because they are slow, or need events that are no longer in `history`.
     separate: HashMap<u64, SeparateWatch>,
-    /// The watchers that cannot join before the member's latest revision is known, because they start "now", or because
-    /// `history_start` is unknown. The request for this revision has not been sent yet.
-    without_revision: Vec<ClientWatch>,
-    /// The watchers that wait for the response to the request for the latest revision. Watchers that arrive later need
-    /// a new request, because this response can be older than their start.
-    awaiting_revision: Vec<ClientWatch>,
+    /// New watchers. Before they join, a read at a member checks that their token and its permissions are still valid,
+    /// and returns the latest revision. This read has not been sent yet.
+    unchecked: Vec<ClientWatch>,
+    /// The watchers that wait for the response to that read. Watchers that arrive later need a new read, because this
+    /// response can be older than their start.
+    checking: Vec<ClientWatch>,
     /// The progress requests of clients that wait for a progress response of the shared watch.
     progress_requests: Vec<Arc<ProgressRequest>>,
     /// When to request the progress again if there is no response.
@@ -97,16 +96,16 @@ async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
         Ok(shared_watch) => shared_watch,
         Err(error) => return group.fail(&watches, &range, &error),
     };
-    let mut latest_revision = None;
+    let mut check = None;
     loop {
-        if latest_revision.is_none() && !group.without_revision.is_empty() {
-            group.awaiting_revision = std::mem::take(&mut group.without_revision);
-            latest_revision = Some(Box::pin(watches.latest_revision(&range)));
+        if check.is_none() && !group.unchecked.is_empty() {
+            group.checking = std::mem::take(&mut group.unchecked);
+            check = Some(Box::pin(watches.check_access(&range, !group.needs_latest_revision())));
         }
         let response = tokio::select! {
-            revision = async { latest_revision.as_mut().expect("it was requested").await }, if latest_revision.is_some() => {
-                latest_revision = None;
-                group.set_latest_revision(&watches, &range, revision);
+            revision = async { check.as_mut().expect("it was started").await }, if check.is_some() => {
+                check = None;
+                group.finish_check(&watches, &range, revision);
                 continue;
             }
             () = sleep_until(group.next_progress_request), if !group.progress_requests.is_empty() => {
@@ -146,32 +145,33 @@ impl Group {
             history: VecDeque::new(),
             shared: HashMap::new(),
             separate: HashMap::new(),
-            without_revision: Vec::new(),
-            awaiting_revision: Vec::new(),
+            unchecked: Vec::new(),
+            checking: Vec::new(),
             progress_requests: Vec::new(),
             next_progress_request: Instant::now(),
         }
     }
 
     fn is_empty(&self) -> bool {
-        let all = [
-            self.shared.len(),
-            self.separate.len(),
-            self.without_revision.len(),
-            self.awaiting_revision.len(),
-        ];
+        let all =
+            [self.shared.len(), self.separate.len(), self.unchecked.len(), self.checking.len()];
         all == [0; 4]
     }
 
-    /// Handles the member's response with the latest revision: adds the watchers in `awaiting_revision` to the group,
-    /// or cancels them if the request has failed.
-    fn set_latest_revision(
+    /// Returns true if the read for the watchers in `checking` must be linearizable, because its revision becomes
+    /// `history_start`, or the start of a watcher that starts "now".
+    fn needs_latest_revision(&self) -> bool {
+        self.history_start == 0 || self.checking.iter().any(|watch| watch.next_revision <= 0)
+    }
+
+    /// Adds the watchers in `checking` to the group, or cancels them if the read has failed.
+    fn finish_check(
         &mut self,
         watches: &Arc<Watches>,
         range: &WatchRange,
         revision: Result<i64, Error>,
     ) {
-        for mut watch in std::mem::take(&mut self.awaiting_revision) {
+        for mut watch in std::mem::take(&mut self.checking) {
             match &revision {
                 Ok(revision) => {
                     // The shared watch had started before the revision was requested, so it reports all later events.
@@ -222,10 +222,7 @@ impl Group {
         shared_watch: &Watcher,
     ) {
         match command {
-            Command::Join(watch) if watch.next_revision <= 0 || self.history_start == 0 => {
-                self.without_revision.push(watch);
-            }
-            Command::Join(watch) => self.join(watches, range, watch),
+            Command::Join(watch) => self.unchecked.push(watch),
             Command::Return(watch) => {
                 // The watcher may have left the group in the meantime.
                 if self.separate.remove(&watch.number).is_some() {
@@ -237,8 +234,8 @@ impl Group {
                 if let Some(separate) = self.separate.remove(&number) {
                     separate.task.abort();
                 }
-                self.without_revision.retain(|watch| watch.number != number);
-                self.awaiting_revision.retain(|watch| watch.number != number);
+                self.unchecked.retain(|watch| watch.number != number);
+                self.checking.retain(|watch| watch.number != number);
             }
             Command::Progress(progress) => {
                 let is_slow = |watch: &SeparateWatch| watch.sender.same_channel(&progress.sender);
@@ -351,10 +348,7 @@ impl Group {
 
     /// Notifies the watchers that the watch has failed, and ends the group.
     fn fail(self, watches: &Watches, range: &WatchRange, error: &Error) {
-        let mut waiting = [self.without_revision, self.awaiting_revision]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>();
+        let mut waiting = [self.unchecked, self.checking].into_iter().flatten().collect::<Vec<_>>();
         {
             // While `groups` is locked, no watcher can join a group.
             let mut groups = watches.groups();

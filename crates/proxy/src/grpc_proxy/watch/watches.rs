@@ -60,11 +60,23 @@ impl Watches {
         }
     }
 
-    /// Returns the latest revision of the cluster, from the header of a linearizable read. The read is for the first
-    /// key of the range, because a user who may watch the range may also read this key.
-    pub(super) async fn latest_revision(&self, range: &WatchRange) -> Result<i64> {
-        let key = [self.namespace.as_bytes(), &range.key].concat();
-        let found = self.client.get(key).count_only().await?;
-        Ok(found.header.unwrap_or_default().revision)
+    /// Counts the keys of `range` at a member, and returns the revision of the response. With `serializable`, the
+    /// member needs no leader, but the revision can be older than the cluster's.
+    ///
+    /// # Errors
+    /// Fails if the token is no longer valid, or if its user may not read, and thus not watch, the whole range.
+    pub(super) async fn check_access(&self, range: &WatchRange, serializable: bool) -> Result<i64> {
+        let request = pb::RangeRequest {
+            key: range.key.clone(),
+            range_end: range.end.clone(),
+            count_only: true,
+            serializable,
+            ..pb::RangeRequest::default()
+        };
+        let response = match self.namespace.as_str() {
+            "" => self.client.range(request).await,
+            namespace => Namespace::new(self.client.clone(), namespace).range(request).await,
+        };
+        Ok(response?.header.unwrap_or_default().revision)
     }
 }

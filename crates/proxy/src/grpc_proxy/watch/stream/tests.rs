@@ -134,6 +134,33 @@ async fn watches_in_a_namespace_read_only_its_keys() {
     assert_eq!(reads.iter().map(|read| &*read.key).collect::<Vec<_>>(), [b"ns/a"]);
 }
 
+/// The token can have expired since the shared watch started, and its user can have lost a part of the range.
+#[tokio::test(start_paused = true)]
+async fn a_member_checks_each_watch_that_joins_a_running_group() {
+    let server = FakeServer::default();
+    let mut client = TestClient::new(&watches(&server), 100);
+    let create = |watch_id, start_revision| {
+        let (key, range_end) = ("a".into(), "c".into());
+        let request =
+            WatchCreateRequest { key, range_end, watch_id, start_revision, ..<_>::default() };
+        Some(RequestUnion::CreateRequest(request))
+    };
+    client.watches.handle(create(1, 0));
+    assert!(client.next().await.created);
+    let revision = server.put("a", "1");
+    assert_eq!(client.next().await.events.len(), 1);
+    for (watch_id, start_revision) in [(2, 0), (3, revision), (4, revision + 9)] {
+        server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
+        client.watches.handle(create(watch_id, start_revision));
+        assert_eq!(client.next().await.cancel_reason, EtcdError::PermissionDenied.text());
+        let read = server.requests::<RangeRequest>("Range").pop().expect("the proxy has read");
+        // A watch with a start revision must not depend on a leader.
+        assert_eq!((&*read.range_end, read.serializable), (&b"c"[..], start_revision > 0));
+    }
+    server.put("b", "1");
+    assert_eq!(client.next().await.watch_id, 1);
+}
+
 /// The revision, the key, and whether the key was deleted.
 type Change = (i64, &'static str, bool);
 
