@@ -63,11 +63,11 @@ pub(super) fn url(text: &str) -> String {
     }
 }
 
-/// Returns a note for the log if a path was typed with quotes, spaces or `~`. `read` is the normalized path, which the
+/// Returns a note for the log if a path was typed with quotes, spaces or `~`. `used` is the result of `path`, which the
 /// member uses.
-pub(super) fn note_path(flag: &str, typed: &str, read: &str) -> Option<Note> {
-    if typed != read {
-        let reason = format!("{typed:?} is read as {read:?}");
+pub(super) fn note_path(flag: &str, typed: &str, used: &str) -> Option<Note> {
+    if typed != used {
+        let reason = format!("{typed:?} is read as {used:?}");
         return Some(Note::new("a path is read without quotes, spaces and ~", flag, reason));
     }
     let is_unusual = typed != unquoted(typed) || typed.starts_with("~/");
@@ -98,21 +98,22 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_path_is_used_as_it_is_typed() {
+    fn a_path_is_normalized_unless_it_exists_as_typed() {
         let folder = tempfile::tempdir().expect("the temporary folder is created");
-        let at = |name: &str| folder.path().join(name).display().to_string();
+        let in_folder = |name: &str| folder.path().join(name).display().to_string();
         assert_eq!(path_in_home("~/data", Some("/home/a")), "/home/a/data");
         assert_eq!(path_in_home("\"~\"", Some("/home/a")), "/home/a");
         assert_eq!(path_in_home("~bob/data", Some("/home/a")), "~bob/data");
         assert_eq!(path_in_home("~/data", None), "~/data");
-        assert_eq!(path_in_home(&(at("a") + " "), None), at("a"));
-        std::fs::create_dir(at("a ")).expect("the folder is created");
-        assert_eq!(path_in_home(&at("a "), None), at("a "));
-        let note = note_path("data-dir", &at("a "), &at("a ")).expect("the name is unusual");
+        assert_eq!(path_in_home(&(in_folder("a") + " "), None), in_folder("a"));
+        std::fs::create_dir(in_folder("a ")).expect("the folder is created");
+        assert_eq!(path_in_home(&in_folder("a "), None), in_folder("a "));
+        let note =
+            note_path("data-dir", &in_folder("a "), &in_folder("a ")).expect("the name is unusual");
         assert_eq!(
             note.reason,
-            format!("{:?} exists and is used, with all its characters", at("a "))
+            format!("{:?} exists and is used, with all its characters", in_folder("a "))
         );
-        assert_eq!(note_path("data-dir", &at("a"), &at("a")), None);
+        assert_eq!(note_path("data-dir", &in_folder("a"), &in_folder("a")), None);
     }
 }

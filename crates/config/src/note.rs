@@ -12,10 +12,12 @@ pub struct Note {
 }
 
 impl Note {
+    /// Creates a note about a flag. `flag` is its name without the leading `--`.
     pub(super) fn new(message: &'static str, flag: &str, reason: String) -> Self {
         Self { message, setting: format!("--{flag}"), reason }
     }
 
+    /// Creates a note about an ignored setting. `setting` is logged unchanged, so a flag needs its `--`.
     pub(super) fn no_effect(setting: String, reason: &str) -> Self {
         Self { message: "setting has no effect", setting, reason: reason.to_owned() }
     }

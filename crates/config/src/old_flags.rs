@@ -1,10 +1,15 @@
 //! Flags of etcd 3.4 to 3.6 that 3.7 does not have.
 //!
 //! etcd 3.7 exits with an error if one is set. Quorate accepts them, so that it can replace a member of these versions
-//! with the same command line. A flag with a successor is read as the successor, also as an environment variable or as
-//! a key in a file. Other flags are ignored, with a line in the log unless they have their defaults. The exceptions are
+//! with the same command line.
+//!
+//! A flag with a successor is read as the successor. The same holds for its environment variable and its key in a
+//! configuration file.
+//!
+//! A flag without a successor is ignored, with a line in the log unless it has its default. The exceptions are
 //! `--discovery` and `--proxy` on the command line: values other than their defaults are rejected, because ignoring
-//! them would change how the member starts. In a configuration file, such values are ignored like unknown keys.
+//! them would change how the member starts. In a configuration file, such values are ignored like unknown keys. The
+//! environment variable of a flag without a successor always counts as unknown.
 
 use super::table::Flag;
 

@@ -2,7 +2,7 @@
 //!
 //! `parse.rs` and `file.rs` first collect the settings in [`CollectedSettings`]. [`RawSettings::apply`] then replaces
 //! flags of earlier versions with the present ones, adds notes for the log about settings without effect, and rejects
-//! settings that the server cannot apply.
+//! flags that request a removed feature.
 
 use super::error::FlagError;
 use super::gates::Gates;
@@ -50,7 +50,7 @@ impl RawSettings {
         self.values.get(&flag).map_or(flag.row().default, String::as_str)
     }
 
-    /// Returns the value of a flag for the log, with its secrets hidden.
+    /// Returns the value of a flag for the log, with its secrets hidden. A default is public, and is not hidden.
     #[must_use]
     pub fn redacted(&self, flag: Flag) -> Cow<'_, str> {
         match self.get(flag) {
@@ -73,7 +73,7 @@ impl RawSettings {
         self.get(flag) == "true"
     }
 
-    /// Returns true if the flag was set.
+    /// Returns true if the flag was set, even if to its default.
     #[must_use]
     pub fn has(&self, flag: Flag) -> bool {
         self.values.contains_key(&flag)
@@ -98,15 +98,15 @@ impl RawSettings {
     }
 
     pub(super) fn from_file(
-        values: CollectedSettings,
+        collected: CollectedSettings,
         file: FileSettings,
     ) -> Result<Self, FlagError> {
         let raw = Self { file: Some(file), ..Self::default() };
-        raw.apply(values)
+        raw.apply(collected)
     }
 
     /// Replaces flags of earlier versions with the present ones, adds notes about settings without effect, and rejects
-    /// settings that the server cannot apply.
+    /// flags that request a removed feature.
     pub(super) fn apply(
         mut self,
         CollectedSettings { flags, old_flags, notes }: CollectedSettings,
@@ -117,6 +117,7 @@ impl RawSettings {
             let setting = format!("--{name}");
             let replacement = match Successor::find(name).map(|(_, successor)| successor) {
                 Some(Successor::Renamed(flag)) => {
+                    // If both flags are set, the present one takes precedence.
                     self.values.entry(flag).or_insert(value);
                     format!("--{}", flag.name())
                 }
@@ -139,10 +140,10 @@ impl RawSettings {
             self.notes.push(Note { message: "flag has another name now", setting, reason });
         }
         // A value that only earlier versions supported is replaced by the flag's default.
-        for (flag, value, why) in OLD_VALUES {
-            if self.values.get(flag).is_some_and(|values| values == value) {
+        for (flag, old_value, why) in OLD_VALUES {
+            if self.values.get(flag).is_some_and(|value| value == old_value) {
                 self.values.remove(flag);
-                self.notes.push(Note::no_effect(format!("--{flag}={value}"), why));
+                self.notes.push(Note::no_effect(format!("--{flag}={old_value}"), why));
             }
         }
         for (flag, value) in &self.values {
@@ -154,7 +155,7 @@ impl RawSettings {
                 self.notes.push(Note::no_effect(format!("--{name}"), why));
             }
         }
-        // Errors in the gates are reported when the flags are checked.
+        // Add a note for each feature gate whose value has no effect. `check.rs` reports invalid gates later.
         for (gate, why) in
             Gates::parse(self.get(Flag::FeatureGates)).iter().flat_map(Gates::ignored)
         {
@@ -164,7 +165,7 @@ impl RawSettings {
     }
 }
 
-/// The settings from the command line and the variables, or from a file, before [`RawSettings::apply`].
+/// The settings from the command line and the environment, or from a file, before [`RawSettings::apply`].
 #[derive(Default)]
 pub(super) struct CollectedSettings {
     pub(super) flags: BTreeMap<Flag, String>,
@@ -224,7 +225,7 @@ impl CollectedSettings {
         Ok(())
     }
 
-    /// Stores a parsed value, and replaces an earlier one.
+    /// Stores a parsed value. If a flag is set several times, the last value is used.
     pub(super) fn insert(&mut self, flag: AnyFlag, value: String) {
         match flag {
             AnyFlag::Flag(flag) => self.flags.insert(flag, value),

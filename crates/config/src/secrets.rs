@@ -42,22 +42,22 @@ pub(crate) fn redact<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
 #[must_use]
 pub fn redact_args(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
     let mut redacted = Vec::new();
-    // The flag whose value is the next argument.
-    let mut flag = None;
+    // The flag of `SECRET_FLAGS` whose value is the next argument.
+    let mut pending_flag = None;
     for arg in args {
         let arg = arg.to_string_lossy();
         let name = arg.trim_start_matches('-');
-        let is_flag = flag.is_none() && name.len() < arg.len();
-        let text = match (flag.take(), name.split_once('=')) {
+        let is_flag = pending_flag.is_none() && name.len() < arg.len();
+        let text = match (pending_flag.take(), name.split_once('=')) {
             (Some(flag), _) => redact(flag, &arg).into_owned(),
             (None, Some((name, value))) if is_flag => {
-                let before = arg.len() - value.len();
-                format!("{}{}", &arg[..before], redact(name, value))
+                let value_start = arg.len() - value.len();
+                format!("{}{}", &arg[..value_start], redact(name, value))
             }
             _ => hide_user_info(&arg).into_owned(),
         };
         if is_flag {
-            flag = SECRET_FLAGS.into_iter().find(|secret| *secret == name);
+            pending_flag = SECRET_FLAGS.into_iter().find(|secret| *secret == name);
         }
         redacted.push(text);
     }
@@ -76,8 +76,9 @@ const SECRET_FLAGS: [&str; 5] = [
 /// Replaces the names and passwords in the URLs of a text: `http://name:password@host` becomes `http://(hidden)@host`.
 ///
 /// A password can contain any character, so `http://h:1/a b@c` can have the password `1/a b`. A URL that may have a
-/// password is therefore hidden up to the last `@` of the text, or of the double quotes that enclose the URL. Pass
-/// unrelated texts separately, so that no more than necessary is hidden. A text in JSON stays valid.
+/// password is therefore hidden up to the last `@` of the text. If the URL is in double quotes, only the text up to the
+/// closing quote counts, so JSON stays valid. Pass unrelated texts separately, so that no more than necessary is
+/// hidden.
 #[must_use]
 pub fn without_user_info(text: &str) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
@@ -110,7 +111,7 @@ fn find_unescaped_quote(text: &str) -> Option<usize> {
     None
 }
 
-/// Replaces the user information in the URLs of a text. Each URL can extend to the end of the text.
+/// Replaces the user information in the URLs of a text. Unlike in `without_user_info`, a quote does not end a URL.
 fn hide_user_info(text: &str) -> Cow<'_, str> {
     let Some(last_at) = text.rfind('@') else { return text.into() };
     let (mut rest, end) = text.split_at(last_at + 1);
@@ -118,7 +119,7 @@ fn hide_user_info(text: &str) -> Cow<'_, str> {
     while let Some((before, url)) = rest.split_once("://") {
         redacted.extend([before, "://"]);
         rest = url;
-        if let Some(len) = user_info(url) {
+        if let Some(len) = user_info_len(url) {
             redacted.push_str(HIDDEN);
             rest = &url[len..];
         }
@@ -128,7 +129,7 @@ fn hide_user_info(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns the length of the user information at the start of a text that follows `://`, without the `@`.
-fn user_info(url: &str) -> Option<usize> {
+fn user_info_len(url: &str) -> Option<usize> {
     let authority = url.split(['/', '?', '#']).next()?;
     // A colon can start a password, which may contain any character, even a slash or an `@`.
     if authority.contains(':') { url.rfind('@') } else { authority.rfind('@') }

@@ -9,8 +9,11 @@
 //! that a configuration file cannot set the flag.
 //!
 //! Invariant: each value is applied, rejected with an error that names the flag, or accepted with a line in the log
-//! that explains why it has no effect. The exceptions are a value that describes what the server does anyway,
-//! `--socket-reuse-address` (the option is always set), and the flags in `IGNORED`: these are accepted silently.
+//! that explains why it has no effect. These exceptions are accepted silently:
+//! - a value that describes what the server does anyway;
+//! - `--socket-reuse-address`, because the socket option is always set;
+//! - the valid values of `--v2-deprecation`, except `not-yet`;
+//! - the flags in `IGNORED`.
 
 use super::kind::Kind::{
     self, Choice, Choices, Duration, Exact, Gates, Int, Int64, List, Path, Switch, Text, Uint,
@@ -215,7 +218,7 @@ flags! {
         "History to keep: hours, 5m, or revisions; 0 is all";
     AutoCompactionMode: Text, "auto-compaction-mode" = "periodic",
         "Keep a time ('periodic') or a number ('revision')";
-    V2Deprecation: Choices(V2_STAGES), "v2-deprecation" = "write-only", "Deprecated; any value is ignored";
+    V2Deprecation: Choices(V2_STAGES), "v2-deprecation" = "write-only", "Deprecated; valid values are ignored";
 }
 "Security" {
     CertFile: Path, "cert-file" = "", "Certificate file of the client port (PEM)",
@@ -359,7 +362,8 @@ flags! {
 }
 }
 
-/// Flags that etcd accepts with any value and without effect.
+/// Flags that have no row and no effect, but are accepted as in etcd. Any value is valid in the form `--name=value`;
+/// the next argument is never read as the value.
 pub(super) const IGNORED: [&str; 15] = [
     "cluster-active-size",
     "cluster-remove-delay",

@@ -7,8 +7,8 @@ use kind::Kind;
 use old_flags::{OLD_FLAGS, Successor};
 use table::Effect;
 
-/// Flags with `Effect::Applied`. They take effect, except for a few that leave no choice: `--socket-reuse-address`,
-/// `--discovery-fallback` and `--v2-deprecation`.
+/// Flags with `Effect::Applied`. They take effect, except for `--socket-reuse-address`, `--discovery-fallback` and
+/// `--v2-deprecation`: the server behaves the same with each of their valid values.
 const APPLIED: &str = "\
     name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
     initial-election-tick-advance listen-peer-urls listen-client-urls listen-client-http-urls \
@@ -94,7 +94,7 @@ fn each_flag_has_the_expected_effect() {
     let all: Vec<_> = present.chain(earlier).collect();
     for list in [APPLIED, IGNORED, REJECTED, RENAMED] {
         let mut found: Vec<&str> =
-            all.iter().filter(|(_, its)| *its == list).map(|(name, _)| *name).collect();
+            all.iter().filter(|(_, its_list)| *its_list == list).map(|(name, _)| *name).collect();
         found.sort_unstable();
         assert_eq!(found, names(list));
     }
@@ -115,9 +115,9 @@ fn other_value(kind: Kind, default: &str) -> &'static str {
 fn settings_without_effect_are_logged() {
     for name in names(IGNORED) {
         let (kind, default) = raw_settings::AnyFlag::find(name).expect("the flag exists").kind();
-        let notes_of =
+        let parse_value =
             |value: &str| run(&[&format!("--{name}={value}")]).expect("the value is accepted");
-        let notes = notes_of(other_value(kind, default)).notes().to_vec();
+        let notes = parse_value(other_value(kind, default)).notes().to_vec();
         assert_eq!(notes.len(), 1, "{name}");
         assert_eq!(notes[0].message, "setting has no effect");
         assert_eq!(notes[0].setting, format!("--{name}"));
@@ -128,9 +128,10 @@ fn settings_without_effect_are_logged() {
     assert!(notes.iter().map(|note| &*note.setting).eq(earlier), "{notes:?}");
     // An ignored flag needs no note if its value describes what the server does anyway: it always checks every 5 s.
     assert_eq!(run(&["--downgrade-check-time=5s"]).expect("the flags are accepted").notes(), []);
+    // These two gates have no effect, and their values here are not the defaults.
     let gates = "--feature-gates=StopGRPCServiceOnDefrag=true,FastLeaseKeepAlive=false";
-    let gates = run(&[gates]).expect("the flags are accepted");
-    let settings: Vec<_> = gates.notes().iter().map(|note| &*note.setting).collect();
+    let raw = run(&[gates]).expect("the flags are accepted");
+    let settings: Vec<_> = raw.notes().iter().map(|note| &*note.setting).collect();
     assert_eq!(
         settings,
         [
@@ -173,11 +174,12 @@ fn flags_of_earlier_versions_are_read_as_their_successors() {
     // One note for each `--experimental-` flag.
     assert_eq!(raw.notes().len(), 5);
     assert_eq!(raw.notes()[0].reason, "use --feature-gates=CompactHashCheck=true");
-    let wrong = run(&["--experimental-watch-progress-notify-interval=5"])
+    let error = run(&["--experimental-watch-progress-notify-interval=5"])
         .expect_err("the duration has no unit");
     assert!(
-        wrong.to_string().ends_with("-experimental-watch-progress-notify-interval: parse error")
+        error.to_string().ends_with("-experimental-watch-progress-notify-interval: parse error")
     );
+    // The variable of a renamed flag is read too. That of a removed flag (`--enable-v2`) is no error.
     let env = [("ETCD_EXPERIMENTAL_MAX_LEARNERS", "4"), ("ETCD_ENABLE_V2", "true")];
     match parse([""; 0], env) {
         Ok(Action::Run(raw)) => assert_eq!(raw.get(Flag::MaxLearners), "4"),

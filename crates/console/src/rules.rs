@@ -8,8 +8,8 @@ use http::{HeaderMap, HeaderName, Method, Response, StatusCode, header};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The header field that the console's script adds to each call. A page of another site cannot add it: the browser
-/// would first send a request with `OPTIONS`, which the console rejects.
+/// The header field that the console's script adds to each API call. A page of another site cannot add it: the
+/// browser would first send a CORS preflight request (`OPTIONS`), which the console rejects.
 const CONSOLE_FIELD: HeaderName = HeaderName::from_static("x-quorate-console");
 
 /// The rules for the requests of a port.
@@ -28,17 +28,18 @@ pub enum Rejection {
     Host(String),
     /// The request was not sent by the console's script.
     OtherSite,
-    /// The calls of the console use `POST`.
+    /// The method of an API call is not `POST`.
     Method,
-    /// The console accepts other machines only while authentication is enabled.
+    /// The console is closed for other machines, because authentication is disabled and `--console-allow-without-auth`
+    /// is not set.
     NoAuthentication,
 }
 
 impl Rules {
     /// Checks the host name of any request.
     ///
-    /// A malicious web site can let its own name resolve to the address of this server ("DNS rebinding"). Its pages then
-    /// have the same origin as the console. This needs a name, so IP addresses are always accepted.
+    /// A malicious web site can let its own name resolve to the address of this server ("DNS rebinding"). Its pages
+    /// then have the same origin as the console. That attack needs a host name, so IP addresses are always accepted.
     ///
     /// # Errors
     /// [`Rejection::Host`].
@@ -57,17 +58,20 @@ impl Rules {
     /// # Errors
     /// [`Rejection`].
     pub fn check_call(&self, request: &Parts) -> Result<(), Rejection> {
-        let field = |name: HeaderName| text(&request.headers, &name);
-        let has_own_origin = field(header::ORIGIN).is_some_and(|origin| {
+        let field = |name: HeaderName| single_value(&request.headers, &name);
+        let origin_matches_host = field(header::ORIGIN).is_some_and(|origin| {
             let (scheme, host) = origin.split_once("://").unwrap_or_default();
             // A proxy in front of this port can add TLS, but not remove it.
-            let is_scheme = scheme == "https" || (scheme == "http" && !self.secure);
-            is_scheme && host.eq_ignore_ascii_case(&authority(request))
+            let is_allowed_scheme = scheme == "https" || (scheme == "http" && !self.secure);
+            is_allowed_scheme && host.eq_ignore_ascii_case(&authority(request))
         });
-        // This field can be missing: older browsers do not send it, and others only to secure addresses.
+        // This field can be missing: older browsers do not send it, and newer ones only over HTTPS or to localhost.
         let fetch_site = field(HeaderName::from_static("sec-fetch-site"));
-        let is_same_origin = fetch_site.is_none_or(|site| site == "same-origin");
-        if !has_own_origin || !is_same_origin || !request.headers.contains_key(CONSOLE_FIELD) {
+        let is_allowed_fetch_site = fetch_site.is_none_or(|site| site == "same-origin");
+        if !origin_matches_host
+            || !is_allowed_fetch_site
+            || !request.headers.contains_key(CONSOLE_FIELD)
+        {
             return Err(Rejection::OtherSite);
         }
         if request.method == Method::POST { Ok(()) } else { Err(Rejection::Method) }
@@ -104,10 +108,10 @@ impl Rejection {
     }
 }
 
-/// Returns the host and port of a request, in lower case. Over HTTP/2, they are a part of the URI.
+/// Returns the host and port of a request, in lower case. They are in the URI (HTTP/2) or in the `Host` field.
 fn authority(request: &Parts) -> String {
     let uri_authority = request.uri.authority().map(|authority| authority.as_str());
-    let authority = uri_authority.or_else(|| text(&request.headers, &header::HOST));
+    let authority = uri_authority.or_else(|| single_value(&request.headers, &header::HOST));
     authority.unwrap_or_default().to_ascii_lowercase()
 }
 
@@ -120,7 +124,7 @@ fn host_name(authority: &str) -> &str {
 }
 
 /// Returns the value of a header field. Returns `None` if the field has several values, because that is ambiguous.
-fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut values = headers.get_all(name).into_iter();
     let value = values.next()?;
     values.next().is_none().then(|| value.to_str().ok())?

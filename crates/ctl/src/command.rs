@@ -32,7 +32,7 @@ pub struct Command {
     pub about: &'static str,
     /// Further text for the help page.
     pub details: &'static str,
-    /// Examples. Each has a command line without the program's name, ` # `, and the purpose.
+    /// Examples in the form `arguments # purpose`, without the program's name.
     pub examples: &'static [&'static str],
     /// The command's own flags.
     pub flags: &'static [Flag],
@@ -149,8 +149,8 @@ impl Command {
     }
 }
 
-/// Returns all flags that the last command of `path` accepts: its own, and the shared ones of the
-/// root and the groups.
+/// Returns all flags that the last command of `path` accepts: its own, and those that the root and the groups share
+/// with their subcommands.
 pub(crate) fn accepted_flags(path: &[&'static Command]) -> impl Iterator<Item = &'static Flag> {
     let (last, groups) = path.split_last().expect("a path has a command");
     let shared = groups.iter().flat_map(|group| group.flags).filter(|flag| flag.is_shared);
@@ -169,7 +169,8 @@ pub(crate) fn is_etcd_program(program: &str) -> bool {
     program.starts_with("etcd")
 }
 
-/// Returns the value of a variable without the carriage return that remains from a file with Windows line endings.
+/// Removes the carriage return that remains in an environment variable if it was set from a file with Windows line
+/// endings.
 pub(crate) fn without_carriage_return(value: &str) -> &str {
     value.trim_end_matches('\r')
 }
@@ -320,8 +321,9 @@ impl Call {
     /// # Errors
     /// If the response does not support the format, or writing fails.
     pub fn show(&mut self, response: &impl Printable) -> Result<(), Exit> {
-        let page = TextOutput::new(self.flags.has("hex") && self.switch("hex"), self.values_only);
-        let shown = self.format.show(response, page)?;
-        self.io.print(shown)
+        // `has` checks that the command defines `--hex`, because `switch` would otherwise panic.
+        let output = TextOutput::new(self.flags.has("hex") && self.switch("hex"), self.values_only);
+        let formatted = self.format.show(response, output)?;
+        self.io.print(formatted)
     }
 }

@@ -1,4 +1,7 @@
 //! The commands `member`, `alarm`, `move-leader` and `downgrade`.
+//!
+//! A `Summary` is a response with its text for the simple output format. Its field `has_hex_ids` selects whether
+//! `--hex` applies to the ids in JSON.
 
 use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
@@ -25,17 +28,17 @@ const NO_URLS: &str = "member peer urls not provided";
 fn peer_urls(call: &Call) -> Result<Vec<String>, Exit> {
     match call.text("peer-urls") {
         "" => Err(Exit::bad_args(NO_URLS)),
-        urls => urls.split(',').map(peer_url).collect(),
+        urls => urls.split(',').map(check_peer_url).collect(),
     }
 }
 
 /// Checks a peer URL as etcd's clients do, and returns it unchanged. The server also rejects an invalid URL, but its
 /// error does not contain the reason.
-fn peer_url(url: &str) -> Result<String, Exit> {
+fn check_peer_url(url: &str) -> Result<String, Exit> {
     let trimmed = url.trim();
     let (scheme, rest) = trimmed.split_once("://").unwrap_or(("", trimmed));
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let wrong = match scheme {
+    let reason = match scheme {
         "unix" | "unixs" => return Ok(url.to_owned()),
         "http" | "https" if !host.contains(':') => {
             "URL address does not have the form \"host:port\""
@@ -44,7 +47,7 @@ fn peer_url(url: &str) -> Result<String, Exit> {
         "http" | "https" => return Ok(url.to_owned()),
         _ => "URL scheme must be http, https, unix, or unixs",
     };
-    Err(Exit::error(format!("{wrong}: {url}")))
+    Err(Exit::error(format!("{reason}: {url}")))
 }
 
 pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
@@ -89,8 +92,8 @@ pub(crate) async fn promote(call: &mut Call) -> Result<(), Exit> {
 
 pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "member list command accepts no arguments")?;
-    let is_serializable = super::keys::is_serializable(call)?;
-    let members = call.connect().await?.member_list(!is_serializable).await?;
+    let is_linearizable = !super::keys::is_serializable(call)?;
+    let members = call.connect().await?.member_list(is_linearizable).await?;
     call.show(&MemberList(members))
 }
 
@@ -193,7 +196,7 @@ mod tests {
     #[test]
     fn the_leadership_is_transferred_by_the_leader() {
         let test_server = TestServer::start();
-        let status = |member_id| {
+        let queue_status = |member_id| {
             let header = Some(ResponseHeader { member_id, ..Default::default() });
             let status = StatusResponse { header, leader: 18, ..Default::default() };
             test_server.server.set_next_outcome("Status", Outcome::message(&status));
@@ -203,11 +206,11 @@ mod tests {
         let words = ["move-leader", "13", "--endpoints", &endpoints];
         // The leader is member 18. First, the endpoints belong to members 17 and 19, and then to members 17 and 18.
         // The command line and the output have hexadecimal ids: 12 is member 18, and 13 is member 19.
-        [17, 19].into_iter().for_each(status);
-        let ended = test_server.run(&words, "");
+        [17, 19].into_iter().for_each(queue_status);
+        let result = test_server.run(&words, "");
         let error = format!("Error: no leader endpoint given at [{endpoint} {endpoint}]\n");
-        assert_eq!((ended.code, ended.errors), (128, error));
-        [17, 18].into_iter().for_each(status);
+        assert_eq!((result.code, result.errors), (128, error));
+        [17, 18].into_iter().for_each(queue_status);
         let moved = Outcome::message(&MoveLeaderResponse::default());
         test_server.server.set_next_outcome("MoveLeader", moved);
         let text = "Leadership transferred from 12 to 13\n";
@@ -219,7 +222,7 @@ mod tests {
     #[test]
     fn peer_urls_are_checked_before_they_are_sent() {
         for url in ["unix:///run/peer.sock", "https://a:1"] {
-            assert_eq!(super::peer_url(url).as_deref(), Ok(url));
+            assert_eq!(super::check_peer_url(url).as_deref(), Ok(url));
         }
         for (url, error) in [
             ("http://a", "URL address does not have the form \"host:port\""),
@@ -228,7 +231,7 @@ mod tests {
             ("https://a:1/b", "URL must not contain a path"),
             ("a:1", "URL scheme must be http, https, unix, or unixs"),
         ] {
-            assert_eq!(super::peer_url(url), Err(Exit::error(format!("{error}: {url}"))));
+            assert_eq!(super::check_peer_url(url), Err(Exit::error(format!("{error}: {url}"))));
         }
     }
 

@@ -17,10 +17,10 @@ pub(super) async fn endpoints(call: &Call, client: &Client) -> Result<Vec<String
         return call.endpoints();
     }
     let members = client.members().await.map_err(|error| {
-        let map = |cause: &str| {
+        let add_context = |cause: &str| {
             format!("failed to fetch endpoints from etcd cluster member list: {cause}")
         };
-        Exit::from(error).map_text(map)
+        Exit::from(error).map_text(add_context)
     })?;
     Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
 }
@@ -30,7 +30,7 @@ pub(crate) async fn health(call: &mut Call) -> Result<(), Exit> {
         call,
         "endpoint health command accepts no arguments: use --endpoints to select members",
     )?;
-    // Do not log in here. If the login fails, `check_health` reports this for each endpoint.
+    // Unlike `call.connect()`, this does not log in, so that `check_health` reports a failed login for each endpoint.
     let client = call.prepare_config()?.connect()?;
     let mut checks = JoinSet::new();
     for endpoint in endpoints(call, &client).await? {
@@ -41,7 +41,7 @@ pub(crate) async fn health(call: &mut Call) -> Result<(), Exit> {
             Health { endpoint, took: format_duration(start.elapsed()), error }
         }));
     }
-    // The results are in the order of their arrival.
+    // The results are in the order of their arrival. `error` is empty for a healthy endpoint.
     let responses = HealthList(checks.join_all().await);
     let unhealthy: Vec<Health> =
         responses.0.iter().filter(|each| !each.error.is_empty()).cloned().collect();
@@ -106,7 +106,7 @@ pub(crate) async fn hash_kv(call: &mut Call) -> Result<(), Exit> {
     )?;
     let client = call.connect().await?;
     let mut responses = HashList(Vec::new());
-    let mut failed = None;
+    let mut last_error = None;
     for endpoint in endpoints(call, &client).await? {
         match client.at(&endpoint)?.hash_kv(call.number("rev")).await {
             Ok(hash) => responses.0.push((endpoint, hash)),
@@ -114,12 +114,12 @@ pub(crate) async fn hash_kv(call: &mut Call) -> Result<(), Exit> {
                 let cause = error_text(&error);
                 let line = format!("Failed to get the hash of endpoint {endpoint} ({cause})");
                 call.io.print_error(&line);
-                failed = Some(error);
+                last_error = Some(error);
             }
         }
     }
     call.show(&responses)?;
-    failed.map_or(Ok(()), |error| Err(error.into()))
+    last_error.map_or(Ok(()), |error| Err(error.into()))
 }
 
 pub(crate) async fn defrag(call: &mut Call) -> Result<(), Exit> {
@@ -128,9 +128,9 @@ pub(crate) async fn defrag(call: &mut Call) -> Result<(), Exit> {
     let mut has_failed = false;
     for endpoint in endpoints(call, &client).await? {
         let start = Instant::now();
-        let done = client.at(&endpoint)?.defragment().await;
+        let result = client.at(&endpoint)?.defragment().await;
         let took = format_duration(start.elapsed());
-        match done {
+        match result {
             Ok(_) => {
                 let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
                 call.io.print(line)?;
@@ -180,7 +180,7 @@ mod tests {
         server.set_next_outcome("Alarm", Outcome::Fail(EtcdError::PermissionDenied));
         let result = health();
         assert_eq!((result.code, result.errors), unhealthy("Unable to fetch the alarm list"));
-        // A user without access to the key `health` also proves that the member responds.
+        // A member that denies access to the key `health` is healthy.
         server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
         server.set_next_outcome("Alarm", response(&[]));
         let result = health();

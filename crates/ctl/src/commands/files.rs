@@ -21,27 +21,28 @@ limits::limit! {
     const EXPORT_PAGE_KEYS: i64 = 1000, random_min 1;
 }
 
-/// Reads all keys with a prefix in several requests, and passes the keys of each response to `page`. All keys are read
-/// at the same revision, which is the latest one if `revision` is 0.
+/// Reads all keys with a prefix in several requests, and passes the keys of each response to `on_page`. All keys are
+/// read at the same revision, which is the latest one if `revision` is 0.
 pub(super) async fn read_pages(
     client: &Client,
     prefix: &str,
     mut revision: i64,
-    mut page: impl FnMut(Vec<KeyValue>) -> Result<(), Exit>,
+    mut on_page: impl FnMut(Vec<KeyValue>) -> Result<(), Exit>,
 ) -> Result<(), Exit> {
-    let all = client.get(prefix).prefix().into_request();
-    let mut key = all.key;
+    let prefix_range = client.get(prefix).prefix().into_request();
+    let mut key = prefix_range.key;
     loop {
-        let request = client.get(&key[..]).until(&all.range_end[..]).limit(EXPORT_PAGE_KEYS.get());
-        let found = request.revision(revision).await?;
+        let request =
+            client.get(&key[..]).until(&prefix_range.range_end[..]).limit(EXPORT_PAGE_KEYS.get());
+        let response = request.revision(revision).await?;
         if revision == 0 {
-            revision = found.header.unwrap_or_default().revision;
+            revision = response.header.unwrap_or_default().revision;
         }
         // The next page starts at the smallest key after the last one, which is that key with a zero byte appended.
-        let next = found.kvs.last().map(|last| [&last.key[..], &[0]].concat());
-        page(found.kvs)?;
+        let next = response.kvs.last().map(|last| [&last.key[..], &[0]].concat());
+        on_page(response.kvs)?;
         match next {
-            Some(next) if found.more => key = next.into(),
+            Some(next) if response.more => key = next.into(),
             _ => return Ok(()),
         }
     }
@@ -78,10 +79,10 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     let editors = [call.variable("VISUAL"), call.variable("EDITOR"), "vi"];
     let editor = editors.into_iter().find(|editor| !editor.is_empty()).unwrap_or("vi").to_owned();
     let client = call.connect().await?;
-    let present = client.get(&key[..]).await?.kvs.into_iter().next();
+    let existing = client.get(&key[..]).await?.kvs.into_iter().next();
     // A key that does not exist has an empty value and revision 0.
     let (before, revision) =
-        present.map_or_else(Default::default, |kv| (kv.value, kv.mod_revision));
+        existing.map_or_else(Default::default, |kv| (kv.value, kv.mod_revision));
     // Catch Ctrl-C while the editor runs: the keystroke is meant for the editor, and must not end this process.
     let _stop = Stop::new()?;
     let file = create_temporary_file(&std::env::temp_dir(), &before)?;
@@ -94,7 +95,7 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
         .await
         .map_err(|error| failed(format!("{editor}: {}", error.text)))?;
     let mut after = std::fs::read(&file).map_err(|error| failed(io_error_text(&error)))?;
-    // Remove the newline that editors add to the last line.
+    // Editors add a newline to the last line. Remove it, unless the old value also ended with one.
     if !before.ends_with(b"\n") && after.ends_with(b"\n") {
         after.pop();
     }
@@ -118,7 +119,7 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
         }
         "Saved\n"
     };
-    // The content is already saved, so a file that cannot be removed does no harm.
+    // The text is saved or unchanged, so a file that cannot be removed does no harm.
     drop(std::fs::remove_file(&file));
     call.io.print(message)
 }

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 pub(crate) async fn import(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "import accepts no arguments: it reads standard input")?;
     let client = call.connect().await?;
+    // Remove a byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;
     let mut import = Import {
         client,
@@ -56,7 +57,7 @@ struct Import {
     batch: PutBatch,
     /// The line number in the input of each key in the batch, for error messages.
     batch_lines: Vec<usize>,
-    /// The number of keys that were set.
+    /// The number of keys that were certainly set. A request with an unknown outcome may have set more.
     count: u64,
     progress: Progress,
 }
@@ -82,17 +83,17 @@ impl Import {
         self.progress.show(|| format!("{} keys set", self.count));
         // The first `count` keys were set, so the error belongs to the next key.
         result.map_err(|error| {
-            Exit::from(error).map_text(|reason| self.located(lines[count], reason))
+            Exit::from(error).map_text(|reason| self.error_at_line(lines[count], reason))
         })
     }
 
-    /// Sets the keys before an invalid line, and returns the error for this line.
+    /// Sets the keys that were read so far, and then returns the error for an invalid line. Never returns `Ok`.
     async fn fail(&mut self, line: usize, reason: &str) -> Result<(), Exit> {
         self.send().await?;
-        Err(Exit::invalid_input(self.located(line, reason)))
+        Err(Exit::invalid_input(self.error_at_line(line, reason)))
     }
 
-    fn located(&self, line: usize, reason: &str) -> String {
+    fn error_at_line(&self, line: usize, reason: &str) -> String {
         format!("line {line}: {reason}; {} keys were set before this error", self.count)
     }
 }
@@ -103,7 +104,8 @@ type Pair = Result<(Vec<u8>, Vec<u8>), String>;
 /// Parses the input on a separate thread. For each top-level JSON value, the returned channel receives the number of
 /// the line on which the value ends, and its keys with their values.
 fn parse(input: Box<dyn BufRead + Send>) -> mpsc::Receiver<(usize, Vec<Pair>)> {
-    // The capacity is one batch, so that the thread can parse the next batch while a transaction is applied.
+    // The channel holds a full batch of values with one key each, so that the thread can parse the next batch while a
+    // transaction is applied.
     let (sender, receiver) = mpsc::channel(KEYS_MAX);
     tokio::task::spawn_blocking(move || {
         let line = Cell::new(1);
@@ -141,7 +143,7 @@ fn pairs(value: Value) -> Vec<Pair> {
 /// do not.
 fn pair(object: &Map<String, Value>) -> Pair {
     if !object.contains_key("mod_revision") {
-        return Ok((bytes(object, "key")?, bytes(object, "value")?));
+        return Ok((field_bytes(object, "key")?, field_bytes(object, "value")?));
     }
     // etcdctl encodes all bytes in base64, and omits an empty value.
     let decoded = |name: &str| match object.get(name) {
@@ -154,13 +156,13 @@ fn pair(object: &Map<String, Value>) -> Pair {
 
 /// Returns the bytes of a field in the format of `export`: either text in the field `name`, such as `key`, or base64 in
 /// the field with the suffix `64`, such as `key64`.
-fn bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
-    let coded_name = format!("{name}64");
-    let (text, coded) = (object.get(name), object.get(&coded_name));
-    match (text.and_then(Value::as_str), coded.and_then(Value::as_str)) {
+fn field_bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
+    let encoded_name = format!("{name}64");
+    let (text, encoded) = (object.get(name), object.get(&encoded_name));
+    match (text.and_then(Value::as_str), encoded.and_then(Value::as_str)) {
         (Some(text), None) => Ok(text.as_bytes().to_vec()),
-        (None, Some(coded)) => decode(&coded_name, coded),
-        _ => Err(format!("the object has no field {name} or {coded_name} with a string")),
+        (None, Some(encoded)) => decode(&encoded_name, encoded),
+        _ => Err(format!("the object has no field {name} or {encoded_name} with a string")),
     }
 }
 
@@ -208,24 +210,24 @@ mod tests {
         pairs(serde_json::from_str(text).expect(text))
     }
 
-    fn is(key: &str, value: &str) -> Pair {
+    fn ok_pair(key: &str, value: &str) -> Pair {
         Ok((key.into(), value.into()))
     }
 
     #[test]
     fn the_json_formats_of_export_and_etcdctl_are_parsed() {
-        assert_eq!(read(r#"{"key":"a","value":"1"}"#), [is("a", "1")]);
-        assert_eq!(read(r#"{"key64":"YQ==","value":""}"#), [is("a", "")]);
-        let coded =
+        assert_eq!(read(r#"{"key":"a","value":"1"}"#), [ok_pair("a", "1")]);
+        assert_eq!(read(r#"{"key64":"YQ==","value":""}"#), [ok_pair("a", "")]);
+        let encoded =
             r#"{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"MQ=="}"#;
-        assert_eq!(read(coded), [is("a", "1")]);
-        assert_eq!(read(&format!("[{coded},{coded}]")), [is("a", "1"), is("a", "1")]);
+        assert_eq!(read(encoded), [ok_pair("a", "1")]);
+        assert_eq!(read(&format!("[{encoded},{encoded}]")), [ok_pair("a", "1"), ok_pair("a", "1")]);
         assert_eq!(
-            read(&format!(r#"{{"header":{{}},"kvs":[{coded}],"count":1}}"#)),
-            [is("a", "1")]
+            read(&format!(r#"{{"header":{{}},"kvs":[{encoded}],"count":1}}"#)),
+            [ok_pair("a", "1")]
         );
         assert_eq!(read(r#"{"header":{}}"#), []);
-        assert_eq!(read(r#"{"key":"YQ==","mod_revision":2}"#), [is("a", "")]);
+        assert_eq!(read(r#"{"key":"YQ==","mod_revision":2}"#), [ok_pair("a", "")]);
         for wrong in
             ["1", r#"{"key":"a"}"#, r#"{"key":"a","value":2}"#, r#"{"key":"a!","mod_revision":2}"#]
         {
@@ -252,6 +254,7 @@ mod tests {
         };
         let many: String = (0..250).map(|nth| line(&nth.to_string(), "1")).collect();
         assert_eq!(test_server.succeed(&["import"], &list(&many)), "250 keys set\n");
+        // A batch has at most `KEYS_MAX` keys.
         assert_eq!(sizes(), [100, 100, 50]);
 
         // Only two values of 200 KiB fit into the 512 KiB of a batch.
@@ -292,9 +295,9 @@ mod tests {
     /// When the receiver is dropped, the parser must close the input, or the program that writes it would wait forever.
     /// The loop in this test ends only when the pipe is closed.
     #[tokio::test]
-    async fn the_input_is_closed_after_an_error() {
+    async fn the_input_is_closed_when_the_receiver_is_dropped() {
         let (reader, mut writer) = std::io::pipe().expect("the pipe is created");
-        // After an error, the command does not need the remaining keys.
+        // The command drops the receiver like this after an error.
         drop(parse(Box::new(BufReader::new(reader))));
         while writer.write_all(line("a", "1").as_bytes()).is_ok() {}
     }
@@ -303,7 +306,8 @@ mod tests {
     fn a_rejected_key_is_reported_with_its_line() {
         let test_server = TestServer::start();
         let server = &test_server.server;
-        // The server permits no transaction with two keys. The first put succeeds, and the second one is rejected.
+        // The server rejects the transaction, so `import` sends separate puts. The first put succeeds (a delay of 0),
+        // and the second one is rejected.
         server.set_next_outcome("Txn", Outcome::Fail(client::EtcdError::TooManyOps));
         server.set_next_outcome("Put", Outcome::Delay(Duration::ZERO));
         server.set_next_outcome("Put", Outcome::Fail(client::EtcdError::NoSpace));
@@ -316,6 +320,7 @@ mod tests {
     #[test]
     fn keys_that_may_have_been_set_are_not_set_again() {
         let test_server = TestServer::start();
+        // Without a response, the outcome of the transaction is unknown, so `import` must not fall back to puts.
         test_server.server.set_next_outcome("Txn", Outcome::LoseResponse);
         let result = test_server.run(&["import"], &list(&(line("a", "1") + &line("b", "1"))));
         assert!(result.errors.starts_with("Error: line 1: "), "{result:?}");

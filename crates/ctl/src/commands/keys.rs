@@ -60,7 +60,7 @@ pub(super) fn range(call: &Call) -> Result<pb::RangeRequest, Exit> {
         get = get.until(&end[..]);
     }
     get = get.limit(call.number("limit")).revision(call.number("rev").max(0));
-    let (order, target) = sort(call)?;
+    let (order, target) = sort_flags(call)?;
     get = get.sort(target, order);
     get = match (call.switch("prefix"), call.switch("from-key")) {
         (true, _) => get.prefix(),
@@ -92,18 +92,18 @@ pub(super) fn is_serializable(call: &Call) -> Result<bool, Exit> {
     match call.text("consistency") {
         "s" => Ok(true),
         "l" => Ok(false),
-        wrong => {
+        invalid => {
             // Compat: etcdctl's `member list` reports `l`, the default of `get`, instead of the invalid value.
             // `call.path` starts with the root command, so its length is 2 for `get`, and 3 for `member list`.
             let is_member_list = call.path.len() > 2;
-            let wrong = if is_member_list { "l" } else { wrong };
-            let wrong = quote(wrong);
-            Err(Exit::bad_feature(format!("unknown consistency flag {wrong}")))
+            let reported = if is_member_list { "l" } else { invalid };
+            let reported = quote(reported);
+            Err(Exit::bad_feature(format!("unknown consistency flag {reported}")))
         }
     }
 }
 
-fn sort(call: &Call) -> Result<(SortOrder, SortTarget), Exit> {
+fn sort_flags(call: &Call) -> Result<(SortOrder, SortTarget), Exit> {
     let order = match &*call.text("order").to_uppercase() {
         "" => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,
@@ -154,7 +154,8 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
     if let [key, words @ ..] = &call.args[..]
         && !words.iter().skip(1).all(|word| super::is_switch_value(word))
     {
-        // There are more words after the value. etcdctl would store only the first word, and ignore the others.
+        // The value is followed by words other than `true` and `false` (which scripts write after boolean flags).
+        // etcdctl would store only the first word, and ignore the others.
         let (key, value) = (String::from_utf8_lossy(key), in_quotes(words));
         return Err(Exit::error(format!(
             "put accepts one value: quote a value with spaces, as in put {key} {value}"
@@ -184,8 +185,8 @@ pub(crate) fn put_request(call: &mut Call) -> Result<pb::PutRequest, Exit> {
     Ok(request)
 }
 
-/// Joins the words with spaces, and quotes them as one word for a shell or for `txn`. The result is only an example in
-/// an error message, so quotes inside the value are not escaped.
+/// Joins the words with spaces, and quotes them as one word for a shell or for `txn`. Typographic quotes at both
+/// ends are removed. The result is only an example in an error message, so quotes inside the value are not escaped.
 fn in_quotes(words: &[Word]) -> String {
     let value = words.join(&b' ');
     let text = String::from_utf8_lossy(&value);

@@ -48,7 +48,7 @@ pub(super) struct Outcome {
 impl Outcome {
     /// Returns the successful puts per second.
     pub(super) fn rate(&self) -> f64 {
-        count(&self.durations) / self.total.as_secs_f64()
+        len_as_f64(&self.durations) / self.total.as_secs_f64()
     }
 
     /// Returns the duration of the slowest successful put, in seconds.
@@ -58,14 +58,14 @@ impl Outcome {
 
     /// Returns the standard deviation of the durations.
     pub(super) fn deviation(&self) -> f64 {
-        let mean = self.durations.iter().sum::<f64>() / count(&self.durations);
+        let mean = self.durations.iter().sum::<f64>() / len_as_f64(&self.durations);
         let squares = self.durations.iter().map(|duration| (duration - mean).powi(2));
-        (squares.sum::<f64>() / count(&self.durations)).sqrt()
+        (squares.sum::<f64>() / len_as_f64(&self.durations)).sqrt()
     }
 }
 
 /// Returns the length of a list as a floating-point number, without a lossy `as` cast.
-fn count(list: &[f64]) -> f64 {
+fn len_as_f64(list: &[f64]) -> f64 {
     list.iter().map(|_| 1.0).sum()
 }
 
@@ -84,18 +84,19 @@ pub(super) async fn put_all(load: Load, clients: Vec<Client>, stop: &Stop) -> Ou
     }
     let mut progress = Progress::new();
     let mut update_interval = interval(CHECK_UPDATE_INTERVAL.get());
-    let mut joined = pin!(writers.join_all());
-    let joined = loop {
+    let mut joining = pin!(writers.join_all());
+    let outcomes = loop {
         tokio::select! {
-            joined = &mut joined => break joined,
+            outcomes = &mut joining => break outcomes,
             _ = update_interval.tick() => progress.show(|| {
+                // An estimate: it includes the puts that are scheduled, in flight or failed.
                 let written = next.load(Ordering::Relaxed).min(load.count);
                 format!("{written} of {} keys written", load.count)
             }),
         }
     };
     let mut all = Outcome::default();
-    for outcome in joined {
+    for outcome in outcomes {
         all.durations.extend(outcome.durations);
         for (error, count) in outcome.errors {
             *all.errors.entry(error).or_default() += count;
@@ -160,6 +161,7 @@ mod tests {
         assert!((outcome.slowest() - 0.3).abs() < 1e-9);
         assert!((outcome.deviation() - 0.1).abs() < 1e-9);
     }
+
     #[tokio::test]
     async fn concurrent_writers_write_the_exact_number_of_keys() {
         for count in [0, 1, 3, 10] {
@@ -185,10 +187,10 @@ mod tests {
         }
         let outcome = write_keys(&server, 10, Some(millis(100))).await;
         let times = server.times("Put");
-        // The timers have a precision of a millisecond.
+        // A put starts every 100 ms. Round the times to tenths of a second, because timers can be 1 ms late.
         let tenths = times.iter().map(|time| ((*time - times[0]).as_millis() + 50) / 100);
         assert_eq!(tenths.collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
-        // The last put starts after 900 ms and takes 150 ms, so the total is 1050 ms.
+        // The last put starts after 900 ms and takes 150 ms, so the total is 1050 ms (compared in units of 10 ms).
         assert_eq!((outcome.durations.len(), outcome.total.as_millis() / 10), (10, 105));
     }
 

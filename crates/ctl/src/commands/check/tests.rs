@@ -14,7 +14,8 @@ use tokio::net::TcpListener;
 
 #[test]
 fn the_report_has_a_line_for_each_criterion() {
-    // Evaluates 20 puts at `rate` per second, against a target of 20. Their durations alternate between both `seconds`.
+    // Evaluates 20 puts at `rate` per second, against a target of 20 per second. Their durations alternate between
+    // `seconds[0]` and `seconds[1]`.
     let check = |rate: u32, seconds: [f64; 2], has_passed: bool, lines: [&str; 3]| {
         let durations = std::iter::repeat_n(seconds, 10).flatten().collect();
         let total = 20 * SECOND / rate;
@@ -50,8 +51,8 @@ async fn bind() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// Serves gRPC and a metrics page. Each request for the page returns the next size of `memory_usage`. After the last
-/// size, the connection of such a request is closed without a response.
+/// Serves gRPC and a metrics page. Each request for the page returns the next size of `memory_usage`, in bytes.
+/// After the last size, the connection of such a request is closed without a response.
 async fn listen(server: &FakeServer, memory_usage: &'static [u64]) -> SocketAddr {
     let (listener, address) = bind().await;
     let (server, mut sizes) = (server.clone(), memory_usage.iter().copied());
@@ -61,8 +62,8 @@ async fn listen(server: &FakeServer, memory_usage: &'static [u64]) -> SocketAddr
             stream.peek(&mut first_byte).await.expect("the client sends a request");
             // A request for the metrics page starts with `GET`, and a gRPC connection with the HTTP/2 preface.
             if first_byte != *b"G" {
-                let mut served = server.open();
-                tokio::spawn(async move { copy_bidirectional(&mut stream, &mut served).await });
+                let mut backend = server.open();
+                tokio::spawn(async move { copy_bidirectional(&mut stream, &mut backend).await });
             } else if let Some(size) = sizes.next() {
                 let mut request = Vec::new();
                 while !request.ends_with(b"\r\n\r\n") {
@@ -101,7 +102,7 @@ async fn a_check_deletes_its_keys_and_reports_the_used_memory() {
     // Each key has the prefix `p/` and 512 further bytes.
     assert!(puts.iter().all(|put| put.key.len() == 514 && put.value.len() == 512));
     assert_eq!(puts.len(), 5);
-    // The first revision is 1. The five puts, the deletion of their keys and this put add one each.
+    // `put` returns its revision. The first revision is 1; the five puts, the deletion and this put add one each.
     assert_eq!(server.put("a", ""), 8);
 }
 
@@ -110,7 +111,7 @@ async fn failed_puts_and_missing_metrics_fail_the_check() {
     let server = FakeServer::default();
     let start = "Start data scale check for work load [1 key-value pairs, 1024 bytes per key-value, 1 concurrent \
                  clients].\n";
-    let failed = |end: &str| (Err(Exit::silent(1)), end.to_owned());
+    let failed = |output: &str| (Err(Exit::silent(1)), output.to_owned());
 
     let address = listen(&server, &[1, 1]).await;
     server.set_next_outcome("Put", fake_server::Outcome::Fail(EtcdError::NoSpace));
@@ -120,6 +121,7 @@ async fn failed_puts_and_missing_metrics_fail_the_check() {
         "FAIL: too many errors\nFAIL: ERROR(etcdserver: mvcc: database space exceeded) -> 1\n";
     assert_eq!((result, output.text()), failed(&format!("{start}{error}")));
 
+    // The metrics page is served before the puts, but not after them.
     let address = listen(&server, &[1]).await;
     let (mut call, output) = check_call("datascale", address);
     let result = check_memory(&mut call, 1, 1).await;
@@ -130,6 +132,7 @@ async fn failed_puts_and_missing_metrics_fail_the_check() {
 
 #[test]
 fn loads_have_short_and_long_names() {
+    // `level_for_load` selects one of four values, here the numbers 1 to 4.
     let level = |load| level_for_load(&call(&format!("check perf --load {load}")).0, [1, 2, 3, 4]);
     for (nth, names) in
         [(1, ["s", "small"]), (2, ["m", "medium"]), (3, ["l", "large"]), (4, ["xl", "xLarge"])]
@@ -151,7 +154,7 @@ async fn the_exit_code_matches_the_verdict_of_the_report() {
         }
         let (mut call, output) = check_call("perf", address);
         let result = check_rate(&mut call, 1, 1, 1).await;
-        // On a busy machine, the first check can be slow too.
+        // On a busy machine, the check can fail even without the delay, so read the verdict from the output.
         let has_passed = output.text().ends_with("\nPASS\n");
         assert!(!(slow && has_passed), "{}", output.text());
         assert_eq!(result, if has_passed { Ok(()) } else { Err(Exit::silent(1)) });
@@ -187,8 +190,8 @@ async fn failures_to_fetch_the_metrics_are_reported_and_tls_flags_select_https()
         (format!("https://{address} --cacert /dev/null"), "/dev/null"),
     ] {
         let (call, _) = call(&format!("check datascale --endpoints {flags}"));
-        let result = metrics(&call).await.expect_err(&flags);
-        assert!(result.contains(error), "{result}");
+        let message = metrics(&call).await.expect_err(&flags);
+        assert!(message.contains(error), "{message}");
     }
     // With TLS flags, an endpoint without a scheme uses HTTPS. This needs a new listener, because the first one would
     // accept the connection of the call that timed out above.
@@ -203,5 +206,5 @@ async fn failures_to_fetch_the_metrics_are_reported_and_tls_flags_select_https()
         first_byte[0]
     });
     result.expect_err("the handshake fails");
-    assert_eq!(first_byte, 22, "the client starts a TLS handshake");
+    assert_eq!(first_byte, 22, "22 is the record type of a TLS handshake");
 }

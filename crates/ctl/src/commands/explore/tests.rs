@@ -80,21 +80,21 @@ fn later_pages_have_the_revision_of_the_first() {
 }
 
 #[test]
-fn a_limited_list_has_a_note() {
+fn a_note_reports_that_the_limit_has_truncated_the_list() {
     let test_server = TestServer::start();
     let page = ListResponse { entries: vec![key(b"a", 2, 1)], more: true, ..<_>::default() };
     for format in ["simple", "json"] {
         test_server.server.set_next_outcome("List", Outcome::message(&page));
-        let ended = test_server.run(&["ls", "--limit", "1", "-w", format], "");
+        let result = test_server.run(&["ls", "--limit", "1", "-w", format], "");
         let note = "Note: there are more than 1 results; see --limit\n";
-        assert_eq!((ended.code, &*ended.errors), (0, note));
+        assert_eq!((result.code, &*result.errors), (0, note));
         let json = "{\"entries\":[{\"key\":\"YQ==\",\"mod_revision\":2,\"version\":1,\"bytes\":1}],\"more\":true}\n";
-        assert!(format == "simple" || ended.output == json, "{}", ended.output);
+        assert!(format == "simple" || result.output == json, "{}", result.output);
     }
 }
 
 #[test]
-fn the_table_format_has_the_same_cells_as_the_simple_format() {
+fn a_key_is_shown_as_a_row_of_the_table_format() {
     let test_server = TestServer::start();
     let page = ListResponse { entries: vec![key(b"a", 2, 1)], ..ListResponse::default() };
     test_server.server.set_next_outcome("List", Outcome::message(&page));
@@ -102,6 +102,7 @@ fn the_table_format_has_the_same_cells_as_the_simple_format() {
     // The top border, the headings and a separator are above the row.
     let row = table.lines().nth(3).expect("the table has a row");
     let cells: Vec<&str> = row.split('\u{2502}').map(str::trim).collect();
+    // The columns are KEYS (empty for a key), SIZE, REVISION and NAME. The outer borders add two empty items.
     assert_eq!(cells, ["", "", "1 B", "2", "a", ""]);
 }
 
@@ -128,6 +129,7 @@ fn a_search_joins_its_arguments_and_sends_its_flags() {
         "KEYS  SIZE  REVISION  NAME\n       4 B         3  /x/y\n"
     );
     let sent: Vec<SearchRequest> = test_server.server.requests("Search");
+    // `--limit 0` means no limit, and is sent as `i64::MAX`.
     let want = SearchRequest {
         prefix: "/".into(),
         text: "X y z".into(),
@@ -142,6 +144,7 @@ fn a_search_joins_its_arguments_and_sends_its_flags() {
 fn the_changes_of_an_undo_are_printed() {
     let test_server = TestServer::start();
     let changes = vec![key(b"/a", 3, 1), deleted(b"/\xff", 0)];
+    // The response counts three changes, but lists only two.
     let undone = UndoResponse { changes, puts: 2, deletes: 1, ..UndoResponse::default() };
     let list = "PUT     /a\nDELETE  \"/\\xff\"\n... and 1 more keys\n";
     for (flag, last) in [
@@ -157,6 +160,7 @@ fn the_changes_of_an_undo_are_printed() {
     assert_eq!(output, "The keys are the same as at revision 7\n");
     let sent: Vec<UndoRequest> = test_server.server.requests("Undo");
     let ranges = sent.iter().map(|sent| (&sent.key[..], &sent.range_end[..], sent.dry_run));
+    // The range of the prefix `/` ends at `0`, the next ASCII character.
     let want = [(&b"/"[..], &b"0"[..], true), (b"/", b"0", false), (b"/a", b"", false)];
     assert_eq!(ranges.collect::<Vec<_>>(), want);
 }
@@ -180,8 +184,8 @@ fn an_undo_with_an_empty_prefix_selects_all_keys() {
     assert_eq!((&sent[0].key, &sent[0].range_end), (&Bytes::from("\0"), &Bytes::from("\0")));
 }
 
-/// The `Undo` request times out only if `--command-timeout` is set. With the default of five seconds, it could stop
-/// after restoring only a part of the keys. The default does apply to the preceding check that a member responds.
+/// The `Undo` request times out only if `--command-timeout` is set. With the flag's default of five seconds, it could
+/// stop after restoring only a part of the keys. The default does apply to the preceding check that a member responds.
 #[tokio::test(start_paused = true)]
 async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
     for (flag, is_limited) in [("", false), (" --command-timeout 7s", true)] {
@@ -195,6 +199,7 @@ async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
             while server.requests::<UndoRequest>("Undo").is_empty() {
                 yield_now().await;
             }
+            // Wait longer than both timeouts (5 s and 7 s). The disconnection then ends a request without a timeout.
             sleep(Duration::from_secs(9)).await;
             server.disconnect();
         };
@@ -205,11 +210,11 @@ async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
 }
 
 #[test]
-fn members_without_the_service_are_skipped() {
+fn an_unsupported_request_is_retried_before_an_alternative_is_recommended() {
     let test_server = TestServer::start();
-    let missing = || Outcome::FailWith(Code::Unimplemented, "unknown service");
+    let unsupported = || Outcome::FailWith(Code::Unimplemented, "unknown service");
     let found = ListResponse { entries: vec![key(b"a", 2, 1)], ..ListResponse::default() };
-    test_server.server.set_next_outcome("List", missing());
+    test_server.server.set_next_outcome("List", unsupported());
     test_server.server.set_next_outcome("List", Outcome::message(&found));
     assert!(test_server.succeed(&["ls"], "").contains('a'));
     for (words, method, alternative) in [
@@ -217,10 +222,11 @@ fn members_without_the_service_are_skipped() {
         (&["search", "a"], "Search", "`get --prefix --keys-only` prints all keys"),
         (&["undo", "a", "--revision", "1"], "Undo", "`revert` restores a single key"),
     ] {
-        // The command tries twice: with all endpoints, and then with the single endpoint on its own.
-        (0..2).for_each(|_| test_server.server.set_next_outcome(method, missing()));
-        let ended = test_server.run(words, "");
-        assert!(ended.code == 1 && ended.errors.contains(alternative), "{ended:?}");
+        // The command first lets the client select an endpoint, and then tries each one. With one endpoint, that makes
+        // two requests.
+        (0..2).for_each(|_| test_server.server.set_next_outcome(method, unsupported()));
+        let result = test_server.run(words, "");
+        assert!(result.code == 1 && result.errors.contains(alternative), "{result:?}");
     }
 }
 
@@ -232,8 +238,8 @@ async fn members_that_do_not_respond_are_skipped() {
         [silent.local_addr().expect("the listener has an address"), server.listen().await];
     let endpoints = addresses.map(|address| address.to_string());
     let client = Config::new(endpoints.to_vec()).connect().expect("the settings are valid");
-    // The first attempt uses all endpoints, and fails as if it had reached a member that runs etcd. Later attempts use
-    // one endpoint each, and return its URL.
+    // `at_any_member` calls `send` for each attempt. The first attempt has a client with all endpoints, and fails as if
+    // it had reached a member that runs etcd. Later attempts have one endpoint each, and return its URL.
     let send = async |client: &Client| match &client.endpoints()[..] {
         [only] => Ok(only.to_string()),
         _ => Err(Error::Other { code: Code::Unimplemented, message: String::new() }),
@@ -256,12 +262,12 @@ fn server_errors_and_invalid_arguments_are_reported() {
     let test_server = TestServer::start();
     let text = "another client has changed \"a\" at the same time: repeat the request";
     test_server.server.set_next_outcome("Undo", Outcome::FailWith(Code::Aborted, text));
-    let ended = test_server.run(&["undo", "a", "--revision", "1"], "");
-    assert_eq!((ended.code, ended.errors), (1, format!("Error: {text}\n")));
+    let result = test_server.run(&["undo", "a", "--revision", "1"], "");
+    assert_eq!((result.code, result.errors), (1, format!("Error: {text}\n")));
     test_server.server.set_next_outcome("Undo", Outcome::FailWith(Code::Internal, "a fault"));
-    let ended = test_server.run(&["undo", "a", "--revision", "1"], "");
+    let result = test_server.run(&["undo", "a", "--revision", "1"], "");
     let error = "Error: rpc error: code = Internal desc = a fault\n";
-    assert_eq!((ended.code, &*ended.errors), (1, error));
+    assert_eq!((result.code, &*result.errors), (1, error));
     for (words, code, text) in [
         (&["ls", "a", "b"][..], 128, "ls accepts at most one prefix"),
         (&["ls", "--limit", "-1"], 4, "--limit must not be negative"),
@@ -269,8 +275,8 @@ fn server_errors_and_invalid_arguments_are_reported() {
         (&["undo", "a", "--revision", "0"], 4, "--revision must be at least 1"),
         (&["undo", "--revision", "1"], 128, "undo requires one key"),
     ] {
-        let ended = test_server.run(words, "");
-        assert_eq!((ended.code, ended.errors), (code, format!("Error: {text}\n")), "{words:?}");
+        let result = test_server.run(words, "");
+        assert_eq!((result.code, result.errors), (code, format!("Error: {text}\n")), "{words:?}");
     }
 }
 

@@ -11,6 +11,7 @@ use std::path::Path;
 #[test]
 fn exported_keys_have_one_revision_and_can_be_imported() {
     let _limit = EXPORT_PAGE_KEYS.set(2);
+    // The number of keys, and the number of requests that read them in pages of two.
     for (keys, requests) in [(0, 1), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
         let test_server = TestServer::start();
         let server = &test_server.server;
@@ -44,7 +45,8 @@ fn differences_between_revisions_are_found_on_all_pages() {
     for key in ["a", "b", "c", "d", "e"] {
         test_server.server.put(key, "1");
     }
-    // The five puts have the revisions 2 to 6. `diff 6` compares revision 6 with the latest one.
+    // The five puts have the revisions 2 to 6. `diff 6` compares revision 6 with the latest one. It exits with
+    // code 1 if there are differences.
     assert_eq!(test_server.succeed(&["diff", "6"], ""), "");
     test_server.server.put("c", "2");
     test_server.server.delete("e");
@@ -137,6 +139,7 @@ fn a_failed_edit_keeps_the_text() {
     test_server.server.put("a", "old");
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let script = folder.path().join("editor");
+    // This editor replaces the file by a link to a file that does not exist.
     fs::write(&script, "ln -s /no/such/file $1.new && mv -T $1.new $1")
         .expect("the file is written");
     let mut edit = |editor: &str, outcome: Option<Outcome>| {
@@ -147,14 +150,15 @@ fn a_failed_edit_keeps_the_text() {
         edit_error(&test_server.run(&["edit", "a"], ""))
     };
     let text = |text: &str| Some(text.to_owned());
+    // The editor is the program `false`, which always fails.
     assert_eq!(edit("false", None), ("Error: false: exit status 1".to_owned(), text("old")));
-    // The editor replaces the file by a link to another one, which does not exist.
     let unreadable = edit(&format!("sh {}", script.display()), None);
     assert_eq!(unreadable, ("Error: no such file or directory".to_owned(), None));
     let replace = "sed -i s/old/new/";
     let full = edit(replace, Some(Outcome::Fail(EtcdError::NoSpace)));
     let error = "Error: etcdserver: mvcc: database space exceeded".to_owned();
     assert_eq!(full, (error, text("new")));
+    // In the default response, `succeeded` is false, as if another client had changed the key.
     let changed = edit(replace, Some(Outcome::message(&TxnResponse::default())));
     let error = "Error: another client has changed the key in the meantime, so nothing was saved"
         .to_owned();
@@ -194,12 +198,14 @@ fn an_edit_removes_a_final_newline_unless_the_old_value_had_one() {
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (script, text, names) = (path("editor"), path("text"), path("names"));
+    // The editor copies `text` into the temporary file, and appends that file's name to `names`. `VISUAL` takes
+    // precedence over `EDITOR`, which would fail.
     let lines = format!("cat {text} >$1\necho $1 >>{names}\n");
     fs::write(&script, lines).expect("the file is written");
     test_server.env.push(("VISUAL".to_owned(), format!("sh {script}")));
     test_server.env.push(("EDITOR".to_owned(), "false".to_owned()));
     for (before, written, after) in [
-        // Editors add a line end to the last line.
+        // The old value (`None` for a missing key), the text from the editor, and the new value.
         (Some("old"), "new\n", "new"),
         (Some("old"), "new\n\n", "new\n"),
         (Some("old\n"), "new\n", "new\n"),
@@ -234,6 +240,7 @@ fn each_revision_of_a_comparison_belongs_to_its_cluster() {
         let words = ["diff", revisions[0], revisions[1], "--with", &other];
         test_server.run(&words, "").output
     };
+    // In each cluster, revision 2 has the first value, and revision 0 (the latest) has the second one.
     assert_eq!(diff(["2", "0"]), "- \"a\" \"1\"\n+ \"a\" \"4\"\n");
     assert_eq!(diff(["0", "2"]), "- \"a\" \"2\"\n+ \"a\" \"3\"\n");
 }

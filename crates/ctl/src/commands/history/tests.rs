@@ -58,6 +58,7 @@ fn a_revert_restores_the_previous_value() {
     let value = || test_server.succeed(&["get", "a", "--print-value-only"], "");
     // Without an argument, `revert` undoes the last change, which can be an earlier revert. With a revision as the
     // argument, it restores the state at that revision.
+    // Revisions: 2 puts "1", 3 deletes the key, 4 restores "1", 5 puts "2", 6 restores "1", and 7 restores "2".
     server.put("a", "1");
     assert_eq!(revert(&[]), "Deleted the key, because it did not exist before\n");
     assert_eq!((revert(&[]), value()), ("Restored the value of revision 2\n".into(), "1\n".into()));
@@ -70,32 +71,33 @@ fn a_revert_restores_the_previous_value() {
     assert_eq!(revert(&["3"]), "Deleted the key, because it did not exist before\n");
     assert_eq!(revert(&["1"]), "The key does not exist, as at this revision\n");
     server.put("a", "3");
+    // `put` returns its revision, so the compaction removes all earlier values.
     server.compact(server.put("a", "4"));
-    let ended = test_server.run(&["revert", "a"], "");
-    assert_eq!(ended.errors, "Error: no earlier value of the key is available\n");
+    let result = test_server.run(&["revert", "a"], "");
+    assert_eq!(result.errors, "Error: no earlier value of the key is available\n");
     assert_eq!(value(), "4\n");
 }
 
 #[test]
-fn a_key_that_changes_during_a_revert_is_kept() {
+fn a_revert_fails_if_the_key_changes_concurrently() {
     let test_server = TestServer::start();
     for value in ["1", "2"] {
         test_server.server.put("a", value);
     }
     // In the default response, `succeeded` is false, as if the key had changed after `revert` read it.
     test_server.server.set_next_outcome("Txn", Outcome::message(&TxnResponse::default()));
-    let ended = test_server.run(&["revert", "a"], "");
+    let result = test_server.run(&["revert", "a"], "");
     let error =
         "Error: another client has changed the key at the same time, so nothing was restored\n";
-    assert_eq!((ended.code, &*ended.errors), (1, error));
+    assert_eq!((result.code, &*result.errors), (1, error));
 }
 
 #[test]
 fn a_revert_to_revision_zero_is_rejected() {
     let test_server = TestServer::start();
     test_server.server.put("a", "1");
-    let ended = test_server.run(&["revert", "a", "0"], "");
-    assert!(ended.code != 0 && ended.errors.contains("must be at least 1"), "{}", ended.errors);
+    let result = test_server.run(&["revert", "a", "0"], "");
+    assert!(result.code != 0 && result.errors.contains("must be at least 1"), "{}", result.errors);
 }
 
 #[test]
@@ -124,7 +126,7 @@ fn an_expired_key_is_restored_without_its_lease() {
 }
 
 #[test]
-fn the_history_has_the_format_of_a_watch() {
+fn the_history_has_the_formats_and_errors_of_a_watch() {
     let test_server = TestServer::start();
     test_server.server.put("a", "1");
     let json = test_server.succeed(&["history", "a", "-w", "json"], "");
@@ -137,12 +139,12 @@ fn the_history_has_the_format_of_a_watch() {
     let decoded = WatchResponse::decode(encoded.as_bytes()).expect("the output is a message");
     assert_eq!(decoded.events[0].kv.as_ref().map(|kv| &kv.value[..]), Some(&b"1"[..]));
     test_server.server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
-    let ended = test_server.run(&["history", "a"], "");
-    assert_eq!(ended.errors, "Error: etcdserver: permission denied\n");
+    let result = test_server.run(&["history", "a"], "");
+    assert_eq!(result.errors, "Error: etcdserver: permission denied\n");
 }
 
-/// The history is complete only when the server responds to a progress request. Here, it ignores those at 0, 70 and
-/// 140 ms, and responds to the one at 210 ms.
+/// The history is complete only when the server responds to a progress request. Here, it ignores the requests at 0, 70
+/// and 140 ms, and responds to the one at 210 ms.
 #[tokio::test(start_paused = true)]
 async fn progress_requests_are_repeated() {
     let _interval = HISTORY_PROGRESS_INTERVAL.set(millis(70));
@@ -150,12 +152,13 @@ async fn progress_requests_are_repeated() {
     for value in ["1", "2"] {
         server.put("a", value);
     }
-    let later = server.put("b", "1");
+    let last_revision = server.put("b", "1");
     for _ in 0..3 {
         server.set_next_outcome("Progress", Outcome::Ignore);
     }
     let start = Instant::now();
-    let events =
-        changes_between(&connect(&server), b"a", 1, later).await.expect("the server responds");
+    let events = changes_between(&connect(&server), b"a", 1, last_revision)
+        .await
+        .expect("the server responds");
     assert_eq!((events.len(), start.elapsed()), (2, millis(210)));
 }
