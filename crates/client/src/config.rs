@@ -54,7 +54,9 @@ impl fmt::Debug for Config {
 }
 
 impl Config {
-    /// Returns the default settings for these endpoints. Each is a URL or `host:port`.
+    /// Returns the default settings for these endpoints. Each is `host:port`, or a URL such as `https://host:2379` or
+    /// `unix:///run/etcd.sock`. As in etcd's clients, the scheme is case-insensitive, and a path after the port is
+    /// ignored.
     pub fn new<E: Into<String>>(endpoints: impl IntoIterator<Item = E>) -> Config {
         Config {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -100,8 +102,8 @@ impl Config {
         self
     }
 
-    /// Sets the time limit of a call, including all its retries. The default is 15 seconds; `None` means no limit. For
-    /// a watch or a snapshot, it limits only the time until the stream starts.
+    /// Sets the time limit of a call, including all its retries. The default is 15 seconds; `None` means no limit, and
+    /// zero makes every call fail. For a watch or a snapshot, it limits only the time until the stream starts.
     pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Config {
         self.timeout = timeout.into();
         self
@@ -155,8 +157,8 @@ pub(crate) fn parse_all<E: AsRef<str>>(
     secure: bool,
 ) -> Result<Vec<Address>> {
     let mut addresses = Vec::new();
-    for endpoints in endpoints {
-        let endpoints = endpoints.as_ref().split(',').filter(|one| !one.trim().is_empty());
+    for item in endpoints {
+        let endpoints = item.as_ref().split(',').filter(|one| !one.trim().is_empty());
         addresses.extend(endpoints.map(|endpoint| parse(endpoint, secure)));
     }
     match addresses.into_iter().collect::<Result<Vec<_>>>() {

@@ -20,7 +20,8 @@ const IGNORED_KEYS: [&str; 5] = [
 ];
 
 impl Config {
-    /// Reads the settings from a file in the format of etcd's clients: YAML, which includes JSON.
+    /// Reads the settings from a file in the format of etcd's clients: YAML, which includes JSON. Endpoints without a
+    /// scheme use TLS, unless the file contains `insecure-transport: true`.
     ///
     /// ```yaml
     /// endpoints: ["https://etcd-1:2379", "https://etcd-2:2379"]
@@ -89,8 +90,8 @@ fn read(text: &str) -> std::result::Result<Config, String> {
                 config.pings.timeout = duration()?.unwrap_or(config.pings.timeout);
             }
             "auto-sync-interval" => config.sync_interval = duration()?,
-            "maxcallsendmsgsize" => config.request_max = limit(integer()?),
-            "maxcallrecvmsgsize" => config.response_max = limit(integer()?),
+            "maxcallsendmsgsize" => config.request_max = size_limit(integer()?),
+            "maxcallrecvmsgsize" => config.response_max = size_limit(integer()?),
             "insecure-transport" => is_secure = !boolean()?,
             "insecure-skip-tls-verify" if boolean()? => tls = tls.insecure_skip_verify(),
             "insecure-skip-tls-verify" => {}
@@ -132,7 +133,7 @@ fn with_files(
 }
 
 /// Converts a size limit in bytes from the file, where 0 means no limit.
-fn limit(bytes: usize) -> usize {
+fn size_limit(bytes: usize) -> usize {
     if bytes == 0 { usize::MAX } else { bytes }
 }
 
@@ -150,7 +151,7 @@ fn as_boolean(value: &Yaml<'_>) -> Option<bool> {
 fn parse_duration(value: &Yaml<'_>) -> Option<Option<Duration>> {
     let nanos = match value.as_integer() {
         Some(nanos) => nanos,
-        // Earlier releases accepted white space before the unit.
+        // Go's format has no white space, but earlier releases of this client accepted `5 s`, so remove it.
         None => go::parse_duration(&value.as_str()?.replace(char::is_whitespace, "")).ok()?,
     };
     let duration = Duration::from_nanos(u64::try_from(nanos).ok()?);
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_keys_override_older_ones_and_empty_values_select_the_defaults() {
+    fn trusted_ca_file_overrides_ca_file_and_empty_values_select_the_defaults() {
         let config = read(
             "ca-file: old.pem\ntrusted-ca-file: new.pem\ncert-file: ''\nkey-file: ''\nusername: ''\n\
              password: x\ntoken: ''\nMaxCallSendMsgSize: 0\nMaxCallRecvMsgSize: 9\n\
@@ -231,6 +232,7 @@ mod tests {
         let path = folder.path().join("client.yaml");
         let error = || Config::from_file(&path).expect_err("the file is missing or invalid");
         assert!(error().to_string().contains("client.yaml: "));
+        // The second file is not valid UTF-8. For that error, the test checks only the file name.
         for (bytes, expected) in
             [(&b"endpoints: a:1"[..], "endpoints: a list is needed"), (b"\xff", "")]
         {

@@ -49,6 +49,7 @@ impl Download {
             let message: Result<_, Error> = call.message().await.map_err(|failure| failure.error);
             let can_repeat = std::mem::take(&mut self.can_repeat);
             match message {
+                // `renew_token` discards an invalid token, and returns true if a new call can pass the authentication.
                 Err(error) if can_repeat && self.caller.renew_token(&error) => self.call = None,
                 message => return message,
             }
@@ -65,10 +66,11 @@ mod tests {
     use http::{HeaderMap, HeaderValue};
     use tokio::time::timeout;
 
-    /// Before the first message, `AuthOldRevision` makes the download send its request again. After it, the error must
-    /// be returned, because the caller would otherwise receive the first messages twice.
+    /// Before the first message, `AuthOldRevision` makes the download send its request again. After the first message,
+    /// the download must return the error, because the caller would otherwise receive that message twice.
     #[tokio::test(start_paused = true)]
     async fn a_download_does_not_start_again_after_its_first_message() {
+        // The test acts as the server, and writes the response to `stream`.
         let (mut snapshot, mut stream, _connection) = download().await;
         let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
         stream

@@ -112,8 +112,8 @@ impl Error {
         }
     }
 
-    /// Returns true if the request may succeed when it is repeated. The first attempt may have been executed, so this
-    /// is only for requests whose second execution has no further effect.
+    /// Returns true if the request may succeed when it is repeated. The first attempt may have been executed, so
+    /// repeat only requests whose second execution has no further effect.
     pub(crate) fn is_temporary(&self) -> bool {
         use api::Error as E;
         match self {
@@ -192,22 +192,25 @@ mod tests {
             E::DeadlineExceeded,
         ];
         assert_eq!(uncertain.collect::<Vec<_>>(), expected);
-        let of = |code| Error::of_status(code, "the text of a proxy".to_owned());
+        let proxy_error = |code| Error::of_status(code, "the text of a proxy".to_owned());
         let codes = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled, Code::Unknown];
-        assert!(codes.into_iter().all(|code| of(code).is_uncertain()));
-        assert!(!of(Code::ResourceExhausted).is_uncertain());
+        assert!(codes.into_iter().all(|code| proxy_error(code).is_uncertain()));
+        assert!(!proxy_error(Code::ResourceExhausted).is_uncertain());
         for rejected in [Error::Compacted(7), Error::LeaseLost(7), Error::Invalid(String::new())] {
             assert!(!rejected.is_uncertain(), "{rejected}");
         }
         // The text determines the error, even if a proxy has changed the code.
-        let full = Error::of_status(Code::Unknown, E::NoSpace.text().to_owned());
-        assert!(full.is_uncertain() && full.code() == Code::ResourceExhausted, "{full:?}");
+        let no_space = Error::of_status(Code::Unknown, E::NoSpace.text().to_owned());
+        assert!(
+            no_space.is_uncertain() && no_space.code() == Code::ResourceExhausted,
+            "{no_space:?}"
+        );
     }
 
-    /// If it were temporary, locks and elections would repeat their requests until an operator frees space.
+    /// If `NoSpace` were temporary, locks and elections would repeat their requests until an operator frees space.
     #[test]
     fn no_space_is_uncertain_but_not_temporary() {
-        let full = Error::Refused(E::NoSpace);
-        assert!(full.is_uncertain() && !full.is_temporary());
+        let no_space = Error::Refused(E::NoSpace);
+        assert!(no_space.is_uncertain() && !no_space.is_temporary());
     }
 }

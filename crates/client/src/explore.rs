@@ -12,8 +12,8 @@ const HISTORY: Method = Method::repeatable("/quoratepb.Explore/History");
 const UNDO: Method = Method::not_repeatable("/quoratepb.Explore/Undo");
 
 impl Client {
-    /// Returns a page of the keys and folders directly below a prefix. A folder is the part of a key up to the next
-    /// slash.
+    /// Returns a page of the keys and folders directly below a prefix. A folder is the start of a key, up to and
+    /// including the first slash after the prefix.
     ///
     /// # Errors
     /// The errors of a range request.

@@ -27,7 +27,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 limits::limit! {
-    /// Time limit of the first renewal of a lease whose time to live is not known yet, as in etcd's clients.
+    /// Time limit of the first renewal of a lease whose time to live is not known yet, as in etcd's clients. For
+    /// every lease, the client waits at most half of this time for the first response before it opens another stream.
     const FIRST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
     /// Pause before renewals continue at the next member after a stream has ended. It is short compared with a time to
@@ -59,6 +60,7 @@ pub struct KeepAlive {
     registration: Registration,
 }
 
+/// Sends `Command::Stop` to the background task when it is dropped.
 #[derive(Debug)]
 struct Registration {
     lease: i64,
@@ -66,7 +68,7 @@ struct Registration {
 }
 
 impl KeepAlive {
-    /// The lease's id.
+    /// Returns the lease's id.
     #[must_use]
     pub fn lease(&self) -> i64 {
         self.registration.lease
@@ -90,7 +92,8 @@ impl KeepAlive {
         matches!(&*self.state.borrow(), LeaseState::Alive(_, until) if Instant::now() < *until)
     }
 
-    /// Waits for the next renewal, and returns the time to live in seconds.
+    /// Waits for a renewal, and returns the time to live in seconds. Returns at once if a renewal has succeeded since
+    /// the previous call or, in the first call, since this value was created.
     ///
     /// # Errors
     /// The error that [`lost`](KeepAlive::lost) returns.
@@ -172,6 +175,7 @@ impl Renewals {
         let deadline = expires_at.unwrap_or_else(|| now + FIRST_RENEWAL_TIMEOUT.get());
         let (sender, state) = watch::channel(LeaseState::Alive(0, deadline));
         self.commands.push(Command::Renew(lease, deadline, sender));
+        // `try_start` returns true if no background task is running.
         if self.commands.try_start() {
             tokio::spawn(boxed(run(self.caller.clone(), self.commands.clone())));
         }
@@ -184,7 +188,7 @@ impl Renewals {
 struct LeaseEntry {
     /// The channels to the [`KeepAlive`] values. The lease is renewed until all of them are closed.
     subscribers: Vec<watch::Sender<LeaseState>>,
-    /// The time of the next renewal.
+    /// The time of the next renewal. While a renewal has no response, the time at which another stream is opened.
     next_renewal: Instant,
     /// The time at which the lease counts as lost.
     deadline: Instant,
@@ -196,8 +200,8 @@ struct LeaseEntry {
 #[derive(Debug)]
 struct Stream {
     call: Call,
-    /// By lease: when the renewal was sent that has no response yet. The time to live in the response counts from that
-    /// moment, and not from the arrival of the response, which can be much later than the renewal at the server.
+    /// The send time of each renewal that has no response yet, by lease. The time to live in the response counts from
+    /// the send time, because the response can arrive long after the server has renewed the lease.
     sent: HashMap<i64, Instant>,
 }
 
@@ -226,10 +230,11 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
         for command in commands.drain() {
             leases.handle(command);
         }
+        // `try_stop` returns false if a command has arrived since `drain`.
         if leases.entries.is_empty() && commands.try_stop() {
             return;
         }
-        let due = leases.renew_due(streams.last_mut());
+        let next_due = leases.renew_due(streams.last_mut());
         if opening.is_none() && (leases.needs_new_stream || streams.is_empty()) {
             opening = Some(boxed(caller.stream(KEEP_ALIVE)));
         }
@@ -238,17 +243,17 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
                 Event::StreamOpened(opened)
             }
             (index, message) = next_message(&mut streams) => Event::Message(index, message),
-            () = sleep_until(due) => continue,
+            () = sleep_until(next_due) => continue,
             () = commands.added() => continue,
         };
-        let ended = match event {
+        let stream_error = match event {
             Event::StreamOpened(Ok(call)) => {
                 (opening, leases.needs_new_stream) = (None, false);
                 if streams.len() == STREAMS_MAX {
                     streams.remove(0);
                 }
                 streams.push(Stream { call, sent: HashMap::new() });
-                leases.renew_all(&HashMap::new());
+                leases.schedule_all_now(&HashMap::new());
                 continue;
             }
             Event::Message(index, Ok(Some(response))) => {
@@ -258,7 +263,7 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
                     // This stream works, so close the other streams. The responses on those are then lost, so renew all
                     // leases again, except those that wait for a response on this stream.
                     streams.clear();
-                    leases.renew_all(&stream.sent);
+                    leases.schedule_all_now(&stream.sent);
                 }
                 streams.push(stream);
                 (opening, leases.needs_new_stream) = (None, false);
@@ -271,16 +276,17 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
             }
             Event::Message(index, ended) => {
                 streams.remove(index);
-                // The removed stream was the last in the list if it was the one on which the client sends renewals.
+                // The client sends renewals only on the last stream, so only that one needs a replacement.
                 leases.needs_new_stream |= index == streams.len();
                 ended.err()
             }
         };
-        if let Some(error) = ended {
+        if let Some(error) = stream_error {
             tracing::debug!(%error, "the stream of renewals ended");
             // A learner rejects renewals, but it may be promoted before the lease expires.
             let is_retryable = caller.is_stream_retryable(&error)
                 || matches!(error, Error::Refused(api::Error::NotSupportedForLearner));
+            // `renew_token` discards an invalid token, and returns true if a new stream can pass the authentication.
             if !caller.renew_token(&error) && !is_retryable {
                 leases.end_all(&error);
             }
@@ -393,7 +399,8 @@ impl Leases {
                         tracing::trace!(lease, ?is_sent, "renewed a lease");
                     }
                 }
-                // If there is no response after half of the remaining time, the client opens another stream.
+                // If there is no response after half of the remaining time, the client opens another stream. Until
+                // the first response, it waits at most half of `FIRST_RENEWAL_TIMEOUT`.
                 let mut remaining = deadline - now;
                 if !is_renewed {
                     remaining = remaining.min(FIRST_RENEWAL_TIMEOUT.get());
@@ -407,7 +414,7 @@ impl Leases {
     }
 
     /// Makes the renewal of all leases due now, except for those in `sent`, whose responses can still arrive.
-    fn renew_all(&mut self, sent: &HashMap<i64, Instant>) {
+    fn schedule_all_now(&mut self, sent: &HashMap<i64, Instant>) {
         let now = Instant::now();
         let all = self.entries.iter().filter(|(lease, _)| !sent.contains_key(lease));
         let all: Vec<_> = all.map(|(lease, entry)| (*lease, entry.deadline)).collect();
@@ -434,7 +441,7 @@ impl Leases {
     }
 }
 
-/// Renews a lease once, on a stream of its own.
+/// Renews a lease once, on a stream of its own. Retries after temporary errors, without a time limit.
 pub(crate) async fn renew_once(caller: &Caller, lease: i64) -> Result<LeaseKeepAliveResponse> {
     loop {
         let frame = encode(&LeaseKeepAliveRequest { id: lease })?;

@@ -97,14 +97,14 @@ impl<K: Kv> Kubernetes<K> {
         expected: i64,
         request: impl Into<crate::pb::RequestOp>,
     ) -> Result<ChangeResult> {
-        let same = Compare::mod_revision(key).equal(expected);
-        let done = self.0.txn().when(same).then(request).or_else(Get::new(key)).await?;
-        let present = done.responses.into_iter().find_map(|op| match op.response {
+        let is_unchanged = Compare::mod_revision(key).equal(expected);
+        let response = self.0.txn().when(is_unchanged).then(request).or_else(Get::new(key)).await?;
+        let present = response.responses.into_iter().find_map(|op| match op.response {
             Some(Response::ResponseRange(found)) => found.kvs.into_iter().next(),
             _ => None,
         });
-        let revision = done.header.unwrap_or_default().revision;
-        Ok(ChangeResult { succeeded: done.succeeded, revision, present })
+        let revision = response.header.unwrap_or_default().revision;
+        Ok(ChangeResult { succeeded: response.succeeded, revision, present })
     }
 }
 
@@ -139,8 +139,10 @@ mod tests {
                 if found.len() == keys.len() {
                     break;
                 }
+                // Later pages must not contain this change, because it is after `revision`.
                 server.put("/pods/b", "new");
                 let last = found.last().expect("a page has objects");
+                // Appending `\0` gives the smallest key after `last`.
                 from = format!("{}\0", last.key_str().expect("the key is UTF-8"));
             }
             let names: Vec<&str> =
@@ -155,6 +157,7 @@ mod tests {
     async fn a_put_or_delete_with_a_stale_revision_fails_and_returns_the_current_object() {
         let server = FakeServer::default();
         let objects = Kubernetes::new(connect(&server));
+        // The last two arguments of `put` are the expected revision (0: no object) and the lease (0: none).
         let created = objects.put("a", "1", 0, 0).await.expect("the server responds");
         assert!(created.succeeded && created.present.is_none());
         let changed =
@@ -169,8 +172,9 @@ mod tests {
             let deleted = objects.delete("a", expected).await.expect("the server responds");
             assert!(!deleted.succeeded && is_latest(deleted.present));
         }
-        let (old, now) = objects.get("a", created.revision).await.expect("the server responds");
-        assert_eq!((old.map(|kv| kv.value), now), (Some("1".into()), changed.revision));
+        let (old, store_revision) =
+            objects.get("a", created.revision).await.expect("the server responds");
+        assert_eq!((old.map(|kv| kv.value), store_revision), (Some("1".into()), changed.revision));
         let deleted = objects.delete("a", changed.revision).await.expect("the server responds");
         assert!(deleted.succeeded);
         let put = objects.put("a", "3", changed.revision, 0).await.expect("the server responds");

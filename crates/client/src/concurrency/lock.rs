@@ -16,7 +16,8 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The caller's key is then deleted.
 ///
 /// # Errors
-/// [`Error::SessionExpired`], [`Error::Gone`], [`Error::LostWatch`], and the errors of the store.
+/// [`Error::SessionExpired`] if the caller's key was deleted during the wait, [`Error::Gone`] if `canceled` completes,
+/// [`Error::LostWatch`], and the errors of the store.
 pub async fn lock<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -72,6 +73,7 @@ impl Session {
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.
     pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock> {
         let prefix = queue::prefix(name.as_ref());
+        // `run` spawns a task. If the caller drops this future, `canceled` completes, and the task deletes the key.
         let waiting = self.run(|session, canceled| async move {
             let (entry, _) = lock(&session.store(), &prefix, session.lease(), canceled).await?;
             Ok(EntryGuard::new(session, entry))
@@ -90,6 +92,7 @@ impl Session {
             if entered.is_first {
                 return Ok(Some(EntryGuard::new(session, entered.entry)));
             }
+            // Another session holds the lock, so delete the key that `enter` has added to the queue.
             session.leave(&entered.entry).await;
             Ok(None)
         });
@@ -111,7 +114,8 @@ pub struct Lock(pub(super) EntryGuard);
 
 impl Lock {
     /// Returns the revision that created the lock's key. It is greater than the revisions of all earlier holders of the
-    /// lock, so it can serve as a fencing token. For a read lock, this is guaranteed only for earlier writers.
+    /// lock, so it can serve as a fencing token. As an exception, an earlier reader can have a greater revision than a
+    /// later reader.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.0.entry().revision
@@ -146,6 +150,7 @@ impl Lock {
     /// # Errors
     /// [`Error::SessionExpired`] if the lock was lost, and the errors of the store.
     pub async fn unlock(self) -> Result<()> {
+        // `leave` deletes the lock's key. `succeeded` is false if the key was deleted earlier.
         if self.0.leave().await?.succeeded { Ok(()) } else { Err(Error::SessionExpired) }
     }
 }

@@ -45,7 +45,7 @@ pub fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// Returns the end of the range of all keys with this prefix.
+/// Returns the end of the range of all keys with this prefix, which must end with a slash.
 pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     let (_, name) = prefix.split_last().expect("a prefix ends with a slash");
     // `0` follows `/` in ASCII.
@@ -82,11 +82,11 @@ pub(super) async fn enter<S: Store>(
     let key = entry_key(prefix, lease);
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
     // The transaction also reads the oldest key, so that a free lock needs only one round trip.
-    let first = op(Request::RequestRange(oldest(prefix)));
+    let read_oldest = op(Request::RequestRange(oldest(prefix)));
     let request = TxnRequest {
         compare: vec![created_at(key.clone(), 0)],
-        success: vec![op(Request::RequestPut(put)), first.clone()],
-        failure: vec![op(Request::RequestRange(get(key.clone()))), first],
+        success: vec![op(Request::RequestPut(put)), read_oldest.clone()],
+        failure: vec![op(Request::RequestRange(get(key.clone()))), read_oldest],
     };
     let response = store.txn(request).await?;
     let (revision, existing_value) = if response.succeeded {
@@ -95,14 +95,15 @@ pub(super) async fn enter<S: Store>(
         let existing = range_result(&response, 0)?.first().ok_or_else(unexpected_response)?;
         (existing.create_revision, Some(existing.value.clone()))
     };
-    let first = range_result(&response, 1)?.first();
-    let is_first = first.is_none_or(|first| first.create_revision == revision);
+    let oldest_kv = range_result(&response, 1)?.first();
+    let is_first = oldest_kv.is_none_or(|kv| kv.create_revision == revision);
     let entry = QueueEntry { key, revision, lease };
     Ok(EnterResult { entry, header: response.header, existing_value, is_first })
 }
 
 /// Waits until the queue has no key that is older than `entry`. Does not check that the key of `entry` itself still
-/// exists. Watches only the youngest of the older keys, so that the deletion of a key wakes a single client.
+/// exists. Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
+/// a key does not wake all waiting clients.
 pub(super) async fn wait<S: Store>(
     store: &S,
     prefix: &[u8],

@@ -9,21 +9,25 @@ use super::{Lock, Result, Session, Store};
 use bytes::Bytes;
 use std::future::Future;
 
-/// Creates a key with `lease` for a writer if `writes` is true, and otherwise for a reader. Then waits until all older
-/// keys with conflicting access are deleted, or until `canceled` completes.
+/// Creates a key with `lease` for a writer if `is_writer` is true, and otherwise for a reader. Then waits until all
+/// older keys with conflicting access are deleted, or until `canceled` completes.
 pub(super) async fn lock_as<S: Store>(
     store: &S,
     name: &[u8],
-    writes: bool,
+    is_writer: bool,
     lease: i64,
     canceled: impl Future<Output = CancelReason> + Send,
 ) -> Result<QueueEntry> {
-    let all = prefix(name);
-    let [reading, writing] = [&b"read/"[..], b"write/"].map(|kind| [&*all, kind].concat());
-    let (own, conflicting) =
-        if writes { (&writing[..], &*all) } else { (&reading[..], &writing[..]) };
-    let entry = enter(store, own, lease, Bytes::new()).await?.entry;
-    let (entry, _) = wait_or_leave(store, conflicting, entry, canceled).await?;
+    let lock_prefix = prefix(name);
+    let [read_prefix, write_prefix] =
+        [&b"read/"[..], b"write/"].map(|kind| [&*lock_prefix, kind].concat());
+    let (own_prefix, conflicting_prefix) = if is_writer {
+        (&write_prefix[..], &*lock_prefix)
+    } else {
+        (&read_prefix[..], &write_prefix[..])
+    };
+    let entry = enter(store, own_prefix, lease, Bytes::new()).await?.entry;
+    let (entry, _) = wait_or_leave(store, conflicting_prefix, entry, canceled).await?;
     Ok(entry)
 }
 
@@ -47,11 +51,12 @@ impl Session {
         self.read_or_write(name.as_ref(), true).await
     }
 
-    async fn read_or_write(&self, name: &[u8], writes: bool) -> Result<Lock> {
+    async fn read_or_write(&self, name: &[u8], is_writer: bool) -> Result<Lock> {
         let name = name.to_vec();
+        // `run` spawns a task. If the caller drops this future, `canceled` completes, and the task deletes the key.
         let waiting = self.run(move |session, canceled| async move {
             let (store, lease) = (session.store(), session.lease());
-            let entry = lock_as(&store, &name, writes, lease, canceled).await?;
+            let entry = lock_as(&store, &name, is_writer, lease, canceled).await?;
             Ok(EntryGuard::new(session, entry))
         });
         waiting.await.map(Lock)

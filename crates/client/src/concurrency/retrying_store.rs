@@ -20,7 +20,7 @@ limits::limit! {
 /// Repeats requests until their result is known. Otherwise, the client could own a key without knowing it: if the
 /// response to the creation of a lock's key was lost, other clients would wait for this key until the session ends.
 ///
-/// All requests of locks and elections have the same effect when they are executed twice.
+/// Repeating is safe, because the second execution of a request of a lock or an election has no further effect.
 #[derive(Debug, Clone)]
 pub(super) struct RetryingStore(pub(super) Client);
 

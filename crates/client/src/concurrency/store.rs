@@ -17,7 +17,7 @@ pub trait Store: Sync {
     /// Executes a transaction.
     fn txn(&self, request: TxnRequest) -> impl Future<Output = Result<TxnResponse>> + Send;
 
-    /// Reads a range, linearizable.
+    /// Reads a key or a range. The read must be linearizable.
     fn range(&self, request: RangeRequest) -> impl Future<Output = Result<RangeResponse>> + Send;
 
     /// Deletes a key or a range.

@@ -29,7 +29,7 @@ async fn a_lock_is_released_although_the_server_is_overloaded() {
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::TooManyRequests));
     let start = Instant::now();
     drop(lock);
-    // The test clock is paused, so the server has rejected the release after this pause.
+    // The test clock is paused, so this sleep ends only after the server has rejected the release.
     sleep(millis(1)).await;
     let lock = timeout(millis(10_000), second.lock("a")).await;
     let _lock =
@@ -45,8 +45,8 @@ async fn a_session_can_lock_after_a_canceled_attempt() {
     let first = Session::new(&client, 60).await.expect("the server responds");
     let second = Session::new(&client, 60).await.expect("the server responds");
     let held = first.lock("a").await.expect("the lock is free");
-    let old = timeout(millis(100), second.lock("a")).await;
-    assert!(old.is_err(), "the first session has the lock");
+    let canceled = timeout(millis(100), second.lock("a")).await;
+    assert!(canceled.is_err(), "the first session has the lock");
     let waiting = timeout(millis(10_000), second.lock("a"));
     let (lock, unlocked) = tokio::join!(waiting, held.unlock());
     unlocked.expect("the first session had the lock");
@@ -101,17 +101,17 @@ struct Owners {
 }
 
 impl Owners {
-    /// Adds an owner whose lock has the revision `number`. Checks that only shared owners overlap, and that the
-    /// revision exceeds those of all earlier owners that exclude this one.
-    fn add(&mut self, access: Access, number: i64) {
-        let is_shared = access == Access::Shared && !self.present.contains(&Access::Exclusive);
-        assert!(self.present.is_empty() || is_shared, "{access:?} with {:?}", self.present);
-        let before = if access == Access::Shared { self.last_exclusive } else { self.last_any };
-        assert!(number > before, "the lock revision {number} does not exceed {before}");
+    /// Adds an owner whose lock has this revision. Checks that only shared owners overlap, and that the revision
+    /// exceeds those of all earlier owners that exclude this one.
+    fn add(&mut self, access: Access, revision: i64) {
+        let can_share = access == Access::Shared && !self.present.contains(&Access::Exclusive);
+        assert!(self.present.is_empty() || can_share, "{access:?} with {:?}", self.present);
+        let earlier = if access == Access::Shared { self.last_exclusive } else { self.last_any };
+        assert!(revision > earlier, "the lock revision {revision} does not exceed {earlier}");
         self.present.push(access);
-        self.last_any = self.last_any.max(number);
+        self.last_any = self.last_any.max(revision);
         if access == Access::Exclusive {
-            self.last_exclusive = number;
+            self.last_exclusive = revision;
         }
     }
 
@@ -174,9 +174,9 @@ async fn locks_exclude_conflicting_owners_and_are_free_afterwards_despite_failur
         let server = FakeServer::default();
         let client = connect(&server);
         let owners = RefCell::default();
-        let sessions: Vec<Rng> = (0..4).map(|_| Rng::new(random.next_u64())).collect();
+        let generators: Vec<Rng> = (0..4).map(|_| Rng::new(random.next_u64())).collect();
         let sessions =
-            sessions.into_iter().map(|random| compete(&client, is_read_write, &owners, random));
+            generators.into_iter().map(|random| compete(&client, is_read_write, &owners, random));
         let failures = async {
             for _ in 0..20 {
                 sleep(millis(random.below(15))).await;
@@ -295,7 +295,7 @@ async fn the_conditions_of_locks_and_leaders_are_true_until_their_lease_ends() {
     assert!(lost.iter().all(|error| matches!(error, crate::Error::LeaseLost(_))), "{lost:?}");
 }
 
-/// A watch can report its progress at any time, if another watch of the client has requested it.
+/// When one watch of a client requests its progress, the lock's watch receives a response without events too.
 #[tokio::test(start_paused = true)]
 async fn a_response_without_events_does_not_end_the_wait_for_a_lock() {
     let server = FakeServer::default();
@@ -303,14 +303,14 @@ async fn a_response_without_events_does_not_end_the_wait_for_a_lock() {
     let first = Session::new(&client, 60).await.expect("the server responds");
     let second = Session::new(&client, 60).await.expect("the server responds");
     let held = first.lock("a").await.expect("the lock is free");
-    let other = client.watch("b").await.expect("the watch starts");
+    let other_watch = client.watch("b").await.expect("the watch starts");
     let reads = || server.requests::<RangeRequest>("Range").len();
     let (lock, ()) = tokio::join!(timeout(millis(1000), second.lock("a")), async {
         sleep(millis(10)).await;
         let before = reads();
-        other.request_progress();
+        other_watch.request_progress();
         sleep(millis(10)).await;
-        assert_eq!(reads(), before, "the queue has not changed");
+        assert_eq!(reads(), before, "the waiting session must not read the queue again");
         held.unlock().await.expect("the first session has the lock");
     });
     let _lock = lock.expect("the lock is free").expect("the server responds");
@@ -360,6 +360,7 @@ async fn observers_and_lock_waiters_fail_with_lost_watch_if_the_watch_ends() {
     let missing = observer.next().await;
     assert!(matches!(missing, Err(Error::LostWatch)), "there is no leader: {missing:?}");
     server.put("a/first", "leader");
+    // After each error, the observer reads the leader again, and starts another watch, which ends too.
     for _ in 0..2 {
         let (_, kv) = observer.next().await.expect("there is a leader");
         assert_eq!(kv.value, "leader");
@@ -367,6 +368,7 @@ async fn observers_and_lock_waiters_fail_with_lost_watch_if_the_watch_ends() {
     }
     let locked = steps::lock(&store, b"a/", lease, pending::<CancelReason>()).await;
     assert!(matches!(locked, Err(Error::LostWatch)), "{locked:?}");
+    // The failed call has deleted its own key, so only `a/first` remains.
     assert_eq!(client.get("a/").prefix().await.expect("the server responds").count, 1);
 }
 

@@ -27,7 +27,7 @@ async fn a_lease_is_renewed_until_the_last_handle_is_dropped() {
     let mut second = client.keep_alive(lease);
     sleep(millis(1500)).await;
     drop(first);
-    second.renewed().await.expect("the second handle has received the renewal after a second");
+    second.renewed().await.expect("the second handle reports the renewal at 1000 ms");
     assert_eq!(second.renewed().await.expect("the lease is still renewed"), 3);
     drop(second);
     sleep(millis(10_000)).await;
@@ -76,7 +76,7 @@ async fn an_unanswered_renewal_is_repeated_on_another_stream() {
     let start = Instant::now();
     let mut lease = client.keep_alive(lease);
     assert_eq!(lease.renewed().await.expect("another stream has a response"), 60);
-    assert_eq!(start.elapsed(), millis(2000), "half of the remaining time has passed");
+    assert_eq!(start.elapsed(), millis(2000), "half of FIRST_RENEWAL_TIMEOUT has passed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,7 +111,7 @@ async fn renewals_continue_after_a_pause_if_their_stream_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keep_alive_survives_another_expiry_and_a_lost_leader_but_not_permission_denied() {
+async fn a_lease_survives_the_expiry_of_another_and_a_lost_leader_but_not_permission_denied() {
     let server = FakeServer::default();
     let client = connect(&server);
     let leases = [grant(&client, 10).await, grant(&client, 10).await];
@@ -157,10 +157,10 @@ async fn a_lease_counts_as_alive_only_if_its_server_has_received_a_renewal_in_ti
             sleep(millis(random.below(800))).await;
             let last_renewal = server.times("LeaseKeepAlive").pop();
             // The client has requested the lease itself, so it knows the time to live before the first response.
-            let is_valid = last_renewal.is_some_and(|time| time.elapsed() < time_to_live)
+            let is_unexpired = last_renewal.is_some_and(|time| time.elapsed() < time_to_live)
                 || start.elapsed() < time_to_live;
             let is_alive = lease.is_alive();
-            assert!(!is_alive || is_valid, "seed {seed}, step {step}");
+            assert!(!is_alive || is_unexpired, "seed {seed}, step {step}");
             assert!(!is_alive || !is_lost, "a lost lease is alive again");
             is_lost = !is_alive;
         }
@@ -173,7 +173,7 @@ async fn a_lease_counts_as_alive_only_if_its_server_has_received_a_renewal_in_ti
 /// The first response can take long, because only a leader renews leases, and an election may be running. The client
 /// waits for the whole time to live if it knows when the lease expires, and otherwise for `FIRST_RENEWAL_TIMEOUT`.
 #[tokio::test(start_paused = true)]
-async fn a_lease_without_a_first_response_lasts_for_its_time_to_live() {
+async fn a_lease_without_a_first_response_lasts_until_its_known_expiry_or_a_timeout() {
     let server = FakeServer::default();
     let (client, other) = (connect(&server), connect(&server));
     let long = grant(&client, 60).await;
@@ -185,24 +185,25 @@ async fn a_lease_without_a_first_response_lasts_for_its_time_to_live() {
     let short = grant(&client, 2).await;
     server.pause();
     let start = Instant::now();
-    let lost = async |lease| {
+    let time_until_lost = async |lease| {
         let error = client.keep_alive(lease).lost().await;
         assert!(matches!(error, Error::LeaseLost(lost) if lost == lease), "{error}");
         start.elapsed()
     };
     let mut long = client.keep_alive(long);
-    let lost = tokio::join!(lost(short), lost(unknown), lost(late));
+    let elapsed =
+        tokio::join!(time_until_lost(short), time_until_lost(unknown), time_until_lost(late));
     let limit = FIRST_RENEWAL_TIMEOUT.get();
-    assert_eq!(lost, (millis(2000), limit, limit));
+    assert_eq!(elapsed, (millis(2000), limit, limit));
     sleep(millis(3000)).await;
     assert!(long.is_alive());
     server.resume();
     assert_eq!(long.renewed().await.expect("the lease exists"), 60);
 }
 
-/// The client remembers when a lease expires after its grant. It must not rely on that time after its own
-/// `keep_alive_once` (`own`), or once the time has passed, because another client may have renewed the lease
-/// (`shared`).
+/// When a lease is granted, the client records its expiry. `keep_alive` must ignore that time in two cases:
+/// - lease `own`: the client has called `keep_alive_once` since;
+/// - lease `shared`: the time has passed, but another client may have renewed the lease.
 #[tokio::test(start_paused = true)]
 async fn a_lease_renewed_outside_keep_alive_outlives_its_initial_expiry() {
     let server = FakeServer::default();
@@ -263,7 +264,8 @@ async fn renewals_continue_after_ended_streams_and_undecodable_responses() {
     for _ in 0..3 {
         lease.renewed().await.expect("the lease exists");
     }
-    // The third stream has two responses to one renewal, of which the second one does not count.
+    // The duplicate response does not count. So three confirmed renewals need six requests: one on each of the first
+    // four streams, and two on the fifth, a second apart.
     let renewals = server.times("LeaseKeepAlive").len();
     assert!(renewals >= 6 && start.elapsed() > millis(1000), "{renewals}: {:?}", start.elapsed());
     // `keep_alive_once` also retries if its stream ends without a response, but not after `PermissionDenied`.

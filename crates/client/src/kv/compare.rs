@@ -69,7 +69,7 @@ impl Compare {
         condition(key, CompareTarget::Value, Value)
     }
 
-    fn number(mut self, result: CompareResult, number: i64) -> Message {
+    fn with_number(mut self, result: CompareResult, number: i64) -> Message {
         self.request.result = result.into();
         self.request.target_union = Some(match self.property {
             KeyProperty::Version => TargetUnion::Version(number),
@@ -82,27 +82,27 @@ impl Compare {
 
     /// True if the property is equal to `number`.
     pub fn equal(self, number: i64) -> Message {
-        self.number(CompareResult::Equal, number)
+        self.with_number(CompareResult::Equal, number)
     }
 
     /// True if the property is not equal to `number`.
     pub fn not_equal(self, number: i64) -> Message {
-        self.number(CompareResult::NotEqual, number)
+        self.with_number(CompareResult::NotEqual, number)
     }
 
     /// True if the property is greater than `number`.
     pub fn greater(self, number: i64) -> Message {
-        self.number(CompareResult::Greater, number)
+        self.with_number(CompareResult::Greater, number)
     }
 
     /// True if the property is less than `number`.
     pub fn less(self, number: i64) -> Message {
-        self.number(CompareResult::Less, number)
+        self.with_number(CompareResult::Less, number)
     }
 }
 
 impl Compare<Value> {
-    fn text(mut self, result: CompareResult, value: impl Into<Vec<u8>>) -> Message {
+    fn with_value(mut self, result: CompareResult, value: impl Into<Vec<u8>>) -> Message {
         self.request.result = result.into();
         self.request.target_union = Some(TargetUnion::Value(value.into().into()));
         self.request
@@ -110,51 +110,51 @@ impl Compare<Value> {
 
     /// True if the value is equal to `value`.
     pub fn equal(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::Equal, value)
+        self.with_value(CompareResult::Equal, value)
     }
 
     /// True if the value is not equal to `value`.
     pub fn not_equal(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::NotEqual, value)
+        self.with_value(CompareResult::NotEqual, value)
     }
 
     /// True if the value is greater than `value`, compared byte by byte.
     pub fn greater(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::Greater, value)
+        self.with_value(CompareResult::Greater, value)
     }
 
     /// True if the value is less than `value`, compared byte by byte.
     pub fn less(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::Less, value)
+        self.with_value(CompareResult::Less, value)
     }
 
     /// The earlier name of [`equal`](Compare::equal).
     #[deprecated(note = "use `equal`")]
     pub fn equals(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::Equal, value)
+        self.with_value(CompareResult::Equal, value)
     }
 
     /// The earlier name of [`not_equal`](Compare::not_equal).
     #[deprecated(note = "use `not_equal`")]
     pub fn differs_from(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::NotEqual, value)
+        self.with_value(CompareResult::NotEqual, value)
     }
 
     /// The earlier name of [`greater`](Compare::greater).
     #[deprecated(note = "use `greater`")]
     pub fn is_behind(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::Greater, value)
+        self.with_value(CompareResult::Greater, value)
     }
 
     /// The earlier name of [`less`](Compare::less).
     #[deprecated(note = "use `less`")]
     pub fn is_before(self, value: impl Into<Vec<u8>>) -> Message {
-        self.text(CompareResult::Less, value)
+        self.with_value(CompareResult::Less, value)
     }
 }
 
 /// These methods extend the condition from one key to a range. It must then be true for every existing key in the
-/// range.
+/// range. A range without keys is treated like a key that does not exist.
 impl<O> Compare<O> {
     range_options!();
 }

@@ -49,10 +49,10 @@ impl<K> Get<K> {
 
     /// Sorts the keys. The default order is by key.
     pub fn sort(mut self, target: SortTarget, order: SortOrder) -> Self {
-        // With `SortOrder::None`, the server already returns the keys in ascending order. An explicit order would make
-        // the server sort them again.
-        let is_plain = target == SortTarget::Key && order == SortOrder::Ascend;
-        let order = if is_plain { SortOrder::None } else { order };
+        // With `SortOrder::None`, the server already returns the keys in ascending order by key. Requesting this order
+        // explicitly would make the server sort them again.
+        let is_default_order = target == SortTarget::Key && order == SortOrder::Ascend;
+        let order = if is_default_order { SortOrder::None } else { order };
         (self.request.sort_target, self.request.sort_order) = (target.into(), order.into());
         self
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 const NO_END: &[u8] = &[0];
 
 /// Returns the first key after all keys with a prefix, which is the end of their range. If the prefix is empty or
-/// consists of `0xff` bytes, there is no such key, and the result is `\0`, which means a range without an end.
+/// consists only of `0xff` bytes, there is no such key, and the result is `\0`, which means a range without an end.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();

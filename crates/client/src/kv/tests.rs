@@ -33,7 +33,7 @@ fn requests_contain_all_options() {
     assert_eq!(
         by_value.sort_order(),
         SortOrder::Ascend,
-        "the order is sent, because the server's default is by key"
+        "`sort` replaces `Ascend` with `None` only for the target `Key`"
     );
     let put = Put::new("a", "1").lease(7).prev_kv().ignore_value().ignore_lease();
     let expected = pb::PutRequest {
@@ -73,7 +73,7 @@ async fn watches_contain_all_options() {
 
 #[test]
 fn compare_builders_set_the_target_and_the_operator() {
-    let number = |target: CompareTarget, result: CompareResult, union| pb::Compare {
+    let message = |target: CompareTarget, result: CompareResult, union| pb::Compare {
         result: result.into(),
         target: target.into(),
         key: "a".into(),
@@ -83,23 +83,23 @@ fn compare_builders_set_the_target_and_the_operator() {
     let conditions = [
         (
             Compare::version("a").until("b").equal(1),
-            number(CompareTarget::Version, CompareResult::Equal, TargetUnion::Version(1)),
+            message(CompareTarget::Version, CompareResult::Equal, TargetUnion::Version(1)),
         ),
         (
             Compare::create_revision("a").until("b").not_equal(2),
-            number(CompareTarget::Create, CompareResult::NotEqual, TargetUnion::CreateRevision(2)),
+            message(CompareTarget::Create, CompareResult::NotEqual, TargetUnion::CreateRevision(2)),
         ),
         (
             Compare::mod_revision("a").until("b").greater(3),
-            number(CompareTarget::Mod, CompareResult::Greater, TargetUnion::ModRevision(3)),
+            message(CompareTarget::Mod, CompareResult::Greater, TargetUnion::ModRevision(3)),
         ),
         (
             Compare::lease("a").until("b").less(4),
-            number(CompareTarget::Lease, CompareResult::Less, TargetUnion::Lease(4)),
+            message(CompareTarget::Lease, CompareResult::Less, TargetUnion::Lease(4)),
         ),
         (
             Compare::value("a").until("b").less("5"),
-            number(CompareTarget::Value, CompareResult::Less, TargetUnion::Value("5".into())),
+            message(CompareTarget::Value, CompareResult::Less, TargetUnion::Value("5".into())),
         ),
     ];
     for (condition, expected) in conditions {
@@ -116,7 +116,7 @@ fn compare_builders_set_the_target_and_the_operator() {
 
 #[test]
 #[expect(deprecated, reason = "released programs use these names")]
-fn deprecated_compare_methods_equal_their_replacements() {
+fn deprecated_compare_methods_equal_their_replacements_and_txn_default_equals_new() {
     let value = || Compare::value("a");
     for (old, new) in [
         (value().equals("5"), value().equal("5")),

@@ -1,10 +1,13 @@
 //! Linearizable reads from memory, for keys that this client owns. Other clients change such a key only after this
 //! client has released it.
 //!
-//! A client that reads a key becomes its owner: it creates an *owner key*, attached to the client's lease. The name of
-//! the owner key consists of a prefix, which all clients share, and the name of the key. To change a key that another
-//! client owns, a client writes `REVOKE` to the owner key, and waits until the owner has deleted the owner key or the
-//! owner's lease has expired.
+//! A client that reads a single key becomes its owner, unless the key already has an owner or a lease. The client
+//! creates an *owner key* for this, attached to the client's lease. The name of the owner key consists of a prefix,
+//! which all clients share, and the name of the key. The *owner revision* of a key is the revision that created this
+//! client's owner key, or 0 if this client does not own the key.
+//!
+//! To change a key that another client owns, a client *requests* the key: it writes `REVOKE` to the owner key, and
+//! waits until the owner has deleted the owner key or the owner's lease has expired.
 //!
 //! An error is *uncertain* ([`Error::is_uncertain`]) if the store may have applied the request, or may still apply it
 //! later. A timeout is an example.
@@ -34,7 +37,7 @@ use tokio::time::sleep;
 const REVOKE: &[u8] = b"REVOKE";
 
 limits::limit! {
-    /// Pause before a failed deletion of an owner key is repeated. Other clients wait for the deletion.
+    /// Pause before a failed deletion or watch of an owner key is repeated. Other clients may be waiting for the key.
     const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 }
 
@@ -71,7 +74,8 @@ struct Inner {
 }
 
 /// A function that computes the new value of a key from the response to its change and the previous value, so that the
-/// cache needs no further read. Returns `None` if the new value is unknown.
+/// cache needs no further read. Returns `None` if the new value is unknown. It is called only if the change has
+/// succeeded and the previous value was cached.
 type ComputeValue = dyn FnOnce(&TxnResponse, Value) -> Option<Value> + Send;
 
 #[derive(Debug)]
@@ -107,7 +111,7 @@ impl Leasing {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the lease for owner keys. Requests a new one if the lease was lost.
+    /// Returns the lease for owner keys. If the lease was lost, requests a new one, and forgets all owned keys.
     async fn lease(&self) -> Result<i64> {
         let current = || {
             let keep_alive = self.state().keep_alive.clone();
@@ -141,8 +145,8 @@ impl Leasing {
         let active_read = self.state().owned_keys.start_read(&key);
         let read = || Get::new(key.clone());
         let txn = self.0.client.txn().when(Compare::create_revision(&*owner_key).equal(0));
-        // Compat: a key that is attached to a lease gets no owner, because it can expire without a request to its
-        // owner.
+        // Compat: a key that is attached to a lease gets no owner, because the expiry of that lease would delete the
+        // key without a request to the owner.
         let txn = txn.when(Compare::lease(key.clone()).equal(0));
         let txn = txn.then(read()).then(Put::new(&*owner_key, "").lease(lease));
         let response = txn.or_else(read()).or_else(Get::new(&*owner_key)).await;
@@ -170,11 +174,12 @@ impl Leasing {
         // After an uncertain error, the store may have created the owner key, or may create it later. This client must
         // also delete such an owner key when another client requests it.
         let is_uncertain = result.as_ref().is_err_and(Error::is_uncertain);
-        let is_current = state.keep_alive.lease() == lease;
-        if is_uncertain && is_current && state.uncertain_keys.insert(key.clone()) {
+        let is_current_lease = state.keep_alive.lease() == lease;
+        if is_uncertain && is_current_lease && state.uncertain_keys.insert(key.clone()) {
             let keep_alive = state.keep_alive.clone();
             tokio::spawn(boxed(self.clone().watch_uncertain_key(key.clone(), keep_alive)));
         }
+        // This records the ownership and caches `value`, unless the key was changed or released since `start_read`.
         state.owned_keys.finish_read(&key, &active_read, owner_revision, value);
         drop(state);
         result.map(|(response, _)| response)
@@ -182,6 +187,7 @@ impl Leasing {
 
     /// Starts a task that releases a key on request, unless such a task runs already or the lease was replaced.
     fn start_release_task(&self, state: &mut State, key: &Bytes, lease: i64) {
+        // `start_watch` only records that the key has such a task, and returns false if it had one before.
         if state.keep_alive.lease() == lease && state.owned_keys.start_watch(key) {
             tokio::spawn(boxed(self.clone().release_on_request(key.clone(), lease)));
         }
@@ -193,7 +199,7 @@ impl Leasing {
     async fn watch_uncertain_key(self, key: Bytes, keep_alive: Arc<KeepAlive>) {
         let watch = async {
             loop {
-                let Err(error) = self.find_owner_key(&key, keep_alive.lease()).await;
+                let Err(error) = self.watch_owner_key(&key, keep_alive.lease()).await;
                 tracing::debug!(%error, "cannot watch an owner key");
                 if !error.is_temporary() && !error.is_compacted() {
                     self.state().uncertain_keys.remove(&key);
@@ -210,7 +216,7 @@ impl Leasing {
 
     /// Watches the owner key of `key`. Whenever it exists with `lease`, starts the task that releases the key on
     /// request, unless that task runs already. Runs until an error occurs.
-    async fn find_owner_key(&self, key: &Bytes, lease: i64) -> Result<Infallible> {
+    async fn watch_owner_key(&self, key: &Bytes, lease: i64) -> Result<Infallible> {
         let owner_key = self.owner_key(key);
         // The watch starts before the first read, so that no change between them is missed.
         let mut watcher = self.0.client.watch(&*owner_key).no_delete().await?;
@@ -229,11 +235,12 @@ impl Leasing {
         let range = [(key.clone(), Bytes::new())];
         // The cached value must be discarded before the owner key is deleted. A read during the deletion can find the
         // owner key, but must not cache the value, because another client can change the key right after the deletion.
+        // So the deletion is registered as a change of the key, which prevents caching until `finish_change`.
         let (owner_revision, deletion) = {
             let mut state = self.state();
             let owner_revision = state.owned_keys.owner_revision(&key);
-            let is_current = state.keep_alive.lease() == lease;
-            let deletion = is_current.then(|| {
+            let is_current_lease = state.keep_alive.lease() == lease;
+            let deletion = is_current_lease.then(|| {
                 state.owned_keys.release(&key, is_requested);
                 state.owned_keys.start_change(&range)
             });
@@ -351,6 +358,7 @@ impl Leasing {
                 let mut state = self.state();
                 // A view does not own the keys of a lost lease.
                 if state.keep_alive.lease() == lease {
+                    // Nothing is read here: these two calls only record the owner revision.
                     let read = state.owned_keys.start_read(&key);
                     state.owned_keys.finish_read(&key, &read, owner_key.create_revision, None);
                     self.start_release_task(&mut state, &key, lease);
@@ -428,6 +436,7 @@ impl Leasing {
     async fn finish_uncertain_change(self, ranges: Vec<KeyRange>, active: ActiveChange) {
         let (keys, lease) = {
             let state = self.state();
+            // The watched keys are those with a `release_on_request` task. They include all keys that this client owns.
             (state.owned_keys.watched_keys(&ranges), state.keep_alive.lease())
         };
         for key in keys {
@@ -452,6 +461,7 @@ impl Kv for Leasing {
         if let Some(cached) = cached {
             return Ok(cached);
         }
+        // `can_acquire` is false for a short time after another client has requested the key.
         if request.serializable || !can_acquire {
             return self.0.client.range(request).await;
         }
@@ -459,12 +469,13 @@ impl Kv for Leasing {
         // The task runs to its end even if the caller is dropped. Otherwise, the client could own a key without a task
         // that releases it.
         let acquired = tokio::spawn(boxed(async move { view.acquire(key).await })).await;
-        let plain = pb::RangeRequest { key: request.key.clone(), ..pb::RangeRequest::default() };
+        let without_options =
+            pb::RangeRequest { key: request.key.clone(), ..pb::RangeRequest::default() };
         match acquired {
-            Ok(response) if request == plain => response,
+            Ok(response) if request == without_options => response,
             Ok(Err(error)) => Err(error),
-            // The request has further options, which the cache applies to the new value. Without a cached value, or if
-            // the task has panicked, the server responds.
+            // The request has options that `acquire` has not applied, or the task has panicked. Respond from the cache,
+            // which applies the options. Without a cached value, send the request to the server.
             _ => {
                 let cached = self.state().owned_keys.cached_response(&request);
                 if let Some(cached) = cached {

@@ -9,7 +9,7 @@ use fake_server::{FakeServer, Outcome};
 use tokio::time::{sleep, timeout};
 
 /// Returns the number of keys of the lock `a`.
-async fn keys(server: &FakeServer) -> i64 {
+async fn key_count(server: &FakeServer) -> i64 {
     connect(server).get("a/").prefix().await.expect("the server responds").count
 }
 
@@ -21,12 +21,12 @@ async fn a_lock_whose_release_is_rejected_is_held_until_its_session_closes() {
     server.set_next_outcome("Txn", Outcome::Fail(EtcdError::PermissionDenied));
     drop(lock);
     sleep(millis(1000)).await;
-    assert_eq!(keys(&server).await, 1, "the release is not repeated");
+    assert_eq!(key_count(&server).await, 1, "the release is not repeated");
     server.set_next_outcome("LeaseRevoke", Outcome::Fail(EtcdError::PermissionDenied));
     let error = session.clone().close().await.expect_err("the user may not revoke the lease");
     assert!(matches!(error, Error::Store(crate::Error::Refused(EtcdError::PermissionDenied))));
     session.close().await.expect("the user may revoke the lease now");
-    assert_eq!(keys(&server).await, 0);
+    assert_eq!(key_count(&server).await, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,7 +51,7 @@ async fn a_lock_that_is_dropped_on_a_thread_outside_the_runtime_is_released() {
     let lock = session.lock("a").await.expect("the lock is free");
     std::thread::spawn(move || drop(lock)).join().expect("the thread does not panic");
     sleep(millis(1000)).await;
-    assert_eq!(keys(&server).await, 0);
+    assert_eq!(key_count(&server).await, 0);
 }
 
 #[test]
@@ -68,15 +68,17 @@ fn a_lock_dropped_at_runtime_shutdown_is_held_until_its_lease_expires() {
     // The first runtime shuts down before it can run the release. The task that renews the lease stops with it.
     drop((lock, first));
     second.block_on(async {
-        assert_eq!(keys(&server).await, 1);
+        assert_eq!(key_count(&server).await, 1);
         timeout(millis(10_000), session.lost())
             .await
             .expect("the lease is lost once its renewal task has stopped");
         server.expire(session.lease());
-        assert_eq!(keys(&server).await, 0);
+        assert_eq!(key_count(&server).await, 0);
     });
 }
 
+/// An `EntryGuard` is the part of a lock that deletes the key when it is dropped. It needs a runtime for that: the
+/// current one, or the one in which it was created.
 #[tokio::test(start_paused = true)]
 async fn a_guard_created_outside_a_runtime_keeps_its_key_until_the_lease_is_revoked() {
     let server = FakeServer::default();
@@ -88,9 +90,9 @@ async fn a_guard_created_outside_a_runtime_keeps_its_key_until_the_lease_is_revo
     let thread = std::thread::spawn(move || drop(EntryGuard::new(clone, entry)));
     thread.join().expect("the thread does not panic");
     sleep(millis(1000)).await;
-    assert_eq!(keys(&server).await, 1);
+    assert_eq!(key_count(&server).await, 1);
     session.close().await.expect("the server responds");
-    assert_eq!(keys(&server).await, 0);
+    assert_eq!(key_count(&server).await, 0);
 }
 
 /// If the session locked `a` again before the release was complete, it would reuse the old key. The release would then
@@ -103,10 +105,11 @@ async fn a_session_waits_for_a_slow_release_before_it_locks_again() {
     let lock = session.lock("a").await.expect("the lock is free");
     server.set_next_outcome("Txn", Outcome::Delay(millis(1000)));
     drop(lock);
-    // The release reaches the server before the clock advances.
+    // The test clock is paused, so this sleep ends only after the release has reached the server.
     sleep(millis(1)).await;
-    let (first, second) = tokio::join!(session.lock("b"), session.lock("a"));
-    let _locks = (first.expect("the lock is free"), second.expect("the lock was released"));
+    // Every request of the session must wait for the release, and not only the first one, which is for `b`.
+    let (lock_b, lock_a) = tokio::join!(session.lock("b"), session.lock("a"));
+    let _locks = (lock_b.expect("the lock is free"), lock_a.expect("the lock was released"));
     sleep(millis(2000)).await;
     let attempt = other.try_lock("a").await.expect("the server responds");
     assert!(attempt.is_none(), "two sessions hold the lock");

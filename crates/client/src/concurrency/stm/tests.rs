@@ -26,7 +26,7 @@ struct Model {
 /// An attempt of a transaction.
 #[derive(Default)]
 struct Attempt {
-    /// Whether the revision is fixed at which the attempt reads. In the first attempt, the first read fixes it.
+    /// Whether the attempt has chosen the revision of its reads. The first attempt chooses it with its first read.
     has_revision: bool,
     /// The values that the attempt has read from the store.
     reads: Keys,
@@ -37,7 +37,7 @@ struct Attempt {
 }
 
 impl Model {
-    fn now(&self) -> &Keys {
+    fn current(&self) -> &Keys {
         self.states.last().expect("there is a first state")
     }
 
@@ -47,7 +47,7 @@ impl Model {
             return;
         }
         self.conflicts -= 1;
-        let (key, mut keys) = (self.random.pick(&KEYS), self.now().clone());
+        let (key, mut keys) = (self.random.pick(&KEYS), self.current().clone());
         if self.random.one_in(3) && keys.remove(key).is_some() {
             server.delete(key);
         } else {
@@ -61,24 +61,27 @@ impl Model {
 
     /// Checks an attempt that has succeeded, and applies its changes.
     fn commit(&mut self, attempt: Attempt) {
-        let agrees = |keys: &Keys| {
+        let matches_reads = |keys: &Keys| {
             attempt.reads.iter().all(|(key, value)| keys.get(key) == Some(value))
                 && attempt.missing.iter().all(|key| !keys.contains_key(key))
         };
         if attempt.writes.is_empty() {
-            assert!(self.states.iter().any(agrees), "the values are from different revisions");
+            assert!(
+                self.states.iter().any(matches_reads),
+                "the values are from different revisions"
+            );
             return;
         }
-        assert!(agrees(self.now()), "a conflict was not noticed");
+        assert!(matches_reads(self.current()), "a conflict was not noticed");
         if attempt.has_revision {
             // The attempt must not overwrite a key that another client has put since the attempt's revision. If the
             // other client has deleted a key that the attempt writes without reading it, that is no conflict.
-            let is_put =
-                |key: &&&str| self.changed.contains(**key) && self.now().contains_key(**key);
-            let written = attempt.writes.keys().find(is_put);
-            assert_eq!(written, None, "a change of another client was overwritten");
+            let is_put_by_other =
+                |key: &&&str| self.changed.contains(**key) && self.current().contains_key(**key);
+            let overwritten = attempt.writes.keys().find(is_put_by_other);
+            assert_eq!(overwritten, None, "a change of another client was overwritten");
         }
-        let mut keys = self.now().clone();
+        let mut keys = self.current().clone();
         for (key, value) in attempt.writes {
             match value {
                 Some(value) => keys.insert(key, value),
@@ -98,12 +101,12 @@ async fn transactions_notice_all_conflicts_and_see_one_revision() {
         let model = RefCell::new(Model { random, states, conflicts: 0, changed: BTreeSet::new() });
         for _ in 0..8 {
             model.borrow_mut().conflicts = 3;
-            let attempts = RefCell::new(0);
+            let has_started = RefCell::new(false);
             let work = async |keys: &super::Stm| {
-                let is_first = attempts.replace(1) == 0;
+                let is_retry = has_started.replace(true);
                 model.borrow_mut().changed.clear();
                 // After a conflict, the revision of the next attempt is known at its start.
-                let mut attempt = Attempt { has_revision: !is_first, ..Attempt::default() };
+                let mut attempt = Attempt { has_revision: is_retry, ..Attempt::default() };
                 let steps = model.borrow_mut().random.below(7_usize);
                 for step in 0..steps {
                     let (kind, key) = {
@@ -147,7 +150,7 @@ async fn transactions_notice_all_conflicts_and_see_one_revision() {
             let stored = client.get("").prefix().await.expect("the server responds").kvs;
             let stored = stored.iter().map(|kv| (kv.key_str(), kv.value_str()));
             let model = model.borrow();
-            let expected = model.now().iter().map(|(key, value)| (Ok(*key), Ok(&**value)));
+            let expected = model.current().iter().map(|(key, value)| (Ok(*key), Ok(&**value)));
             assert!(stored.eq(expected), "seed {seed}");
         }
     }
