@@ -10,7 +10,7 @@ use crate::mvccpb::{Event, KeyValue};
 use std::str::{self, Utf8Error};
 
 impl TxnResponse {
-    /// Returns the response to the request at `index`, if that was a get.
+    /// Returns the response to the request at `index`, if that was a get (a `RangeRequest`).
     ///
     /// `index` starts at 0, and refers to the branch that was executed: the `success` list of the transaction if
     /// [`succeeded`](TxnResponse::succeeded) is true, otherwise its `failure` list.
@@ -73,7 +73,8 @@ impl KeyValue {
 }
 
 impl Event {
-    /// Returns true if the key was deleted, by a request or because its lease ended. `kv` then has no value.
+    /// Returns true if the key was deleted, by a request or because its lease ended. `kv` then contains the key,
+    /// but an empty value.
     #[must_use]
     pub fn is_delete(&self) -> bool {
         self.r#type() == EventType::Delete
@@ -131,7 +132,7 @@ mod tests {
         let kinds = |event: Event| (event.is_create(), event.is_modify(), event.is_delete());
         assert_eq!(kinds(event(EventType::Put, 5, 5)), (true, false, false));
         assert_eq!(kinds(event(EventType::Put, 5, 6)), (false, true, false));
-        // A deletion has no revision of creation.
+        // The event of a deletion has the `create_revision` 0.
         assert_eq!(kinds(event(EventType::Delete, 0, 7)), (false, false, true));
     }
 

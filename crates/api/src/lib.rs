@@ -68,13 +68,14 @@ mod tests {
 
     #[test]
     fn codes_are_the_same_as_in_tonic() {
+        // gRPC defines the codes 0 to 16. The other numbers test unknown codes.
         for number in -1..20 {
-            let (ours, theirs) = (Code::from_i32(number), tonic::Code::from_i32(number));
-            assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
-            assert_eq!(i32::from(ours), i32::from(theirs));
+            let (code, tonic_code) = (Code::from_i32(number), tonic::Code::from_i32(number));
+            assert_eq!(format!("{code:?}"), format!("{tonic_code:?}"));
+            assert_eq!(i32::from(code), i32::from(tonic_code));
             let digits = number.to_string();
-            let ours = Code::from_bytes(digits.as_bytes());
-            assert_eq!(i32::from(ours), i32::from(tonic::Code::from_bytes(digits.as_bytes())));
+            let parsed = Code::from_bytes(digits.as_bytes());
+            assert_eq!(i32::from(parsed), i32::from(tonic::Code::from_bytes(digits.as_bytes())));
         }
     }
 }

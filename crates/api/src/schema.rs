@@ -7,7 +7,7 @@
 pub struct Message {
     /// The package and the name, as in `etcdserverpb.RangeRequest`.
     pub name: &'static str,
-    /// The fields, in the order of the `.proto` file.
+    /// The fields, in the order in which the `.proto` file lists them.
     pub fields: &'static [Field],
 }
 
@@ -24,7 +24,7 @@ pub struct Field {
     pub kind: Kind,
     /// Whether the field contains a list of such values.
     pub repeated: bool,
-    /// The name of the `oneof` to which the field belongs, if any. At most one of its fields can be set.
+    /// The name of the `oneof` to which the field belongs, if any. At most one field of a `oneof` can be set.
     pub oneof: Option<&'static str>,
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// The active alarms. Unknown types are preserved, as in etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Alarms {
-    /// Pairs of alarm type and member.
+    /// Pairs of alarm type and member id.
     active: BTreeSet<(i32, u64)>,
 }
 
@@ -25,7 +25,7 @@ impl Alarms {
         Self { active }
     }
 
-    /// Activates an alarm, unless it is already active.
+    /// Activates an alarm until it is deactivated. Returns the alarm, also if it was already active.
     pub(crate) fn activate(
         &mut self,
         store: &mut Store,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mvcc::{RangeQuery, RangeResult, SortOrder, SortTarget};
 use prost::Message as _;
 
-/// Decodes a stored record. Key and value refer to the record's memory.
+/// Decodes a record, which is one revision of a key as the store contains it. The key and the value are not copied.
 ///
 /// # Panics
 /// If the record is invalid. The store has already verified its checksum, so only a bug can have written it.
@@ -16,7 +16,7 @@ pub fn decode_record(record: Bytes) -> KeyValue {
     KeyValue::decode(record).expect("a stored record is an encoded KeyValue")
 }
 
-/// Converts a range request to a query. Unknown sort orders and targets must have been rejected before.
+/// Converts a range request to a query. The caller must first reject unknown sort orders and targets.
 #[must_use]
 pub fn range_query(request: &RangeRequest) -> RangeQuery {
     use range_request::{SortOrder as Order, SortTarget as Target};

@@ -4,8 +4,8 @@
 //! that a member of any etcd release accepts, except for transactions that are nested deeper than `TXN_DEPTH_MAX`. The
 //! protobuf library is stricter in two cases, for which this module has fallbacks:
 //!
-//! - The library rejects messages that are nested more than 100 levels deep, which are about 50 transactions. etcd
-//!   allows about as many levels of transactions as its `--max-txn-ops`.
+//! - The library rejects messages that are nested more than 100 levels deep. Each nested transaction takes two levels,
+//!   so the limit is about 50 transactions. In etcd, the limit is about the value of `--max-txn-ops`.
 //! - The library rejects names of users, roles and members that are not valid UTF-8. Members before etcd 3.7 accept
 //!   them. So in a decoded request, each invalid byte is escaped as a character: 0xF6 becomes U+10FFF6 (`names.rs`).
 //!   Encoding restores the bytes. Compat: a member of etcd 3.7 exits at such an entry; this member applies it.
@@ -46,20 +46,21 @@ pub enum EntryError {
     Member(#[from] member::Error),
 }
 
-/// The largest entry that [`is_quick`] accepts.
+/// Size in bytes of the largest payload for which [`is_quick`] can return true.
 const QUICK_BYTES_MAX: usize = 64 << 10;
 
-/// The first byte of an encoded request with a put: the tag of field 4. Fields are encoded in the order of their
-/// numbers, and this member sets none of the fields 1 to 3 in such a request.
+/// The first byte of an encoded request with a put: the tag of field 4, with wire type 2. Fields are encoded in the
+/// order of their numbers, and Quorate sets none of the fields 1 to 3 in such a request. The header is field 100.
 const PUT_TAG: u8 = 4 << 3 | 2;
 /// The first byte of an encoded request with a transaction: the tag of field 6.
 const TXN_TAG: u8 = 6 << 3 | 2;
 
 /// Returns true if an entry certainly takes only microseconds to apply: a small put, or a small transaction that
-/// accesses single keys. The driver can then apply the entry on its own thread, without delaying raft's messages.
+/// accesses only single keys and has no nested transaction. The thread that runs raft (the driver) can then apply the
+/// entry itself, without delaying raft's messages. `data` is the payload of the entry.
 #[must_use]
 pub fn is_quick(data: &[u8]) -> bool {
-    let is_single = |op: &RequestOp| match &op.request {
+    let accesses_one_key = |op: &RequestOp| match &op.request {
         Some(Request::RequestRange(range)) => range.range_end.is_empty(),
         Some(Request::RequestDeleteRange(range)) => range.range_end.is_empty(),
         Some(Request::RequestPut(_)) => true,
@@ -67,7 +68,7 @@ pub fn is_quick(data: &[u8]) -> bool {
     };
     let is_quick_txn = |txn: &TxnRequest| {
         txn.compare.iter().all(|compare| compare.range_end.is_empty())
-            && txn.success.iter().chain(&txn.failure).all(is_single)
+            && txn.success.iter().chain(&txn.failure).all(accesses_one_key)
     };
     data.len() <= QUICK_BYTES_MAX
         && match data.first() {
@@ -150,23 +151,25 @@ pub(crate) fn decode(data: &Bytes) -> Result<InternalRaftRequest, EntryError> {
 /// Part of the library's error text for a message that is nested too deeply. Only the text identifies this error.
 const DEPTH_ERROR: &str = "recursion limit reached";
 
-/// Returns the id of an encoded request, or 0 if it has none.
+/// Returns the id of an encoded request, or 0 if it has none or cannot be decoded. If the request has a header, the id
+/// in the header counts.
 #[must_use]
 pub fn request_id(data: &Bytes) -> u64 {
     let request = ShallowRequest::decode(data.clone()).unwrap_or_default();
     request.header.map_or(request.id, |header| header.id)
 }
 
-/// Encodes a request for the log.
+/// Encodes a request for the log. Escaped names get their original bytes back.
 #[must_use]
 pub fn encode_request(request: &InternalRaftRequest) -> Bytes {
     let data = request.encode_to_vec();
     let user = request.header.as_ref().map_or("", |header| &header.username);
     // Searching for escaped names costs a copy, so most requests skip it. This member only proposes such names in the
-    // header, and in requests about users and roles, which `needs_admin` and `reads_users` together cover.
-    let may_have_names = !user.is_ascii() || needs_admin(request) || reads_users(request);
-    let encoded = if may_have_names { names::unescape(&data) } else { None };
-    encoded.unwrap_or(data).into()
+    // header, and in requests about users and roles. For each of those requests, `needs_admin` or `reads_users` is
+    // true.
+    let may_have_escaped_names = !user.is_ascii() || needs_admin(request) || reads_users(request);
+    let unescaped = if may_have_escaped_names { names::unescape(&data) } else { None };
+    unescaped.unwrap_or(data).into()
 }
 
 /// A request with a transaction that is not decoded yet.
@@ -198,7 +201,8 @@ struct ShallowOp {
     txn: Option<Bytes>,
 }
 
-/// Decodes a transaction level by level, so that the limit of the protobuf library never applies.
+/// Decodes a transaction level by level, so that the depth limit of the protobuf library never applies. `depth_max` is
+/// the number of levels that are still allowed, including this one.
 fn decode_txn(data: Bytes, depth_max: usize) -> Result<TxnRequest, EntryError> {
     let depth_max = depth_max.checked_sub(1).ok_or(EntryError::TooDeep)?;
     let ShallowTxn { compare, success, failure } = ShallowTxn::decode(data)?;
@@ -279,7 +283,8 @@ mod tests {
         assert_eq!(request.header.as_ref().unwrap().username, "\u{10ffe4}");
         assert_eq!(request.auth_user_add.as_ref().unwrap().name, "J\u{10fff6}rg");
         let mut encoded: Vec<u8> = encode_request(&request).into();
-        // The library writes the fields in another order.
+        // The library writes the fields in the order of their numbers. Sorting the bytes makes the comparison
+        // independent of that order.
         encoded.sort_unstable();
         assert_eq!(encoded, {
             let mut data = data.to_vec();
@@ -296,8 +301,8 @@ mod tests {
 
     #[test]
     fn decoding_escapes_only_names_that_are_not_utf8() {
-        // Field 1 with the id, unknown fields with 8 and with 4 bytes, and field 1301: the
-        // attributes of member 1 with the name "b\xfcro", and a client URL.
+        // `data` contains field 1 with the id 7, two unknown fields with 8 and with 4 bytes, and field 1301. The last
+        // one sets the attributes of member 1: the name "b\xfcro", and a client URL.
         let attributes = [&[0x0a, 4][..], b"b\xfcro", &[0x12, 3], b"u:1"].concat();
         let set = [&[0xaa, 0x51, 15, 0x08, 1, 0x12, 11][..], &attributes[..]].concat();
         let data = [&[0x08, 7, 0x79][..], &[1; 8], &[0x7d], &[2; 4], &set[..]].concat();
@@ -322,10 +327,10 @@ mod tests {
         let check = |data: &[u8]| check_entry(&entry(EntryType::EntryNormal, data.to_vec()));
         // Without a payload, an entry changes nothing.
         assert_eq!(check(b""), Ok(()));
-        // Members that run etcd 3.5 still propose these requests.
+        // Members that run etcd 3.5 still propose v2 requests.
         assert_eq!(check(&v2_request("PUT", "/1/key", "value")), Ok(()));
         assert!(matches!(check(b"not a message"), Err(EntryError::Decode(_))));
-        // Field 1400 is a request of a later version.
+        // The id 7, and an empty field 1400, which stands for a request of a future version.
         assert_eq!(check(&[0x08, 0x07, 0xc2, 0x57, 0x00]), Err(EntryError::Unknown));
         for (ver, valid) in [("3.6.0", true), ("3.6", false), ("", false)] {
             let set = ClusterVersionSetRequest { ver: ver.to_owned() };
@@ -389,6 +394,7 @@ mod tests {
             (change(add, member.id + 1, &member.to_json()), false),
             (change(add, member.id, "no JSON"), false),
             (change(remove, member.id, ""), true),
+            // No change has the type 9.
             (ConfChange { r#type: Some(9), ..change(add, member.id, &member.to_json()) }, false),
         ] {
             let entry = entry(EntryType::EntryConfChange, change.encode_to_vec());
@@ -404,6 +410,7 @@ mod tests {
         };
         let compare = vec![Compare { key: "c".into(), ..Compare::default() }];
         let mut op = put("inner");
+        // 60 levels exceed the limit of the protobuf library, so `decode` uses its fallback.
         for _ in 0..60 {
             let failure = txn(put("other")).success;
             op = Request::RequestTxn(TxnRequest { compare: compare.clone(), failure, ..txn(op) });
@@ -486,7 +493,7 @@ mod tests {
         ];
         for request in requests {
             let encoded = encode_request(&request);
-            // The escaped name would start with 0xf4, the first byte of U+10FFFF in UTF-8.
+            // A name that was still escaped would start with 0xf4, the first byte of U+10FFFF in UTF-8.
             assert!(encoded.contains(&0xff) && !encoded.contains(&0xf4), "{request:?}");
             assert_eq!(decode(&encoded), Ok(request));
         }

@@ -5,8 +5,8 @@
 //! Sources of the format: `docs/formats/db.md`, etcd `server/storage/schema`.
 //!
 //! Invariants:
-//! - An image contains the state at one index, without later changes and without compacted revisions, even if the store
-//!   still has them.
+//! - An image contains the state at one log index, without later changes. It omits the revisions that compactions have
+//!   removed from the key index, even if the store's files still contain them.
 //! - A database with items in an unknown bucket, or with an invalid revision, is rejected. An import fills a new store,
 //!   so the member's current state then remains unchanged.
 
@@ -32,11 +32,12 @@ const TERM: &[u8] = b"term";
 /// of the log.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-/// Key of the mark that permissions were checked for all writes in this store. The mark is local to this member, and is
-/// not part of an image. The first version of Quorate did not check permissions, and does not write this key.
+/// Key of a mark which states that permissions were checked for all writes in this store. The first version of Quorate
+/// neither checked permissions nor wrote this key, so the keys in its stores can differ from those of other members.
+/// The mark is local to this member, and is not part of an image.
 const PERMISSIONS_CHECKED: &[u8] = b"quorate_rights_checked";
 
-/// Keys whose values differ between members with the same state. Hashes exclude them.
+/// Keys in the bucket `meta` whose values differ between members with the same state. Hashes exclude them.
 const LOCAL_KEYS: [&[u8]; 3] = [CONSISTENT_INDEX, TERM, STORAGE_VERSION];
 
 /// The bucket with the revisions.
@@ -62,7 +63,7 @@ pub enum ImageError {
     /// The members in the database or in the log are invalid.
     #[error("members")]
     Members(#[from] member::Error),
-    /// The database contains data that this version does not support.
+    /// The database contains an invalid item, or an item in a bucket that this version does not know.
     #[error("bucket {}: {reason}", .bucket.escape_ascii())]
     Unknown {
         /// The bucket.
@@ -75,6 +76,8 @@ pub enum ImageError {
 /// Fills an empty store with a database, and syncs it. The store's consistent index becomes the higher of `index` and
 /// the database's index. Its term becomes the higher of `term` and the database's term.
 ///
+/// The import syncs after every `COPY_SYNC_BYTES`, because a sync of the log on the same disk waits for unsynced data.
+///
 /// # Errors
 /// [`ImageError`]; the store must then be discarded.
 ///
@@ -86,7 +89,7 @@ pub fn import<R: ReadAt>(
     (index, term): (u64, u64),
 ) -> Result<(), ImageError> {
     let Opened { store, flusher, .. } = &mut *into;
-    let mut write_part = || write_out(flusher);
+    let mut write_part = || write_and_sync(flusher);
     copy_database(database, store, (index, term), (COPY_SYNC_BYTES, &mut write_part))?;
     into.flusher.step(Duration::ZERO, u64::MAX)?;
     if planted::is(Bug::ImportNotSynced) {
@@ -96,8 +99,8 @@ pub fn import<R: ReadAt>(
 }
 
 /// Same as [`import`], but faster, for the start of a member, when no other work needs the disk. Reading a part of the
-/// database, writing the previous part, and syncing earlier ones run in parallel. Afterwards, the store syncs only on
-/// request, so it must be opened again.
+/// database, writing the previous part, and syncing earlier ones run in parallel. This disables the store's automatic
+/// syncs, so the caller must open the store again before using it. The store gets the database's index and term.
 ///
 /// # Errors
 /// Same as [`import`].
@@ -111,8 +114,8 @@ pub fn import_at_start<R: ReadAt>(
     let Opened { store, flusher, .. } = &mut *into;
     flusher.sync_on_request();
     std::thread::scope(|scope| {
-        // The channels have no buffer. So the reader waits until the previous part is written, and
-        // the writer passes the last segment (`Tail`) to the syncing thread only if that thread is
+        // The channels have no buffer. So this thread, which reads the database, waits until the previous part is
+        // written. The writer passes the store's newest file (`Tail`) to the syncing thread only if that thread is
         // idle.
         let (part_sender, parts) = mpsc::sync_channel(0);
         let (tail_sender, tails) = mpsc::sync_channel(0);
@@ -121,7 +124,7 @@ pub fn import_at_start<R: ReadAt>(
             parts.iter().try_for_each(|()| {
                 flusher.step(Duration::ZERO, u64::MAX)?;
                 if let Some(tail) = flusher.tail() {
-                    // The syncing thread is busy or has failed. Its result is checked at the end.
+                    // The send fails if the syncing thread is busy or has failed. Its result is checked at the end.
                     let _ = tail_sender.try_send(tail);
                 }
                 Ok(())
@@ -130,32 +133,35 @@ pub fn import_at_start<R: ReadAt>(
         let mut writer = Some(writer);
         // A send fails only if the writer has exited after an error. Return that error.
         let mut write_part =
-            || if part_sender.send(()).is_ok() { Ok(()) } else { result_of(writer.take()) };
-        // With a minimum index and term of 0, the store gets those of the database.
+            || if part_sender.send(()).is_ok() { Ok(()) } else { join_thread(writer.take()) };
+        // `(0, 0)` is the minimum index and term.
         copy_database(database, store, (0, 0), (IMPORT_PART_BYTES.get(), &mut write_part))?;
         drop(part_sender);
-        result_of(writer)?;
-        Ok::<_, ImageError>(result_of(Some(syncer))?)
+        join_thread(writer)?;
+        Ok::<_, ImageError>(join_thread(Some(syncer))?)
     })?;
-    Ok(write_out(&mut into.flusher)?)
+    Ok(write_and_sync(&mut into.flusher)?)
 }
 
 /// Waits until a thread exits, and returns its result. `None` stands for a thread that was already joined.
-fn result_of(thread: Option<ScopedJoinHandle<'_, backend::Result<()>>>) -> backend::Result<()> {
+fn join_thread(thread: Option<ScopedJoinHandle<'_, backend::Result<()>>>) -> backend::Result<()> {
     thread.map_or(Ok(()), |thread| thread.join().expect("the thread does not panic"))
 }
 
-/// Writes all commits of the store to its files, and syncs them. The log index `u64::MAX` means that the flusher does
-/// not wait for the write-ahead log, which an import does not use.
-fn write_out(flusher: &mut Flusher) -> backend::Result<()> {
+/// Writes all commits of the store to its files, and syncs them.
+///
+/// The arguments of `step` are the current time and the index up to which the write-ahead log is durable. An import
+/// does not use that log, so it passes `u64::MAX`, and the flusher does not wait for the log.
+fn write_and_sync(flusher: &mut Flusher) -> backend::Result<()> {
     flusher.step(Duration::ZERO, u64::MAX)?;
     flusher.sync()
 }
 
-/// Writes the current contents of the store to its files.
+/// A callback that writes the store's commits to its files, or makes another thread write them.
 type WritePart<'a> = dyn FnMut() -> backend::Result<()> + 'a;
 
-/// Copies a database to an empty store. Calls `write_part` each time `part_bytes` of keys and values were copied.
+/// Copies a database to an empty store, and commits it with at least `index` and `term`. Calls `write_part` each time
+/// `part_bytes` of the bucket `key` were copied. The caller must write the remainder.
 fn copy_database<R: ReadAt>(
     database: &Reader<R>,
     into: &mut Store,
@@ -179,20 +185,21 @@ fn copy_database<R: ReadAt>(
             };
             match (known, key) {
                 (Bucket::Meta, CONSISTENT_INDEX) => {
-                    index = index.max(parse_number(&name, key, value)?)
+                    index = index.max(parse_u64(&name, key, value)?)
                 }
-                (Bucket::Meta, TERM) => term = term.max(parse_number(&name, key, value)?),
+                (Bucket::Meta, TERM) => term = term.max(parse_u64(&name, key, value)?),
                 _ => into.set(known, key, value),
             }
         }
     }
     mark_permissions_checked(into);
+    // A restored backup contains the lease checkpoints of its original cluster, which could shorten leases in this one.
     lease::remove_foreign_checkpoints(into, term);
     into.commit(index, term);
     Ok(())
 }
 
-/// Returns the index of the last entry that a database has applied, or 0 if it has none.
+/// Returns the index of the last entry that a database includes, or 0 if the database does not record an index.
 ///
 /// # Errors
 /// [`ImageError`].
@@ -202,7 +209,7 @@ pub fn database_index<R: ReadAt>(database: &Reader<R>) -> Result<u64, ImageError
     let mut cursor = meta.cursor()?;
     while let Some((key, value)) = cursor.next_item()? {
         if key == CONSISTENT_INDEX {
-            return parse_number(name, key, value);
+            return parse_u64(name, key, value);
         }
     }
     Ok(0)
@@ -213,7 +220,7 @@ pub(crate) fn mark_permissions_checked(store: &mut Store) {
     store.set(Bucket::Meta, PERMISSIONS_CHECKED, b"1");
 }
 
-/// Returns true if permissions were checked for all writes in a store.
+/// Returns true if a store has the mark that `mark_permissions_checked` sets.
 pub(crate) fn were_permissions_checked(buckets: &Buckets) -> bool {
     buckets.get(Bucket::Meta, PERMISSIONS_CHECKED).is_some()
 }
@@ -234,8 +241,8 @@ fn import_keys<R: ReadAt>(
         let parsed = RevisionKey::parse(key);
         let (revision, tombstone) =
             parsed.ok_or_else(|| unknown(format!("{} is no revision", key.escape_ascii())))?;
-        // The keys are sorted, so a revision that is not higher than the last one occurs twice, for example as a put
-        // and as a tombstone. No member writes such a database.
+        // The keys are sorted. So if a revision is not higher than the previous one, the database contains it twice,
+        // for example as a put and as a tombstone. No member writes such a database.
         if revision <= into.last_revision() || backend::KeyValue::parse(value).is_none() {
             return Err(unknown(format!("revision {revision} has no sound record")));
         }
@@ -256,7 +263,7 @@ fn import_keys<R: ReadAt>(
     Ok(())
 }
 
-fn parse_number(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<u64, ImageError> {
+fn parse_u64(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<u64, ImageError> {
     value.try_into().map(u64::from_be_bytes).map_err(|_| ImageError::Unknown {
         bucket: bucket.to_vec(),
         reason: format!("{} is no number of eight bytes", key.escape_ascii()),
@@ -266,8 +273,11 @@ fn parse_number(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<u64, ImageErr
 /// The state at one index, as the source of a database file.
 #[derive(Debug)]
 pub struct Image {
+    /// Decides which revisions in `pin` no compaction has removed.
     pub(crate) live_revisions: mvcc::LiveRevisions,
+    /// The revisions in the store at the time when the image was created.
     pub(crate) pin: Pin,
+    /// All buckets except `key`.
     pub(crate) buckets: Buckets,
     pub(crate) index: u64,
     pub(crate) term: u64,
@@ -307,7 +317,7 @@ impl Image {
         Ok(hash)
     }
 
-    /// Passes the revisions to `emit`, except the compacted ones that the store has not removed yet.
+    /// Passes the revisions to `emit`, except those that a compaction has removed from the key index.
     fn visit_keys(&self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
         let visited = self.pin.for_each(|key, value| {
             let (revision, _) = RevisionKey::parse(key).expect("the store checks its keys");
@@ -364,8 +374,7 @@ impl Source for Image {
         if bucket == Bucket::Meta {
             items.insert(CONSISTENT_INDEX, &index);
             items.insert(TERM, &term);
-            // The stored value can come from an imported database, and be older than the cluster's
-            // version.
+            // The stored storage version can come from an imported database, and be older than the cluster's version.
             items.remove(STORAGE_VERSION);
             items.remove(PERMISSIONS_CHECKED);
             items.extend(version.as_ref().map(|version| (STORAGE_VERSION, version.as_bytes())));

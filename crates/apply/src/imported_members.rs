@@ -2,8 +2,8 @@
 //! were removed long ago, or members of the cluster from which a backup was restored.
 //!
 //! Those releases ignore the buckets, and take the members from the latest `.snap` file and from the log. Compat: this
-//! module does the same, with the entries up to the consistent index of the database. The member applies later entries
-//! as usual.
+//! module does the same, with the entries up to the last one that the database includes (its consistent index). The
+//! member applies later entries as usual.
 //!
 //! Source: etcd 3.5 `server/etcdserver/api/membership/cluster.go: Recover`.
 
@@ -22,15 +22,15 @@ const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 /// Replaces the members of an imported database, and syncs the store. Does nothing for a database of etcd 3.6 or later.
 ///
-/// `dump` is etcd's v2 store in the `.snap` file at the start of the log, if there is one. It provides the initial
-/// members, and `entries`, the log after that file, change them. `max_learners` is the limit above which a change that
-/// adds a learner is rejected.
+/// `v2_store` is the JSON of etcd's v2 store from the `.snap` file at which the log starts, if there is such a file.
+/// It provides the initial members. `entries` are the log entries after that snapshot, which change these members. A
+/// change that would result in more than `max_learners` learners is rejected.
 ///
 /// # Errors
 /// [`ImageError::Members`], or `ImageError::Store` if the store cannot be written. The store must then be discarded.
 pub fn import_members(
     into: &mut Opened,
-    dump: Option<&[u8]>,
+    v2_store: Option<&[u8]>,
     entries: &[Entry],
     max_learners: usize,
 ) -> Result<(), ImageError> {
@@ -38,11 +38,11 @@ pub fn import_members(
     if store.buckets().get(Bucket::Meta, STORAGE_VERSION).is_some() {
         return Ok(());
     }
-    let mut cluster = dump.map(member::parse_v2_store).transpose()?.unwrap_or_default();
+    let mut cluster = v2_store.map(member::parse_v2_store).transpose()?.unwrap_or_default();
     cluster.replace_in(store)?;
     let (index, term) = (store.consistent_index(), store.term());
     for entry in entries.iter().take_while(|entry| entry.index() <= index) {
-        apply(&mut cluster, store, entry, max_learners)?;
+        apply_cluster_effects(&mut cluster, store, entry, max_learners)?;
     }
     store.commit(index, term);
     // The flusher writes only changes whose log entries are durable. `u64::MAX` declares all entries durable.
@@ -51,7 +51,7 @@ pub fn import_members(
 }
 
 /// Applies only the effect of an entry on the members and the cluster version.
-fn apply(
+fn apply_cluster_effects(
     cluster: &mut Cluster,
     store: &mut Store,
     entry: &Entry,
@@ -101,11 +101,11 @@ mod tests {
         Member { id, ..Member::new("", vec![format!("http://h:{id}")], "", None) }
     }
 
-    /// Returns the entry at `index` that removes the member with the id `remove`.
-    fn change(index: u64, remove: u64) -> Entry {
+    /// Returns the entry at `index` that removes the member with the id `member_id`.
+    fn removal(index: u64, member_id: u64) -> Entry {
         let change = ConfChange {
             r#type: Some(raftpb::ConfChangeType::ConfChangeRemoveNode.into()),
-            node_id: Some(remove),
+            node_id: Some(member_id),
             ..ConfChange::default()
         };
         Entry {
@@ -128,10 +128,10 @@ mod tests {
 
     #[test]
     fn members_are_rebuilt_from_the_snapshot_and_entries_up_to_the_consistent_index() {
-        let dump = v2_store_json(&Cluster::with_members(vec![member(1), member(2), member(3)]));
-        let entries = [change(11, 2), change(12, 3)];
+        let v2_store = v2_store_json(&Cluster::with_members(vec![member(1), member(2), member(3)]));
+        let entries = [removal(11, 2), removal(12, 3)];
         let mut opened = database(11);
-        import_members(&mut opened, Some(dump.as_bytes()), &entries, 1).unwrap();
+        import_members(&mut opened, Some(v2_store.as_bytes()), &entries, 1).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         assert_eq!(cluster.members().map(|member| member.id).collect::<Vec<_>>(), [1, 3]);
         assert_eq!(cluster.removed().collect::<Vec<_>>(), [2]);
@@ -140,16 +140,16 @@ mod tests {
 
     #[test]
     fn rejected_changes_are_skipped_and_invalid_ones_are_errors() {
-        let dump = v2_store_json(&Cluster::with_members(vec![member(1), member(2)]));
+        let v2_store = v2_store_json(&Cluster::with_members(vec![member(1), member(2)]));
         let import = |entry: Entry| {
             let mut opened = database(11);
-            import_members(&mut opened, Some(dump.as_bytes()), &[entry, change(11, 2)], 1)?;
+            import_members(&mut opened, Some(v2_store.as_bytes()), &[entry, removal(11, 2)], 1)?;
             let cluster = Cluster::load(opened.store.buckets()).unwrap();
             Ok::<_, ImageError>(cluster.members().map(|member| member.id).collect::<Vec<_>>())
         };
-        // There is no member 9.
-        assert_eq!(import(change(10, 9)).unwrap(), [1]);
-        let with_data = |data: Vec<u8>| Entry { data: Some(data.into()), ..change(10, 9) };
+        // There is no member 9, so its removal is rejected. The next entry still removes member 2.
+        assert_eq!(import(removal(10, 9)).unwrap(), [1]);
+        let with_data = |data: Vec<u8>| Entry { data: Some(data.into()), ..removal(10, 9) };
         // Invalid changes: data that is not a protobuf message, and a change of the unknown type 9.
         let unknown = ConfChange { r#type: Some(9), ..ConfChange::default() };
         for data in [vec![0xff], unknown.encode_to_vec()] {
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn versions_and_attributes_in_the_log_are_applied() {
-        let dump = v2_store_json(&Cluster::with_members(vec![member(1), member(2)]));
+        let v2_store = v2_store_json(&Cluster::with_members(vec![member(1), member(2)]));
         let set_version = |ver: &str| {
             let cluster_version_set = Some(ClusterVersionSetRequest { ver: ver.to_owned() });
             let request = InternalRaftRequest { cluster_version_set, ..<_>::default() };
@@ -191,9 +191,9 @@ mod tests {
             ..<_>::default()
         };
         let entries: Vec<_> = data.into_iter().zip(10..).map(entry).collect();
-        // The last entry is not yet part of the database.
+        // The entries have the indexes 10 to 13, so the database does not include the last one.
         let mut opened = database(12);
-        import_members(&mut opened, Some(dump.as_bytes()), &entries, 1).unwrap();
+        import_members(&mut opened, Some(v2_store.as_bytes()), &entries, 1).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         assert_eq!(cluster.version(), Some(Version { major: 3, minor: 5, patch: 0 }));
         assert_eq!(
@@ -204,13 +204,13 @@ mod tests {
 
     #[test]
     fn a_non_utf8_member_name_is_imported_with_replacement_characters() {
-        let dump = v2_store_json(&Cluster::with_members(vec![member(1)]));
+        let v2_store = v2_store_json(&Cluster::with_members(vec![member(1)]));
         // Field 1301 contains the attributes of member 1: the name "b\xfcro", and a client URL.
         let start = [0xaa, 0x51, 15, 0x08, 1, 0x12, 11, 0x0a, 4];
         let data = [&start[..], b"b\xfcro", &[0x12, 3], b"u:1"].concat();
         let entry = Entry { index: Some(10), data: Some(data.into()), ..Entry::default() };
         let mut opened = database(11);
-        import_members(&mut opened, Some(dump.as_bytes()), &[entry], 1).unwrap();
+        import_members(&mut opened, Some(v2_store.as_bytes()), &[entry], 1).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();
         let member = cluster.member(1).unwrap();
         assert_eq!(

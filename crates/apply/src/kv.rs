@@ -14,7 +14,7 @@ use api::mvccpb::KeyValue;
 use lease::Lessor;
 use mvcc::{RangeQuery, Read, Txn};
 
-/// The reason why a request failed. `Rejected` is returned to the client; all others stop the member.
+/// The reason why a request failed. The client receives the error in `Rejected`. All other variants stop the member.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error(transparent)]
@@ -43,7 +43,8 @@ pub(crate) fn range(txn: &Txn<'_>, request: &RangeRequest) -> Result<RangeRespon
     Ok(range_response(txn.range(&range_query(request))?))
 }
 
-/// Checks that the lease of a put exists, and that the key exists if its value or lease is to be kept.
+/// Checks that the lease of a put exists (0 means no lease). If the put keeps the previous value (`ignore_value`) or
+/// lease (`ignore_lease`), also checks that the key exists.
 pub(crate) fn check_put(
     txn: &Txn<'_>,
     lessor: &Lessor,
@@ -60,7 +61,7 @@ pub(crate) fn check_put(
     Ok(())
 }
 
-/// Returns true if a put reads the previous value of its key, as counted by etcd's metrics.
+/// Returns true if etcd reads the previous value of the key for this put. The metrics count such a read as a range.
 pub(crate) fn reads_previous_value(put: &PutRequest) -> bool {
     put.ignore_value || put.ignore_lease || put.prev_kv
 }
@@ -77,10 +78,10 @@ pub(crate) fn put(
     let needs_previous = request.ignore_value || request.ignore_lease || returns_previous;
     let previous_kv = if needs_previous { previous(txn, request)? } else { None };
     let (mut value, mut lease) = (&request.value, request.lease);
-    // Compat: even with `ignore_value` or `ignore_lease`, `previous_kv` is `None` if an earlier operation of the same
-    // transaction has deleted the key since `check_put`. This code then uses the value and lease of the request. etcd's
-    // members panic in this case, so Quorate rejects such a transaction before proposing it (`written_keys.rs` in the
-    // crate `serve`).
+    // Compat: an earlier operation of the same transaction can have deleted the key since `check_put`. `previous_kv` is
+    // then `None`, and the put uses the value and lease of the request, despite `ignore_value` or `ignore_lease`.
+    // etcd's members panic in this case, so Quorate rejects such a transaction before proposing it (`written_keys.rs`
+    // in the crate `serve`).
     if let Some(previous_kv) = &previous_kv {
         value = if request.ignore_value { &previous_kv.value } else { value };
         lease = if request.ignore_lease { previous_kv.lease } else { lease };
@@ -95,7 +96,7 @@ fn previous(txn: &Txn<'_>, put: &PutRequest) -> Result<Option<KeyValue>, Failure
     Ok(txn.get(&put.key)?.map(decode_record))
 }
 
-/// Deletes keys. Without `has_waiting_client`, the response lacks the previous values, which may not fit into memory.
+/// Deletes keys. Without `has_waiting_client`, the previous values are not read, because they can need much memory.
 pub(crate) fn delete_range(
     txn: &mut Txn<'_>,
     request: &DeleteRangeRequest,

@@ -1,14 +1,14 @@
 //! The replicated state machine: applies log entries to the store, and returns replies and changes.
 //!
-//! This is the only crate that changes several parts of the state: keys (`mvcc`), leases (`lease`), members (`member`),
-//! users (`auth`) and alarms. These parts share one [`backend::Store`]. So all changes of a batch of entries are
-//! written in one commit of the store, together with the index of the batch's last entry (the consistent index). The
-//! apply stage (`crates/server/src/stages/apply.rs`) owns the [`StateMachine`]. Start reading at
-//! [`StateMachine::apply`].
+//! The crate is in layer F5 of `ARCHITECTURE.md`. It is the only one that changes several parts of the state: keys
+//! (`mvcc`), leases (`lease`), members (`member`), users (`auth`) and alarms. These parts share one [`backend::Store`].
+//! So all changes of a batch of entries are written in one commit of the store, together with the index of the batch's
+//! last entry (the consistent index). The apply stage (`crates/server/src/stages/apply.rs`) owns the [`StateMachine`].
+//! Start reading at [`StateMachine::apply`].
 //!
 //! Invariants:
 //! - The same entries produce the same stored bytes on every member: there is no clock, randomness, unordered map or
-//!   lock. Local settings, such as the quota, only affect replies.
+//!   lock. A member's quota, and whether one of its clients waits for a reply, only affect the replies.
 //! - An entry at or below the consistent index changes nothing.
 //! - A rejected request changes nothing. The exception is a write that exceeds the local quota: it is applied, although
 //!   the client receives `NoSpace`.

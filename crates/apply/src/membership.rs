@@ -10,16 +10,16 @@ use member::{Cluster, Downgrade, Version};
 use prost::Message as _;
 use raftpb::{ConfChange, Entry};
 
-/// Key of the raft configuration in the bucket `meta`. Quorate never reads this entry. It only writes it, because an
-/// exported database must be the same as etcd's.
+/// Key of the raft configuration in the bucket `meta`. Quorate never reads this key. It writes the key so that an
+/// exported database has the same contents as one of etcd.
 const CONF_STATE_KEY: &[u8] = b"confState";
 
 impl StateMachine {
     /// Applies an entry that changes members. The caller must pass the result to raft, also if nothing has changed.
     ///
-    /// An entry at or below the consistent index was applied before a restart, and has no effect now. In its result,
-    /// `change` is `None`, because raft was started with the members in the store, which already reflect the entry.
-    /// `rejected` is `None` too, because the store does not record whether the change was rejected.
+    /// If the store already includes the entry (it is at or below the consistent index), the entry has no effect. In
+    /// the result, `change` is then `None`, because raft was started with the members in the store. `rejected` is
+    /// `None` too, because the store does not record whether the change was rejected.
     ///
     /// # Errors
     /// [`ApplyError::Entry`] if the entry is invalid. Correct members do not write such entries. The caller must then
@@ -35,11 +35,11 @@ impl StateMachine {
             return Ok(ConfChangeResult { id, rejected: None, change });
         }
         match self.cluster.validate(&change, self.settings.max_learners) {
-            Ok(valid) => {
+            Ok(valid_change) => {
                 if planted::is(Bug::IndexBeforeMembershipChange) {
                     self.store.commit(entry.index(), entry.term());
                 }
-                self.cluster.apply(&mut self.store, valid);
+                self.cluster.apply(&mut self.store, valid_change);
                 let conf_state = member::conf_state_json(&self.cluster.conf_state());
                 self.store.set(Bucket::Meta, CONF_STATE_KEY, conf_state.as_bytes());
                 Ok(ConfChangeResult { id, rejected: None, change: Some(change) })
@@ -89,7 +89,8 @@ impl StateMachine {
     }
 }
 
-/// Sets the name and the client URLs that a member has published.
+/// Sets the name and the client URLs that a member has published. Does nothing for a removed member, and fails for an
+/// unknown one.
 pub(crate) fn apply_attributes(
     cluster: &mut Cluster,
     store: &mut Store,

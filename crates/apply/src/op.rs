@@ -38,7 +38,7 @@ macro_rules! ops {
                 }
             }
 
-            /// Returns the name in metrics.
+            /// Returns the name that metrics use for this kind, such as `DeleteRange`.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -91,7 +91,7 @@ pub struct Operations {
     pub ranges: u64,
     pub puts: u64,
     pub deletes: u64,
-    /// Transactions with more than one operation.
+    /// Transactions of the store with more than one operation. A put that reads the previous value is one too.
     pub txns: u64,
     /// Total size of the keys and values of all puts, in bytes.
     pub put_bytes: u64,

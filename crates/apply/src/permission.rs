@@ -16,11 +16,12 @@ use api::etcdserverpb::{
 use auth::{AuthInfo, AuthStore};
 use bytes::Bytes;
 use lease::Lessor;
-// `planted::is` always returns false, except in the unit tests of these checks.
+// Each `Bug` is a deliberate mistake that omits one check. `planted::is` returns true only if a unit test of these
+// checks has enabled the bug.
 use planted::Bug;
 use std::collections::BTreeSet;
 
-/// The state that decides which requests one user may send.
+/// Checks the requests of one user against the users, roles and leases.
 #[derive(Clone, Copy)]
 pub struct Permissions<'a> {
     auth: &'a AuthStore,
@@ -80,7 +81,7 @@ pub(crate) fn reads_users(request: &InternalRaftRequest) -> bool {
 }
 
 impl<'a> Permissions<'a> {
-    /// Returns the permissions of the user `auth_info`, for all requests.
+    /// Returns the permissions of the user `auth_info`, including the checks of leases.
     #[must_use]
     pub fn new(auth: &'a AuthStore, lessor: &'a Lessor, auth_info: AuthInfo<'a>) -> Self {
         Self { auth, lessor: Some(lessor), auth_info }
@@ -120,8 +121,8 @@ impl<'a> Permissions<'a> {
             let permitted = is_own || planted::is(Bug::UserGetUnchecked);
             if permitted { Ok(()) } else { self.auth.check_admin(self.auth_info) }
         } else if let Some(get) = &request.auth_role_get {
-            let is_own = self.auth.has_role(self.auth_info.username, &get.role);
-            let permitted = is_own || planted::is(Bug::RoleGetUnchecked);
+            let has_role = self.auth.has_role(self.auth_info.username, &get.role);
+            let permitted = has_role || planted::is(Bug::RoleGetUnchecked);
             if permitted { Ok(()) } else { self.auth.check_admin(self.auth_info) }
         } else {
             Ok(())
@@ -136,32 +137,37 @@ impl<'a> Permissions<'a> {
         self.check_txn_with_leases(txn, &mut BTreeSet::new())
     }
 
-    /// Checks a transaction. `leases` collects the leases that have passed [`Permissions::check_lease`], so that each
-    /// is checked only once: a transaction can have many puts with one lease, and each check visits all of its keys.
+    /// Checks a transaction. `checked_leases` collects the leases that have passed [`Permissions::check_lease`], so
+    /// that each is checked only once: a transaction can have many puts with one lease, and each check visits all keys
+    /// of the lease.
     fn check_txn_with_leases(
         &self,
         txn: &TxnRequest,
-        leases: &mut BTreeSet<i64>,
+        checked_leases: &mut BTreeSet<i64>,
     ) -> Result<(), Error> {
         check_unless_planted(Bug::CompareUnchecked, || {
             txn.compare
                 .iter()
                 .try_for_each(|compare| self.check_read(&compare.key, &compare.range_end))
         })?;
-        txn.success.iter().try_for_each(|op| self.check_operation(op, leases))?;
+        txn.success.iter().try_for_each(|op| self.check_operation(op, checked_leases))?;
         check_unless_planted(Bug::FailureUnchecked, || {
-            txn.failure.iter().try_for_each(|op| self.check_operation(op, leases))
+            txn.failure.iter().try_for_each(|op| self.check_operation(op, checked_leases))
         })
     }
 
-    fn check_operation(&self, op: &RequestOp, leases: &mut BTreeSet<i64>) -> Result<(), Error> {
+    fn check_operation(
+        &self,
+        op: &RequestOp,
+        checked_leases: &mut BTreeSet<i64>,
+    ) -> Result<(), Error> {
         match &op.request {
             Some(Request::RequestRange(range)) => {
                 check_unless_planted(Bug::RangeInTxnUnchecked, || {
                     self.check_read(&range.key, &range.range_end)
                 })
             }
-            Some(Request::RequestPut(put)) => self.check_put(put, leases),
+            Some(Request::RequestPut(put)) => self.check_put(put, checked_leases),
             Some(Request::RequestDeleteRange(delete)) => {
                 // Compat: in a transaction, etcd checks the read permission first. For a deletion outside of a
                 // transaction, it checks the write permission first.
@@ -169,18 +175,18 @@ impl<'a> Permissions<'a> {
                 self.check_delete(delete)
             }
             Some(Request::RequestTxn(txn)) => check_unless_planted(Bug::NestedUnchecked, || {
-                self.check_txn_with_leases(txn, leases)
+                self.check_txn_with_leases(txn, checked_leases)
             }),
             None => Ok(()),
         }
     }
 
-    fn check_put(&self, put: &PutRequest, leases: &mut BTreeSet<i64>) -> Result<(), Error> {
+    fn check_put(&self, put: &PutRequest, checked_leases: &mut BTreeSet<i64>) -> Result<(), Error> {
         check_unless_planted(Bug::PutUnchecked, || self.check_write(&put.key, &Bytes::new()))?;
         // A user who may not revoke a lease may not attach keys to it either.
-        if put.lease != 0 && !leases.contains(&put.lease) {
+        if put.lease != 0 && !checked_leases.contains(&put.lease) {
             check_unless_planted(Bug::PutLeaseUnchecked, || self.check_lease(put.lease))?;
-            leases.insert(put.lease);
+            checked_leases.insert(put.lease);
         }
         let returns_previous = put.prev_kv && !planted::is(Bug::PutPreviousUnchecked);
         if returns_previous { self.check_read(&put.key, &Bytes::new()) } else { Ok(()) }
@@ -198,7 +204,8 @@ impl<'a> Permissions<'a> {
         if returns_previous { self.check_read(&delete.key, &delete.range_end) } else { Ok(()) }
     }
 
-    /// Checks whether the user may write all keys of a lease. A lease that does not exist has no keys.
+    /// Checks whether the user may write all keys of a lease. A lease that does not exist has no keys. Always passes if
+    /// `self` was created by `for_reads`.
     ///
     /// # Errors
     /// Those of [`AuthStore::check_write`].

@@ -4,7 +4,8 @@
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
-        /// The changes of an entry and its index are written in two frames of the store, so a crash can separate them.
+        /// The changes of an entry and its index are two separate commits (frames) of the store, so a crash can keep
+        /// only the changes.
         IndexInSeparateFrame,
         /// A received database replaces the store before it is completely synced.
         ImportNotSynced,

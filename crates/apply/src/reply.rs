@@ -17,9 +17,11 @@ pub enum Reply {
     LeaseGrant(LeaseGrantResponse),
     LeaseRevoke(LeaseRevokeResponse),
     Alarm(AlarmResponse),
-    /// Success without a response message. It is the reply to lease checkpoints, logins and all requests about users
-    /// and roles, and to changes of the members, their attributes, the cluster version and the downgrade state. It also
-    /// replaces the response to a range that was skipped, because no client of this member waits for it.
+    /// Success without a response message. This is the reply to:
+    ///
+    /// - lease checkpoints, logins, and all requests about users and roles;
+    /// - changes of the members, their attributes, the cluster version and the downgrade state;
+    /// - a range that is skipped because no client of this member waits for it.
     Done,
 }
 

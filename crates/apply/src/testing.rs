@@ -14,12 +14,13 @@ pub(crate) const SETTINGS: Settings =
 
 /// Opens the store on a disk, or creates it.
 pub(crate) fn open(disk: &Arc<MemFs>) -> Opened {
-    backend::open(Arc::clone(disk) as _, Path::new("/store"), Options::default()).expect("it opens")
+    backend::open(Arc::clone(disk) as _, Path::new("/store"), Options::default())
+        .expect("the store can be opened")
 }
 
 pub(crate) fn machine() -> StateMachine {
     let opened = open(&Arc::new(MemFs::new()));
-    StateMachine::restore(opened, SETTINGS).expect("an empty store").machine
+    StateMachine::restore(opened, SETTINGS).expect("an empty store is valid").machine
 }
 
 impl StateMachine {
@@ -32,9 +33,9 @@ impl StateMachine {
     /// Applies and commits one request, and returns the result that a client waiting on this member would receive.
     pub(crate) fn apply_request(&mut self, request: &InternalRaftRequest) -> AppliedRequest {
         let entry = self.next_entry(request.encode_to_vec());
-        let applied = self.apply(&entry, |_| true).expect("no member ends at it");
+        let applied = self.apply(&entry, |_| true).expect("the entry is valid");
         self.commit(entry.index(), entry.term());
-        applied.expect("it is a request")
+        applied.expect("the entry contains a request")
     }
 
     pub(crate) fn add_member(&mut self, member: &member::Member) {
@@ -52,7 +53,7 @@ impl StateMachine {
         };
         let mut entry = self.next_entry(change.encode_to_vec());
         entry.r#type = Some(EntryType::EntryConfChange.into());
-        let result = self.apply_change(&entry).expect("a change that members make");
+        let result = self.apply_change(&entry).expect("the change is valid");
         self.commit(entry.index(), entry.term());
         result
     }

@@ -1,4 +1,5 @@
-//! Transactions: compares first, then checks, then executes (etcd `server/etcdserver/txn/txn.go`).
+//! Applies a transaction in three steps: evaluates its compares to select the branches, checks the selected branches,
+//! and executes them (etcd `server/etcdserver/txn/txn.go`).
 //!
 //! Invariants:
 //! - All compares, including those of nested transactions, are evaluated on the state before the transaction. The
@@ -22,10 +23,10 @@ use lease::Lessor;
 use mvcc::{KeyRange, RangeOutcome, RangeQuery, Read, Txn, View};
 use std::cmp::Ordering;
 
-/// Returns true if neither branch can write, so that the transaction need not be in the log.
+/// Returns true if both branches contain only ranges, so that the transaction need not be in the log.
 #[must_use]
 pub fn is_read_only(txn: &TxnRequest) -> bool {
-    // Compat: a nested transaction always counts as a write.
+    // Compat: a nested transaction counts as a write, even if it only reads.
     let reads = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     txn.success.iter().all(reads) && txn.failure.iter().all(reads)
 }
@@ -97,45 +98,49 @@ pub fn read(
     total.add_txn(operations);
     response.map_err(|failure| match failure {
         Failure::Rejected(Error::FutureRev) => mvcc::Error::FutureRev,
-        // The only other reason to reject a read is a compacted revision.
+        // The only other reason to reject a read is a compacted revision. `Unknown` and `Cluster` cannot occur here.
         Failure::Rejected(_) | Failure::Unknown | Failure::Cluster(_) => mvcc::Error::Compacted,
         Failure::Store(error) => error,
     })
 }
 
 /// Estimates the size of the transaction's response in bytes, so that the caller can reserve memory. The compares are
-/// not evaluated: the result is the size of the larger branch in the state of `view`. Ranges of a single key and the
-/// previous values of puts are left out if each branch has at most `UNCOUNTED_READS_MAX` operations and no nested
-/// transaction. The previous values of deletions are always counted.
+/// not evaluated: the result is for the branch with the larger response, in the state of `view`.
+///
+/// A transaction is small if each branch has at most `UNCOUNTED_READS_MAX` operations and no nested transaction. For a
+/// small transaction, the estimate omits reads of single keys: ranges of one key, and the previous values of puts. The
+/// previous values of deletions are always counted.
 #[must_use]
 pub fn response_bytes(view: &View, request: &TxnRequest) -> u64 {
-    // Nested transactions can have many operations, even if each of them has few.
+    // Nested transactions can have many operations in total, even if each branch has few.
     let is_nested = |op: &RequestOp| matches!(op.request, Some(Request::RequestTxn(_)));
-    let ops = [&request.success, &request.failure];
+    let branches = [&request.success, &request.failure];
     let has_few = |ops: &Vec<RequestOp>| ops.len() <= UNCOUNTED_READS_MAX.get();
-    let counts_keys = !ops.iter().all(|ops| has_few(ops) && !ops.iter().any(is_nested));
-    counted_bytes(view, request, counts_keys)
+    let counts_single_keys = !branches.iter().all(|ops| has_few(ops) && !ops.iter().any(is_nested));
+    counted_bytes(view, request, counts_single_keys)
 }
 
-/// See [`response_bytes`]. Ranges of a single key and the previous values of puts are only counted if `counts_keys` is
-/// true.
-fn counted_bytes(view: &View, request: &TxnRequest, counts_keys: bool) -> u64 {
+/// See [`response_bytes`]. Ranges of a single key and the previous values of puts are only counted if
+/// `counts_single_keys` is true.
+fn counted_bytes(view: &View, request: &TxnRequest, counts_single_keys: bool) -> u64 {
     let previous_bytes = |key: &Bytes, range_end: &Bytes| {
         let (key, range_end) = (key.clone(), range_end.clone());
         range_bytes(view, &RangeQuery { key, range_end, ..RangeQuery::default() })
     };
     let branch_bytes = |ops: &[RequestOp]| {
         let bytes = ops.iter().map(|op| match &op.request {
-            Some(Request::RequestRange(range)) if counts_keys || !range.range_end.is_empty() => {
+            Some(Request::RequestRange(range))
+                if counts_single_keys || !range.range_end.is_empty() =>
+            {
                 range_bytes(view, &range_query(range))
             }
-            Some(Request::RequestPut(put)) if counts_keys && put.prev_kv => {
+            Some(Request::RequestPut(put)) if counts_single_keys && put.prev_kv => {
                 previous_bytes(&put.key, &Bytes::new())
             }
             Some(Request::RequestDeleteRange(delete)) if delete.prev_kv => {
                 previous_bytes(&delete.key, &delete.range_end)
             }
-            Some(Request::RequestTxn(nested)) => counted_bytes(view, nested, counts_keys),
+            Some(Request::RequestTxn(nested)) => counted_bytes(view, nested, counts_single_keys),
             _ => 0,
         });
         bytes.sum::<u64>()
@@ -160,7 +165,8 @@ pub fn range_bytes(view: &View, query: &RangeQuery) -> u64 {
     }
 }
 
-/// Evaluates the compares of a transaction and of the nested transactions in its selected branch.
+/// Evaluates the compares of a transaction and of the nested transactions in its selected branch, and appends the
+/// selected branches to `branches`.
 fn select_branches(
     txn: &impl Read,
     request: &TxnRequest,
@@ -191,11 +197,12 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
 /// Returns true if a compare holds for all keys of its range.
 fn compare_succeeds(txn: &impl Read, compare: &Compare) -> Result<bool, Failure> {
     let is_value = compare.target == CompareTarget::Value as i32;
+    // The value and the lease must be read from the store. The other targets are in the key index.
     let needs_records = is_value || compare.target == CompareTarget::Lease as i32;
     let keys = KeyRange::new(&compare.key, &compare.range_end);
     let succeeds_for_all = txn.all(keys, needs_records, |kv| compare_succeeds_for(compare, kv))?;
-    // Compat: a missing value is neither equal nor unequal to any value. All other targets of a
-    // missing key are 0.
+    // `None` means that the range contains no key. Compat: a compare of the value then always fails, even with
+    // `NotEqual`. The version, the revisions and the lease then count as 0.
     Ok(succeeds_for_all
         .unwrap_or_else(|| !is_value && compare_succeeds_for(compare, &KeyValue::default())))
 }
@@ -237,17 +244,17 @@ fn compare_succeeds_for(compare: &Compare, kv: &KeyValue<'_>) -> bool {
         Ok(CompareResult::NotEqual) => order != Ordering::Equal,
         Ok(CompareResult::Greater) => order == Ordering::Greater,
         Ok(CompareResult::Less) => order == Ordering::Less,
-        // Compat: an unknown result always holds.
+        // Compat: a compare with an unknown operator (the field `result`) always holds.
         Err(_) => true,
     }
 }
 
 /// Checks that the selected branches can be executed on the state before the transaction: the revisions of ranges must
-/// be readable, and the leases and keys that puts refer to must exist. `puts` provides the keys and leases for the
-/// latter check; it is `None` for a read-only transaction.
+/// be readable, and puts must pass `kv::check_put`. `state_for_puts` contains the keys and leases for the latter check.
+/// If it is `None`, as for a read-only transaction, puts are not checked.
 fn check(
     txn: &impl Read,
-    puts: Option<(&Txn<'_>, &Lessor)>,
+    state_for_puts: Option<(&Txn<'_>, &Lessor)>,
     request: &TxnRequest,
     branches: &mut impl Iterator<Item = bool>,
     check_operations: &mut Operations,
@@ -261,18 +268,18 @@ fn check(
                 }
                 // Compat: a negative revision counts as compacted too. The exception is -1 before the first compaction,
                 // because the compact revision is -1 until then.
-                let unchecked = planted::is(Bug::RevisionInTxnUnchecked);
-                if revision != 0 && revision < txn.compact_revision() && !unchecked {
+                let has_planted_bug = planted::is(Bug::RevisionInTxnUnchecked);
+                if revision != 0 && revision < txn.compact_revision() && !has_planted_bug {
                     return Err(Error::Compacted.into());
                 }
             }
             Some(Request::RequestPut(put)) => {
-                if let Some((txn, lessor)) = puts {
+                if let Some((txn, lessor)) = state_for_puts {
                     kv::check_put(txn, lessor, put, check_operations)?;
                 }
             }
             Some(Request::RequestTxn(nested)) => {
-                check(txn, puts, nested, branches, check_operations)?
+                check(txn, state_for_puts, nested, branches, check_operations)?
             }
             Some(Request::RequestDeleteRange(_)) | None => {}
         }
@@ -307,7 +314,7 @@ fn execute(
             }
             Some(Request::RequestTxn(nested)) => {
                 let mut response = execute(txn, nested, branches, has_waiting_client, operations)?;
-                // Compat: a nested transaction has an empty header.
+                // Compat: the response of a nested transaction has a header, in which all fields are 0.
                 response.header = header(0);
                 Some(Response::ResponseTxn(response))
             }

@@ -1,12 +1,12 @@
 //! Requests of the old key space (v2), which etcd 3.5 and earlier releases write to the same log.
 //!
-//! A member finds them when it joins such a cluster, or restarts with such a log. Two of them concern the cluster and
-//! are applied: the name and client URLs of a member, and the cluster version. All others change nothing, because etcd
-//! 3.6 and later have no v2 keys.
+//! A member finds them when it joins a cluster with such members, or starts with a log that they have written. Two
+//! kinds concern the cluster and are applied: one sets the name and client URLs of a member, the other sets the cluster
+//! version. All other kinds change nothing, because etcd 3.6 and later have no v2 keys.
 //!
-//! Compat: unlike Quorate, etcd 3.7.4 ignores these two requests, so it lacks the names of members that run etcd 3.5.
-//! etcd 3.7.4 exits when it applies any other v2 request, and 3.7.1 exits at every v2 request. Source: etcd 3.5
-//! `server/etcdserver/apply_v2.go`, etcd 3.7.4 `server/internal/legacyv2`.
+//! Compat: unlike Quorate, etcd 3.7.4 ignores these two kinds, so it lacks the names of members that ran etcd 3.5 until
+//! they restart with a later release. etcd 3.7.4 exits when it applies any other v2 request, and 3.7.1 exits at every
+//! v2 request. Source: etcd 3.5 `server/etcdserver/apply_v2.go`, etcd 3.7.4 `server/internal/legacyv2`.
 
 use backend::Store;
 use member::{Cluster, Version};
@@ -63,6 +63,7 @@ fn set_cluster_version(cluster: &mut Cluster, store: &mut Store, request: &V2Req
 
 fn set_member_attributes(cluster: &mut Cluster, store: &mut Store, path: &str, value: &[u8]) {
     let id = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
+    // The attributes have the same JSON fields as the member in the context of a membership change.
     let (Some(id), Ok(attributes)) = (id.and_then(member::parse_id), member::parse_context(value))
     else {
         return;
@@ -79,7 +80,8 @@ pub(crate) mod tests {
 
     /// Encodes a request like etcd 3.5, which writes all fields, including empty ones.
     pub(crate) fn v2_request(method: &str, path: &str, value: &str) -> Vec<u8> {
-        // Field 1 is the id of the request. The fields 2 to 4 are the texts, and all later fields are zero or empty.
+        // Field 1 is the id of the request. The fields 2 to 4 are the method, the path and the value. All later
+        // fields are zero or empty.
         let mut data = vec![0x08, 0x85, 0x01];
         for (tag, text) in [(0x12, method), (0x1a, path), (0x22, value)] {
             data.extend([
@@ -110,10 +112,10 @@ pub(crate) mod tests {
         apply(&mut machine, v2_request("PUT", "/0/members/ab/attributes", attributes)).unwrap();
         apply(&mut machine, v2_request("PUT", "/0/version", "3.5.0")).unwrap();
         let (name, client_urls) = ("old".to_owned(), vec!["http://h:2".to_owned()]);
-        let known = Member { name, client_urls, ..member };
-        assert_eq!(machine.cluster().member(0xab), Some(&known));
+        let expected = Member { name, client_urls, ..member };
+        assert_eq!(machine.cluster().member(0xab), Some(&expected));
         assert_eq!(
-            machine.cluster().version().map(|its| its.to_string()).as_deref(),
+            machine.cluster().version().map(|version| version.to_string()).as_deref(),
             Some("3.5.0")
         );
     }
@@ -127,6 +129,7 @@ pub(crate) mod tests {
             v2_request("DELETE", "/1/key", ""),
             v2_request("QGET", "/1/key", ""),
             v2_request("SYNC", "", ""),
+            // There is no member 77.
             v2_request("PUT", "/0/members/77/attributes", "{}"),
             v2_request("PUT", "/0/members/77/attributes", "no JSON"),
             v2_request("PUT", "/0/version", "no version"),
@@ -135,7 +138,7 @@ pub(crate) mod tests {
         }
         assert_eq!((machine.cluster().members().len(), machine.cluster().version()), (0, None));
         assert_eq!(machine.mvcc().revision(), 1);
-        // Neither is a v2 request. Eight entries were applied above, so both fail at index 9.
+        // These payloads are not v2 requests. Eight entries were applied above, so both fail at index 9.
         for broken in [v2_request("LOOK", "/1/key", ""), b"no message".to_vec()] {
             let error = apply(&mut machine, broken).unwrap_err();
             assert!(matches!(error, ApplyError::Entry { index: 9, .. }), "{error}");

@@ -1,10 +1,10 @@
 //! The key ranges that a user may read or write, and the check whether they cover a request.
 //!
 //! Compat: a copy of etcd's red-black interval tree (`pkg/adt/interval_tree.go`; Cormen et al., Introduction to
-//! Algorithms, chapters 13 and 14), including its shape. The shape does not affect the result for a valid range. But
-//! for a requested range that ends before its first key, the result depends on which nodes the search visits. A
-//! transaction can contain such a range, and all members, whether they run etcd or Quorate, must compute the same
-//! result.
+//! Algorithms, chapters 13 and 14), with the same arrangement of nodes (shape). The shape does not affect the result
+//! for a valid range. But for a reversed range, which ends before its first key, the result depends on which nodes the
+//! search visits. A transaction can contain such a range, and all members, whether they run etcd or Quorate, must
+//! compute the same result.
 //!
 //! Invariants: the same insertions in the same order produce the same shape. An empty bound is greater than every key.
 
@@ -126,7 +126,7 @@ impl Intervals {
 
     /// Returns true if the intervals together contain all keys of a range.
     pub(crate) fn contains_range(&self, range: &Interval) -> bool {
-        // The union of the visited intervals, which have no gap between them.
+        // The union of the intervals that were visited so far. The visit stops at the first gap.
         let mut union: Option<Interval> = None;
         let has_no_gap = self.visit(self.root, range, &mut |next| {
             let Some(union) = &mut union else {
@@ -191,7 +191,7 @@ impl Intervals {
         at != NONE && self.nodes[at].red
     }
 
-    /// Restores the colours of the tree, from a new red node upwards.
+    /// Restores the red-black invariants by recolouring and rotating, from the new red node `at` upwards.
     fn balance(&mut self, mut at: usize) {
         while self.is_red(self.nodes[at].parent) {
             let parent = self.nodes[at].parent;
@@ -268,7 +268,7 @@ mod tests {
         Interval { begin: Bytes::from_static(begin), end: Bytes::from_static(end) }
     }
 
-    fn of(intervals: &[(&'static [u8], &'static [u8])]) -> Intervals {
+    fn tree_of(intervals: &[(&'static [u8], &'static [u8])]) -> Intervals {
         let mut all = Intervals::default();
         for (begin, end) in intervals {
             all.insert(interval(begin, end));
@@ -277,8 +277,8 @@ mod tests {
     }
 
     #[test]
-    fn adjacent_intervals_cover_a_range_without_gaps() {
-        let granted = of(&[(b"a", b"c"), (b"c", b"e"), (b"f", b"")]);
+    fn intervals_cover_a_range_only_if_they_leave_no_gap_in_it() {
+        let granted = tree_of(&[(b"a", b"c"), (b"c", b"e"), (b"f", b"")]);
         for (begin, end, covered) in [
             (&b"a"[..], &b"e"[..], true),
             (b"b", b"d", true),
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_wide_interval_contains_its_keys_after_narrower_ones_were_added() {
-        let mut granted = of(&[(b"a", b"z")]);
+        let mut granted = tree_of(&[(b"a", b"z")]);
         for key in b'b'..b'x' {
             granted.insert(Interval::point(&[key]));
             assert!(granted.contains_key(b"y"), "after {}", char::from(key));
@@ -354,11 +354,11 @@ mod tests {
             for (begin, len) in &granted {
                 intervals.insert(Interval { begin: key(*begin), end: key(begin + len) });
             }
-            let holds = |at: u8| granted.iter().any(|(begin, len)| (*begin..begin + len).contains(&at));
+            let is_granted = |at: u8| granted.iter().any(|(begin, len)| (*begin..begin + len).contains(&at));
             let (begin, len) = requested;
-            prop_assert_eq!(intervals.contains_key(&key(begin)), holds(begin));
+            prop_assert_eq!(intervals.contains_key(&key(begin)), is_granted(begin));
             let range = Interval { begin: key(begin), end: key(begin + len) };
-            prop_assert_eq!(intervals.contains_range(&range), (begin..begin + len).all(holds));
+            prop_assert_eq!(intervals.contains_range(&range), (begin..begin + len).all(is_granted));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Password hashes: bcrypt, in the format that etcd stores.
 //!
 //! Hashing takes tens of milliseconds on purpose. So the member that receives a request hashes the password, and the
-//! log entry contains the hash. Only entries that etcd before 3.5 has proposed are hashed while they are applied.
+//! log entry contains the hash. Only the entries of etcd before 3.5 contain a plain password, which each member hashes
+//! when it applies the entry.
 
 use crate::names::name_to_bytes;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -16,7 +17,7 @@ pub const PASSWORD_MAX: usize = 72;
 /// The bcrypt cost (etcd's default) for log entries that contain a plain password instead of a hash.
 const DEFAULT_COST: u32 = 10;
 
-/// Returns the bcrypt hash of a password. `cost` must be in 4 to 31.
+/// Returns the bcrypt hash of a password. `cost` must be between 4 and 31, inclusive.
 ///
 /// # Errors
 /// If the password is longer than [`PASSWORD_MAX`], the cost is out of range, or the system has no random numbers.
@@ -24,8 +25,8 @@ pub fn hash_password(password: &str, cost: u32) -> Result<String, BcryptError> {
     if password.len() > PASSWORD_MAX {
         return Err(BcryptError::Truncation(password.len()));
     }
-    // The length is checked above because `bcrypt::non_truncating_hash` would also reject a password of exactly the
-    // maximum length.
+    // `bcrypt::non_truncating_hash` cannot replace the check above: it also rejects a password of exactly
+    // `PASSWORD_MAX` bytes.
     let parts = bcrypt::hash_with_result(password, cost)?;
     Ok(parts.format_for_version(Version::TwoA))
 }
@@ -46,7 +47,8 @@ pub fn verify_password(password: &str, hash: &[u8]) -> bool {
 /// ignores everything after the hash, such as the newline that `htpasswd` prints, and unused bits of
 /// the salt.
 fn canonical_hash(stored: &[u8]) -> Option<String> {
-    // "$2a$10$", a salt of 22 characters and a hash of 31. The letter after the version digit is optional.
+    // The format is "$2a$10$" (version and cost), a salt of 22 characters, and a hash of 31 characters. The letter
+    // after the version digit is optional.
     let version_and_rest = stored.strip_prefix(b"$")?;
     let rest = match version_and_rest {
         [b'0'..=b'2', b'$', rest @ ..] | [b'0'..=b'2', _, b'$', rest @ ..] => rest,
@@ -71,6 +73,7 @@ pub(crate) fn decode_hashed(text: &str) -> Option<Vec<u8>> {
 const GO_BASE64: GeneralPurpose = lenient(&STANDARD, DecodePaddingMode::RequireCanonical);
 const BCRYPT_BASE64: GeneralPurpose = lenient(&BCRYPT, DecodePaddingMode::RequireNone);
 
+/// Returns a base64 engine that ignores the unused bits of the last character, and encodes without padding.
 const fn lenient(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
     let config = GeneralPurposeConfig::new()
         .with_decode_allow_trailing_bits(true)
@@ -79,16 +82,17 @@ const fn lenient(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurp
     GeneralPurpose::new(alphabet, config)
 }
 
-/// Returns the hash of a password that a log entry contains as plain text, as written by etcd before 3.5. `name` is the
-/// user's name, and `revision` is the current auth revision.
+/// Hashes the plain password in a log entry of etcd before 3.5. `name` is the user's name, and `revision` is the
+/// current auth revision.
 ///
 /// Compat: each member of etcd uses a random salt, so their stores differ. Quorate derives the salt from the three
 /// arguments, so that all members that run Quorate store the same hash.
 pub(crate) fn hash_from_entry(name: &str, password: &str, revision: u64) -> Option<String> {
+    // Bytes that are not valid UTF-8 are escaped in passwords as in names. Restore the original bytes.
     let password = name_to_bytes(password);
-    let source = [&revision.to_be_bytes(), name.as_bytes(), &[0], &*password].concat();
+    let salt_input = [&revision.to_be_bytes(), name.as_bytes(), &[0], &*password].concat();
     let mut salt = [0; 16];
-    salt.copy_from_slice(&digest(&SHA256, &source).as_ref()[..16]);
+    salt.copy_from_slice(&digest(&SHA256, &salt_input).as_ref()[..16]);
     let parts = bcrypt::hash_with_salt(password, DEFAULT_COST, salt).ok()?;
     Some(parts.format_for_version(Version::TwoA))
 }
@@ -130,8 +134,9 @@ mod tests {
         assert!(matches(&format!("{hash}\n\n")));
         // The last character of the salt, at offset 28, has four unused bits. Set the lowest of them.
         let (start, rest) = hash.split_at(28);
-        let unused = format!("{start}{}{}", char::from(rest.as_bytes()[0] + 1), &rest[1..]);
-        assert!(matches(&unused), "{unused}");
+        let with_unused_bit =
+            format!("{start}{}{}", char::from(rest.as_bytes()[0] + 1), &rest[1..]);
+        assert!(matches(&with_unused_bit), "{with_unused_bit}");
         for wrong in [&hash[1..], &hash[..59], &hash.replace("$2a$", "$3a$")] {
             assert!(!matches(wrong), "{wrong}");
         }

@@ -28,9 +28,9 @@ fn database(lengths: &[usize]) -> (Vec<u8>, u32) {
     (file, image.hash().expect("the store is readable"))
 }
 
-/// Returns the number of bytes that an import counts for a put with a key of one byte and a value of `value` bytes.
-fn record_bytes(value: usize) -> usize {
-    let (file, _) = database(&[value]);
+/// Returns the number of bytes that an import counts for a put with a key of one byte and a value of `value_bytes`.
+fn record_bytes(value_bytes: usize) -> usize {
+    let (file, _) = database(&[value_bytes]);
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     let mut cursor = database
         .bucket(KEY_BUCKET)
@@ -45,11 +45,11 @@ fn record_bytes(value: usize) -> usize {
 
 #[test]
 fn an_import_writes_a_part_when_it_reaches_the_size_limit() {
-    let (first, second) = (record_bytes(5), record_bytes(30));
+    let (small, large) = (record_bytes(5), record_bytes(30));
     let (file, _) = database(&[5, 30, 5, 30, 5]);
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     // The size of a part in bytes, and the number of complete parts. `copy_database` does not write an incomplete part.
-    for (part, expected) in [(1, 5), (first + second, 2), (first + second + 1, 1), (999, 0)] {
+    for (part, expected) in [(1, 5), (small + large, 2), (small + large + 1, 1), (999, 0)] {
         let mut into = open(&Arc::new(MemFs::new()));
         let mut parts = 0;
         let mut write = || {
@@ -88,22 +88,22 @@ fn an_import_fails_if_the_disk_fails() {
     let (file, _) = database(&[5, 0, 3000, 1, 700]);
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     for seed in 0..40 {
-        // With some of the random limits, the store writes each part at once. The write of the first part then fails,
-        // and the import notices this error when it passes on the second part.
+        // `limits::draw` gives all limits random values. With some of them, the store writes each part immediately. The
+        // write of the first part then fails, and the import notices this when it sends the next part to the writer.
         let _limits = (limits::draw(seed), IMPORT_PART_BYTES.set(25));
-        let operations = seed % 4;
+        let successful_operations = seed % 4;
         let disk = Arc::new(MemFs::new());
         let mut into = open(&disk);
         // All disk operations after the first 0 to 3 fail, while the import still reads further parts.
-        disk.fail_power_after(operations);
+        disk.fail_power_after(successful_operations);
         import_at_start(&database, &mut into).expect_err("the import fails after a disk error");
     }
 }
 
 /// The source of a database with one item: the name of the bucket, the key, and the value.
-struct One(&'static [u8], &'static [u8], &'static [u8]);
+struct OneItem(&'static [u8], &'static [u8], &'static [u8]);
 
-impl Source for One {
+impl Source for OneItem {
     fn buckets(&mut self) -> bolt::Result<Vec<Vec<u8>>> {
         Ok(vec![self.0.into()])
     }
@@ -114,16 +114,16 @@ impl Source for One {
 }
 
 /// The key of revision 2 in the bucket `key`: the main revision in 8 bytes, `_`, and the sub-revision in 8 bytes.
-const SECOND: &[u8] = b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0";
+const REVISION_2_KEY: &[u8] = b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0";
 
 #[test]
 fn the_index_of_a_database_is_the_stored_one_or_zero() {
     // `None` means an error: the stored index does not have eight bytes.
     for (mut source, expected) in [
-        (One(KEY_BUCKET, SECOND, b"value"), Some(0)),
-        (One(b"meta", b"confState", b"value"), Some(0)),
-        (One(b"meta", CONSISTENT_INDEX, &[0, 0, 0, 0, 0, 0, 1, 2]), Some(258)),
-        (One(b"meta", CONSISTENT_INDEX, b"value"), None),
+        (OneItem(KEY_BUCKET, REVISION_2_KEY, b"value"), Some(0)),
+        (OneItem(b"meta", b"confState", b"value"), Some(0)),
+        (OneItem(b"meta", CONSISTENT_INDEX, &[0, 0, 0, 0, 0, 0, 1, 2]), Some(258)),
+        (OneItem(b"meta", CONSISTENT_INDEX, b"value"), None),
     ] {
         let mut file = Vec::new();
         bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file)
@@ -133,12 +133,12 @@ fn the_index_of_a_database_is_the_stored_one_or_zero() {
     }
 }
 
-/// A record that is not a valid `mvccpb.KeyValue` makes the import of a database fail, and also the reading of an image
-/// of a store that contains the record.
+/// If a record is not a valid `mvccpb.KeyValue`, a database with this record cannot be imported. If a store contains
+/// such a record, its image cannot be read.
 #[test]
 fn an_undecodable_record_fails_both_import_and_export() {
     let mut file = Vec::new();
-    let mut source = One(KEY_BUCKET, SECOND, b"value");
+    let mut source = OneItem(KEY_BUCKET, REVISION_2_KEY, b"value");
     bolt::write_image(&mut source, bolt::PageBytes::default(), &mut file)
         .expect("memory is writable");
     let database = Reader::open(&file[..]).expect("the file is a valid database");
@@ -146,6 +146,7 @@ fn an_undecodable_record_fails_both_import_and_export() {
     let expected = "bucket key: revision 2/0 has no sound record";
     assert_eq!(error.expect_err("the record is not a KeyValue").to_string(), expected);
     let mut machine = machine();
+    // `false`: the record is not a tombstone.
     machine.store.put(Revision { main: 2, sub: 0 }, false, b"value");
     machine.commit(1, 1);
     let error = machine.image().hash().expect_err("the record is not a KeyValue");
@@ -234,7 +235,8 @@ fn the_storage_version_of_an_image_follows_the_cluster_version() {
 }
 
 /// Writes a database in which a lease has the checkpoint `remaining_ttl`, and imports it with `term` as the term of its
-/// last entry. Returns the lease's checkpoint after the import, or 0 if the import has removed it.
+/// last entry and an arbitrary index. Returns the lease's checkpoint after the import, or 0 if the import has removed
+/// it. A checkpoint records how much of the lease's time remains.
 fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
     let mut machine = machine();
     let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 400 });
@@ -259,8 +261,9 @@ fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
 /// mistake one for a checkpoint of its predecessor, and the lease would expire although its client has renewed it.
 #[test]
 fn an_import_removes_the_lease_checkpoints_of_another_cluster() {
-    // Quorate's checkpoints are negative, with the term above 40 bits for the remaining milliseconds. This one says
-    // that one millisecond remained in term 3. etcd's checkpoints are positive numbers of seconds, without a term.
+    // Quorate's checkpoints are negated numbers: the low 40 bits are the remaining milliseconds, and the higher bits
+    // are the term. This one records that one millisecond remained in term 3. etcd's checkpoints are positive numbers
+    // of seconds, without a term.
     let by_term_3 = -((3 << 40) | 1);
     assert_eq!(
         [1, 2, 3, 4].map(|term| imported_checkpoint(by_term_3, term)),

@@ -1,5 +1,5 @@
-//! Tests of the state machine: invalid entries and unreadable stores, which stop a member, and requests that change
-//! nothing.
+//! Tests of the state machine: invalid entries and unreadable stores, which stop a member; defects of a store that do
+//! not stop it; requests that change nothing; and changes of the state without a log entry.
 
 mod effects;
 
@@ -36,10 +36,12 @@ fn request(change: impl FnOnce(&mut InternalRaftRequest)) -> InternalRaftRequest
 fn pending_changes_and_events_are_discarded_with_the_previous_state() {
     let mut machine = machine();
     machine.settings.quota_bytes = Some(1);
+    // These requests queue a lease event, a change of a key, and a token event. The first two exceed the quota, which
+    // sets `no_space`, but they are still applied.
     for request in [
-        request(|its| its.lease_grant = Some(LeaseGrantRequest { id: 5, ttl: 60 })),
-        request(|its| its.put = Some(put("a"))),
-        request(|its| its.auth_disable = Some(AuthDisableRequest {})),
+        request(|req| req.lease_grant = Some(LeaseGrantRequest { id: 5, ttl: 60 })),
+        request(|req| req.put = Some(put("a"))),
+        request(|req| req.auth_disable = Some(AuthDisableRequest {})),
     ] {
         machine.apply_request(&request);
     }
@@ -48,7 +50,7 @@ fn pending_changes_and_events_are_discarded_with_the_previous_state() {
     machine.replace(open(&Arc::new(MemFs::new()))).expect("an empty store is valid");
     assert!(machine.take_changes().is_empty() && machine.take_lease_events().is_empty());
     assert!(machine.take_token_events().is_empty() && !machine.take_no_space());
-    machine.apply_request(&request(|its| its.put = Some(put("b"))));
+    machine.apply_request(&request(|req| req.put = Some(put("b"))));
     let changes = machine.take_changes();
     assert_eq!((changes.len(), &changes[0].list[0].key[..]), (1, &b"b"[..]));
 }
@@ -59,9 +61,9 @@ fn invalid_entries_fail_with_their_index_and_the_reason() {
     let mut machine = machine();
     for (request, reason) in [
         (request(|_| {}), "an operation that this version does not apply"),
-        (request(|its| its.cluster_version_set = version("3")), "3"),
+        (request(|req| req.cluster_version_set = version("3")), "3"),
         (
-            request(|its| its.cluster_version_set = version("99.0.0")),
+            request(|req| req.cluster_version_set = version("99.0.0")),
             "cluster version 99.0.0 is higher than this server's",
         ),
     ] {
@@ -86,16 +88,16 @@ fn invalid_entries_fail_with_their_index_and_the_reason() {
 }
 
 #[test]
-fn a_downgrade_test_and_a_range_without_a_waiting_client_are_no_ops() {
+fn a_downgrade_version_test_and_a_range_without_a_waiting_client_are_no_ops() {
     let mut machine = machine();
-    machine.apply_request(&request(|its| its.put = Some(put("a"))));
+    machine.apply_request(&request(|req| req.put = Some(put("a"))));
     let before = (machine.mvcc.revision(), machine.operations());
     let test = DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
-    let reply = machine.apply_request(&request(|its| its.downgrade_version_test = Some(test)));
+    let reply = machine.apply_request(&request(|req| req.downgrade_version_test = Some(test)));
     assert_eq!(reply.reply, Ok(Reply::Done));
     // A range in the log is only executed by the member whose client waits for it. Here, no client waits for request 7.
     let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
-    let range = request(|its| its.range = Some(range));
+    let range = request(|req| req.range = Some(range));
     let entry = machine.next_entry(range.encode_to_vec());
     let applied = machine
         .apply(&entry, |id| id != 7)
@@ -109,9 +111,10 @@ fn a_downgrade_test_and_a_range_without_a_waiting_client_are_no_ops() {
 fn setting_the_cluster_version_without_a_log_entry_cancels_a_downgrade() {
     let mut machine = machine();
     let downgrade = DowngradeInfoSetRequest { enabled: true, ver: "3.6.0".to_owned() };
-    machine.apply_request(&request(|its| its.downgrade_info_set = Some(downgrade)));
+    machine.apply_request(&request(|req| req.downgrade_info_set = Some(downgrade)));
     assert!(machine.cluster().downgrade().target.is_some());
     let version = member::Version { major: 3, minor: 5, patch: 0 };
+    // The first call finds a downgrade in progress, and the second one finds none.
     for _ in 0..2 {
         machine.set_cluster_version(version).expect("an older cluster version is accepted");
         assert_eq!(machine.cluster().version(), Some(version));
@@ -121,7 +124,7 @@ fn setting_the_cluster_version_without_a_log_entry_cancels_a_downgrade() {
 
 /// Returns a disk whose store has two defects: the lease 9 of the key `a` does not exist, and an alarm is not valid
 /// protobuf.
-fn disk() -> Arc<MemFs> {
+fn disk_with_defects() -> Arc<MemFs> {
     let disk = Arc::new(MemFs::new());
     let opened = open(&disk);
     let RestoredMachine { mut machine, mut flusher, .. } =
@@ -139,21 +142,22 @@ fn disk() -> Arc<MemFs> {
 #[test]
 fn keys_of_missing_leases_and_unreadable_alarms_do_not_prevent_a_start() {
     let logs = Logs::record("quorate_apply");
-    let restored = StateMachine::restore(open(&disk()), SETTINGS).expect("the store is valid");
+    let restored =
+        StateMachine::restore(open(&disk_with_defects()), SETTINGS).expect("the store is valid");
     assert_eq!(logs.take(Level::WARN), ["keys have leases that do not exist keys=1"]);
-    assert_eq!(restored.machine.lessor().lease_of(b"a"), 0);
+    assert_eq!(restored.machine.lessor().lease_of(b"a"), 0, "the key has no lease");
     assert_eq!(restored.machine.alarms(), &Alarms::default());
 }
 
 #[test]
 fn store_read_errors_fail_apply_read_and_hash() {
-    let disk = disk();
+    let disk = disk_with_defects();
     let restored = StateMachine::restore(open(&disk), SETTINGS).expect("the store is valid");
     let RestoredMachine { mut machine, views, .. } = restored;
     let folder = Path::new("/store");
     let names = disk.read_dir(folder).expect("the store's directory exists");
     names.iter().for_each(|name| disk.fail_reads(&folder.join(name)));
-    let read_previous = request(|its| its.put = Some(PutRequest { prev_kv: true, ..put("a") }));
+    let read_previous = request(|req| req.put = Some(PutRequest { prev_kv: true, ..put("a") }));
     let entry = machine.next_entry(read_previous.encode_to_vec());
     let error = machine.apply(&entry, |_| true).expect_err("the value cannot be read");
     assert!(matches!(error, ApplyError::Store(mvcc::Error::Backend(_))), "{error:?}");

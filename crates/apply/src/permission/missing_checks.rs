@@ -10,9 +10,9 @@ use api::authpb::permission::Type;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::*;
 
-/// Returns a cluster with authentication enabled. The guest may read `r`, write `w`, and read and write `b`. Lease 1
-/// has a key that the guest may not write, lease 2 has one that the guest may write.
-fn cluster() -> StateMachine {
+/// Returns a state machine with authentication enabled. The user `guest` may read the key `r`, write `w`, and read and
+/// write `b`. Lease 1 has a key that the guest may not write, lease 2 has one that the guest may write.
+fn machine_with_guest() -> StateMachine {
     with_guest([
         permit("guests", Type::Read, "r", ""),
         permit("guests", Type::Write, "w", ""),
@@ -106,7 +106,7 @@ fn requests() -> Vec<(InternalRaftRequest, bool)> {
 
 /// Returns the requests with an unexpected result.
 fn unexpected_results() -> Vec<InternalRaftRequest> {
-    let mut machine = cluster();
+    let mut machine = machine_with_guest();
     let mut unexpected_results = Vec::new();
     for (request, permitted) in requests() {
         let expected = if permitted { Ok(()) } else { Err(Error::PermissionDenied) };
@@ -118,7 +118,7 @@ fn unexpected_results() -> Vec<InternalRaftRequest> {
 }
 
 #[test]
-fn requests_without_permission_are_rejected() {
+fn only_requests_without_permission_are_rejected() {
     assert_eq!(unexpected_results(), []);
 }
 

@@ -1,4 +1,4 @@
-//! Tests of requests that change users and roles, and of requests by users.
+//! Tests of requests that change users and roles, and of the permission checks for the requests that users send.
 
 use crate::StateMachine;
 use crate::testing::machine;
@@ -27,6 +27,7 @@ macro_rules! request {
 pub(super) use request;
 
 pub(super) fn add_user(name: &str) -> InternalRaftRequest {
+    // The base64 encoding of "hash".
     let hashed_password = "aGFzaA==".to_owned();
     let name = name.to_owned();
     request!(auth_user_add: AuthUserAddRequest { name, hashed_password, ..Default::default() })
@@ -37,6 +38,8 @@ pub(super) fn grant(user: &str, role: &str) -> InternalRaftRequest {
     request!(auth_user_grant_role: AuthUserGrantRoleRequest { user, role })
 }
 
+/// Returns the request that grants `role` a permission for the keys in `[key, end)`, or only for `key` if `end` is
+/// empty.
 pub(super) fn permit(
     role: &str,
     kind: Type,
@@ -49,6 +52,7 @@ pub(super) fn permit(
     request!(auth_role_grant_permission: AuthRoleGrantPermissionRequest { name, perm })
 }
 
+/// Returns a put. `lease` is 0 for no lease.
 pub(super) fn put(key: &'static str, lease: i64) -> InternalRaftRequest {
     request!(put: PutRequest { key: key.into(), lease, ..Default::default() })
 }
@@ -74,19 +78,20 @@ pub(super) fn with_guest(requests: impl IntoIterator<Item = InternalRaftRequest>
 }
 
 /// Returns the request that permits the guest to write, but not to read, the keys in `[g, h)`.
-fn write_g() -> [InternalRaftRequest; 1] {
+fn permit_writing_g() -> [InternalRaftRequest; 1] {
     [permit("guests", Type::Write, "g", "h")]
 }
 
 #[test]
 fn users_and_roles_are_stored_in_etcds_format() {
-    let machine = with_guest(write_g());
+    let machine = with_guest(permit_writing_g());
     let stored = |bucket, key: &str| machine.store.buckets().get(bucket, key.as_bytes()).unwrap();
     // Name, password hash, role, and empty options.
     assert_eq!(
         stored(Bucket::AuthUsers, "guest"),
         b"\n\x05guest\x12\x04hash\x1a\x06guests\"\0".as_slice()
     );
+    // Name, and one permission: type 1 (write), key, and range end.
     assert_eq!(
         stored(Bucket::AuthRoles, "guests"),
         b"\n\x06guests\x12\x08\x08\x01\x12\x01g\x1a\x01h".as_slice()
@@ -99,18 +104,18 @@ fn users_and_roles_are_stored_in_etcds_format() {
 
 #[test]
 fn rejected_requests_change_nothing() {
-    let mut machine = with_guest(write_g());
+    let mut machine = with_guest(permit_writing_g());
     apply(&mut machine, "root", put("a", 0)).unwrap();
     apply(&mut machine, "guest", put("g/1", 0)).unwrap();
     let revision = machine.mvcc().revision();
-    for (user, request, rejected) in [
+    for (user, request, error) in [
         ("", put("g/1", 0), Error::UserEmpty),
         ("nobody", put("g/1", 0), Error::PermissionDenied),
         ("guest", put("a", 0), Error::PermissionDenied),
         ("guest", add_user("other"), Error::PermissionDenied),
         ("", request!(auth_disable: AuthDisableRequest {}), Error::UserEmpty),
     ] {
-        assert_eq!(apply(&mut machine, user, request), Err(rejected), "{user}");
+        assert_eq!(apply(&mut machine, user, request), Err(error), "{user}");
     }
     // Both branches of a transaction are checked, and its compares need read permission.
     let write = |key: &'static str| RequestOp {
@@ -124,20 +129,21 @@ fn rejected_requests_change_nothing() {
     let rejected = apply(&mut machine, "guest", request!(txn: txn.clone()));
     assert_eq!(rejected, Err(Error::PermissionDenied));
     let compare = vec![Compare { key: "g/1".into(), ..Compare::default() }];
-    let reads = TxnRequest { compare, failure: vec![], ..txn };
-    let rejected = apply(&mut machine, "guest", request!(txn: reads));
+    let with_compare = TxnRequest { compare, failure: vec![], ..txn };
+    let rejected = apply(&mut machine, "guest", request!(txn: with_compare));
     assert_eq!(rejected, Err(Error::PermissionDenied));
     assert_eq!(machine.mvcc().revision(), revision);
 
     // The current auth revision is 7, so even root's request with revision 6 is rejected.
     let header = Some(RequestHeader { id: 7, username: "root".to_owned(), auth_revision: 6 });
-    let late = machine.apply_request(&InternalRaftRequest { header, ..put("a", 0) });
-    assert_eq!(late.reply, Err(Error::AuthOldRevision));
+    let outdated = machine.apply_request(&InternalRaftRequest { header, ..put("a", 0) });
+    assert_eq!(outdated.reply, Err(Error::AuthOldRevision));
 }
 
 #[test]
-fn a_lease_needs_write_permission_for_all_its_keys() {
-    let mut machine = with_guest(write_g());
+fn using_or_revoking_a_lease_needs_write_permission_for_all_its_keys() {
+    let mut machine = with_guest(permit_writing_g());
+    // Granting a lease needs no permission.
     apply(&mut machine, "", request!(lease_grant: LeaseGrantRequest { ttl: 60, id: 5 })).unwrap();
     apply(&mut machine, "guest", put("g/1", 5)).unwrap();
     apply(&mut machine, "root", put("a", 5)).unwrap();
@@ -150,7 +156,7 @@ fn a_lease_needs_write_permission_for_all_its_keys() {
 
 #[test]
 fn each_lease_of_a_transaction_is_checked() {
-    let mut machine = with_guest(write_g());
+    let mut machine = with_guest(permit_writing_g());
     // The guest may write all keys of the lease 5, but not those of the lease 6.
     for (id, key) in [(5, "g1"), (6, "x")] {
         let grant = request!(lease_grant: LeaseGrantRequest { ttl: 60, id });
@@ -162,6 +168,7 @@ fn each_lease_of_a_transaction_is_checked() {
             let put = PutRequest { key: "g2".into(), lease, ..Default::default() };
             RequestOp { request: Some(request_op::Request::RequestPut(put)) }
         });
+        // The failure branch is checked but not executed, so the keys of the leases do not change.
         request!(txn: TxnRequest { failure: puts.collect(), ..Default::default() })
     };
     // 0 means no lease. The check must not stop at such a put, or at a lease that it has already checked.
@@ -171,15 +178,16 @@ fn each_lease_of_a_transaction_is_checked() {
 
 #[test]
 fn disabled_authentication_permits_everything() {
-    let mut machine = with_guest(write_g());
+    let mut machine = with_guest(permit_writing_g());
     apply(&mut machine, "root", request!(auth_disable: AuthDisableRequest {})).unwrap();
+    // Unlike enabling, disabling increases the auth revision, which was 7.
     assert_eq!((machine.auth().is_enabled(), machine.auth().revision()), (false, 8));
     apply(&mut machine, "", put("a", 0)).unwrap();
 }
 
 #[test]
 fn a_deleted_role_is_removed_from_its_users() {
-    let mut machine = with_guest(write_g());
+    let mut machine = with_guest(permit_writing_g());
     let delete = AuthRoleDeleteRequest { role: "guests".to_owned() };
     apply(&mut machine, "root", request!(auth_role_delete: delete)).unwrap();
     assert_eq!(apply(&mut machine, "guest", put("g/1", 0)), Err(Error::PermissionDenied));
@@ -197,6 +205,7 @@ fn invalid_changes_of_users_are_rejected() {
     assert_eq!(rejected(add_user("")), Error::UserEmpty);
     assert_eq!(rejected(grant("root", "root")), Error::UserNotFound);
     assert_eq!(rejected(permit("none", Type::Read, "a", "")), Error::RoleNotFound);
+    // A range that ends before its first key is rejected before the role is looked up.
     assert_eq!(rejected(permit("none", Type::Read, "b", "a")), Error::InvalidAuthMgmt);
     let options = Some(UserAddOptions { no_password: true });
     let root = AuthUserAddRequest { name: "root".to_owned(), options, ..Default::default() };
@@ -211,14 +220,14 @@ fn invalid_changes_of_users_are_rejected() {
 
 #[test]
 fn operations_without_a_request_need_no_permission() {
-    let mut machine = with_guest(write_g());
+    let mut machine = with_guest(permit_writing_g());
     let empty = TxnRequest { success: vec![RequestOp { request: None }], ..Default::default() };
     assert_eq!(apply(&mut machine, "guest", request!(txn: empty)), Ok(()));
 }
 
 #[test]
 fn auth_management_requests_of_a_non_root_user_are_denied() {
-    let mut machine = with_guest(write_g());
+    let mut machine = with_guest(permit_writing_g());
     let requests = [
         request!(auth_enable: Default::default()),
         request!(auth_disable: Default::default()),

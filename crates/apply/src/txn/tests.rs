@@ -16,8 +16,8 @@ fn read_key(key: &'static str) -> RequestOp {
     RequestOp { request: Some(Request::RequestRange(request)) }
 }
 
-/// The estimate of a response's size needs a lookup for each key. To save these, it ignores reads of single keys if no
-/// branch has more than `UNCOUNTED_READS_MAX` operations.
+/// The estimate of a response's size needs a lookup for each key. To avoid these lookups, it ignores reads of single
+/// keys if no branch has more than `UNCOUNTED_READS_MAX` operations.
 #[test]
 fn the_response_size_estimate_ignores_a_few_single_key_reads() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
@@ -32,6 +32,7 @@ fn the_response_size_estimate_ignores_a_few_single_key_reads() {
         response_bytes(&views.latest(), &TxnRequest { success, ..TxnRequest::default() })
     };
     assert_eq!(bytes(&["a", "b"]), 0);
+    // Only `a` exists, so the estimate is its value of 500 bytes and some overhead.
     let counted = bytes(&["a", "b", "c"]);
     assert!((500..700).contains(&counted), "{counted}");
 }
@@ -149,8 +150,10 @@ fn previous_values_and_nested_reads_count_for_the_size_of_the_response() {
         0,
         "two operations are too few to be counted"
     );
+    // `c` does not exist, so it has no previous value.
     assert_eq!(values(vec![put("a", true), put("b", true), put("c", true)]), 2);
     assert_eq!(values(vec![put("a", false), put("b", true), put("c", true)]), 1);
+    // With a nested transaction, reads of single keys count even if each branch has few operations.
     let pair = || nested(vec![put("a", true), read_key("b")]);
     assert_eq!(values(vec![pair(), nested(vec![pair()])]), 4);
 }
@@ -197,13 +200,13 @@ fn nested_transactions_execute_their_own_branches() {
 #[test]
 fn members_without_a_waiting_client_make_the_same_changes() {
     let (mut proposer, mut other) = (machine(), machine());
-    let keep =
+    let keep_value =
         PutRequest { key: "a".into(), ignore_value: true, prev_kv: true, ..PutRequest::default() };
     let delete = DeleteRangeRequest { key: "c".into(), range_end: "d".into(), prev_kv: true };
     let success = vec![put_key("a", "1"), read_key("a"), put_key("b", "2"), put_key("c", "3")];
     let first = TxnRequest { success, ..TxnRequest::default() };
     let success = vec![
-        RequestOp { request: Some(Request::RequestPut(keep)) },
+        RequestOp { request: Some(Request::RequestPut(keep_value)) },
         RequestOp { request: Some(Request::RequestDeleteRange(delete)) },
     ];
     let second = TxnRequest { success, ..TxnRequest::default() };
@@ -229,6 +232,7 @@ fn members_without_a_waiting_client_make_the_same_changes() {
 fn a_read_only_transaction_fails_at_compacted_and_future_revisions() {
     let restored = StateMachine::restore(open(&Arc::new(MemFs::new())), SETTINGS);
     let RestoredMachine { mut machine, views, .. } = restored.expect("an empty store is valid");
+    // The values "1", "2" and "3" get the revisions 2, 3 and 4.
     for value in ["1", "2", "3"] {
         let success = vec![put_key("a", value)];
         apply_txn(&mut machine, TxnRequest { success, ..TxnRequest::default() }, true);
@@ -238,6 +242,7 @@ fn a_read_only_transaction_fails_at_compacted_and_future_revisions() {
     let read_at = |revision| {
         let range = RangeRequest { key: "a".into(), revision, ..RangeRequest::default() };
         let failure = vec![RequestOp { request: Some(Request::RequestRange(range)) }];
+        // The key has version 3, so the compare fails and the range is executed.
         let compare = vec![compare("a", "", TargetUnion::Version(9))];
         let txn = TxnRequest { compare, failure, ..TxnRequest::default() };
         assert!(is_read_only(&txn));
