@@ -1,18 +1,18 @@
 //! Encodes and decodes the pages of a bbolt file, except the meta pages: header, elements, keys and values.
 //!
 //! ```text
-//! page    id u64 | flags u16 | count u16 | overflow u32 | elements | keys and values | zeros
-//! leaf    flags u32 | pos u32 | ksize u32 | vsize u32
-//! branch  pos u32 | ksize u32 | child u64
-//! bucket  root u64 | sequence u64 | if root is 0, an inline page: a leaf page without the trailing zeros
+//! page            id u64 | flags u16 | count u16 | overflow u32 | elements | keys and values | zeros
+//! leaf element    flags u32 | pos u32 | ksize u32 | vsize u32
+//! branch element  pos u32 | ksize u32 | child u64
+//! bucket's value  root u64 | sequence u64 | if root is 0, an inline page: a leaf page without the trailing zeros
 //! ```
-//! Numbers are little-endian. An element of a leaf is an item or a bucket. An element of a branch refers to a child
-//! page. `pos` is the distance from the start of the element to its key. The value follows the key. A page with an
-//! `overflow` of n occupies n + 1 page slots.
+//! Numbers are little-endian. An element of a leaf is an item (a key with a plain value) or a bucket. An element of a
+//! branch refers to a child page. `pos` is the distance from the start of the element to its key. The value follows the
+//! key. The file consists of slots of the page size, and a page with an `overflow` of n occupies n + 1 of them.
 //!
 //! [`Page::parse`] checks the following, so that the accessors of a [`Page`] cannot fail:
-//! - Keys and values are within the page, after the elements, in the same order, and do not overlap. Without overlaps,
-//!   a small file cannot expand to a large amount of data.
+//! - Keys and values are within the page, after the elements, and in the order of their elements.
+//! - Keys and values do not overlap. Otherwise, a small file could expand to a large amount of data.
 //! - Keys are ascending, not empty and not too long.
 //! - The flags of a leaf's element are 0 (an item) or 1 (a bucket).
 
@@ -342,7 +342,7 @@ impl Position {
     }
 }
 
-/// Returns the start of a key as text, for errors.
+/// Returns up to the first 64 bytes of a key as escaped text, for errors.
 pub(crate) fn excerpt(key: &[u8]) -> String {
     key[..key.len().min(64)].escape_ascii().to_string()
 }
@@ -402,6 +402,7 @@ mod tests {
 
     #[test]
     fn a_valid_leaf_returns_its_items() {
+        // The elements are at bytes 16 and 32, and their keys at 16 + 32 and 32 + 19.
         let page = Page::parse(AT, 5, leaf(&[(0, 32, 1, 2), (1, 19, 2, 0)], b"a12bc"));
         let page = page.unwrap();
         assert_eq!((page.key(0), page.value(0)), (&b"a"[..], (ValueKind::Plain, &b"12"[..])));
@@ -417,24 +418,27 @@ mod tests {
             assert!(error.contains(wanted), "{error}");
         };
         check(vec![0; 15], "expected a page header, found 15 bytes");
+        // The key is beyond the end of the page.
         check(leaf(&[(0, 16, 1, 0)], b""), "expected a key and value in bytes 32 to 32");
+        // The key overlaps its element.
         check(leaf(&[(0, 15, 1, 0)], b"a"), "found 31 to 32");
         check(leaf(&[(0, 16, 0, 1)], b"a"), "expected a key of 1 to 32768 bytes, found 0");
         check(leaf(&[(0, 16, 1, u32::MAX)], b"a"), "in bytes 32 to 33");
         check(leaf(&[(0, 32, 1, 0), (0, 17, 1, 0)], b"ba"), "expected keys that ascend, found a");
+        // The second key overlaps the first value.
         check(leaf(&[(0, 32, 1, 1), (0, 17, 1, 0)], b"ab"), "in bytes 50 to 50, found 49 to 50");
         check(leaf(&[(2, 16, 1, 0)], b"a"), "element flags 0 or 1, found 0x2");
-        let mut other = leaf(&[], b"");
-        other[ID] = 6;
-        check(other, "expected id 5, found id 6");
-        let mut other = leaf(&[], b"");
-        other[FLAGS] = 0x12;
-        check(other, "expected a branch or a leaf, found flags 0x0012");
-        let mut other = leaf(&[], b"");
-        other[COUNT] = 1;
-        check(other, "found 1 elements in 16 bytes");
-        other = leaf(&[], b"");
-        other[FLAGS] = 0x01;
-        check(other, "a branch with children");
+        let mut damaged = leaf(&[], b"");
+        damaged[ID] = 6;
+        check(damaged, "expected id 5, found id 6");
+        let mut damaged = leaf(&[], b"");
+        damaged[FLAGS] = 0x12;
+        check(damaged, "expected a branch or a leaf, found flags 0x0012");
+        let mut damaged = leaf(&[], b"");
+        damaged[COUNT] = 1;
+        check(damaged, "found 1 elements in 16 bytes");
+        damaged = leaf(&[], b"");
+        damaged[FLAGS] = 0x01;
+        check(damaged, "a branch with children");
     }
 }

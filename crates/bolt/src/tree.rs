@@ -16,7 +16,8 @@
 //!   not be written yet.
 //! - The key of a child in a branch is the child's first key. bbolt relies on this when it changes the child later.
 //! - Pages are filled to 90 %, as bbolt does for appends. Large items would leave much of a page unused: a leaf for
-//!   each value of 4 KiB would double the size of the file. Instead, several large items share a leaf with overflow.
+//!   each value of 4 KiB would double the size of the file. Instead, several large items share a leaf that spans
+//!   several pages (bbolt's overflow).
 
 use crate::Result;
 use crate::page::{
@@ -24,9 +25,9 @@ use crate::page::{
     ValueKind, element_at, header,
 };
 
-/// At most 1 / `UNUSED_PART_MAX` of a leaf's page slots should stay unused. If more would be unused, the leaf gets the
-/// next item too, as long as the leaf then fits into `SHARED_PAGES_MAX` slots.
-const UNUSED_PART_MAX: usize = 8;
+/// At most 1 / `PADDING_DIVISOR` of a written leaf should be padding. If the leaf would have more padding, it gets the
+/// next item too, as long as the leaf then fits into `SHARED_PAGES_MAX` pages.
+const PADDING_DIVISOR: usize = 8;
 
 limits::limit! {
     /// Maximum number of pages of a database leaf that contains several large items. bbolt writes all of these pages
@@ -62,7 +63,7 @@ impl<'a> Pages<'a> {
         self.next_id
     }
 
-    /// Finishes a node: assigns the next id, writes the page, and returns the id.
+    /// Assigns the next id to a complete node, writes its page if there is a sink, and returns the id.
     fn cut(&mut self, node: &Node) -> Result<u64> {
         let id = self.next_id;
         let slots = node.bytes().div_ceil(self.page_bytes);
@@ -80,19 +81,19 @@ impl<'a> Pages<'a> {
     }
 
     /// Returns the number of bytes up to which a page is filled, like bbolt's fill percent for appends.
-    fn limit(&self) -> usize {
+    fn fill_limit(&self) -> usize {
         self.page_bytes * 9 / 10
     }
 
-    /// Returns true if an item whose key and value have `data` bytes should be added to the open leaf `leaf`, and false
-    /// if the item should start a new leaf.
-    fn should_share_leaf(&self, leaf: &Node, data: usize) -> bool {
-        if leaf.fits(data, self.limit()) {
+    /// Returns true if an item should be added to the open leaf `leaf`, and false if it should start a new leaf.
+    /// `data_bytes` is the total size of the item's key and value.
+    fn should_share_leaf(&self, leaf: &Node, data_bytes: usize) -> bool {
+        if leaf.fits(data_bytes, self.fill_limit()) {
             return true;
         }
         let padded_bytes = leaf.bytes().div_ceil(self.page_bytes) * self.page_bytes;
-        let wastes_space = (padded_bytes - leaf.bytes()) * UNUSED_PART_MAX > padded_bytes;
-        wastes_space && leaf.fits(data, SHARED_PAGES_MAX.get() * self.page_bytes)
+        let wastes_space = (padded_bytes - leaf.bytes()) * PADDING_DIVISOR > padded_bytes;
+        wastes_space && leaf.fits(data_bytes, SHARED_PAGES_MAX.get() * self.page_bytes)
     }
 
     /// Returns the maximum size of a leaf that is stored inline in the value of its bucket, like bbolt's
@@ -102,7 +103,7 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// Builds the tree of a bucket.
+/// A tree under construction: that of a bucket, or that of the list of buckets.
 #[derive(Debug)]
 pub(crate) struct Tree {
     leaf: Node,
@@ -122,7 +123,7 @@ impl Tree {
         self.last.as_deref()
     }
 
-    /// Adds an item. The caller must have checked key and value, and that the keys are ascending.
+    /// Adds an item. The caller must have checked the lengths of key and value, and that the keys are ascending.
     pub(crate) fn push(
         &mut self,
         pages: &mut Pages<'_>,
@@ -158,8 +159,8 @@ impl Tree {
         self.cut_leaf(pages)?;
         let mut level = 0;
         loop {
-            let done = std::mem::replace(&mut self.levels[level], Level::new());
-            match done.finish(pages)? {
+            let current = std::mem::replace(&mut self.levels[level], Level::new());
+            match current.finish(pages)? {
                 FinishedLevel::Root(id) => return Ok(id),
                 FinishedLevel::Branches(branches) => {
                     for (key, id) in branches {
@@ -171,15 +172,14 @@ impl Tree {
         }
     }
 
-    /// Finishes the open leaf, and adds it to the lowest level of branches. The leaf is empty only if the whole tree
-    /// is.
+    /// Cuts the open leaf, and adds it to the lowest level of branches. Only an empty tree cuts an empty leaf.
     fn cut_leaf(&mut self, pages: &mut Pages<'_>) -> Result<()> {
         let leaf = std::mem::replace(&mut self.leaf, Node::new(PageKind::Leaf));
         let id = pages.cut(&leaf)?;
         self.push_child(pages, 0, leaf.first_key(), id)
     }
 
-    /// Adds a child to a level of branches. If this finishes a branch, adds the branch to the next level.
+    /// Adds a child to a level of branches. If this cuts a branch, adds the branch to the next level.
     fn push_child(
         &mut self,
         pages: &mut Pages<'_>,
@@ -219,25 +219,25 @@ impl Level {
         Self { previous: None, open: Node::new(PageKind::Branch) }
     }
 
-    /// Adds a child. If a branch was finished, returns its first key and its id.
+    /// Adds a child. If this cuts the previous branch, returns that branch's first key and id.
     fn push(
         &mut self,
         pages: &mut Pages<'_>,
         key: &[u8],
         id: u64,
     ) -> Result<Option<(Vec<u8>, u64)>> {
-        let mut cut = None;
+        let mut cut_branch = None;
         // A branch has at least two children, even if long keys then exceed the page. Otherwise,
         // the next level would not be smaller than this one, and the tree would have no root.
-        if self.open.count() >= 2 && !self.open.fits(key.len(), pages.limit()) {
+        if self.open.count() >= 2 && !self.open.fits(key.len(), pages.fill_limit()) {
             let full = std::mem::replace(&mut self.open, Node::new(PageKind::Branch));
             if let Some(previous) = self.previous.replace(full) {
                 let id = pages.cut(&previous)?;
-                cut = Some((previous.first_key().to_vec(), id));
+                cut_branch = Some((previous.first_key().to_vec(), id));
             }
         }
         self.open.push_child(key, id);
-        Ok(cut)
+        Ok(cut_branch)
     }
 
     /// Cuts the remaining branches of the level.
@@ -257,6 +257,7 @@ impl Level {
                 let id = pages.cut(&previous)?;
                 return Ok(FinishedLevel::Branches(vec![(previous.first_key().to_vec(), id)]));
             }
+            // The open branch needs a second child, and takes the last one of the previous branch.
             let last = previous.count() - 1;
             let mut open = Node::new(PageKind::Branch);
             open.push_child(previous.key(last), previous.child(last));
@@ -289,7 +290,7 @@ struct Element {
     key_bytes: usize,
     value_bytes: usize,
     /// Type of the value, for a leaf.
-    value: ValueKind,
+    value_kind: ValueKind,
     /// Id of the child, for a branch.
     child: u64,
 }
@@ -308,11 +309,11 @@ impl Node {
         element_at(self.count()) + self.data.len()
     }
 
-    /// Returns true if the node, with one more element whose key and value have `data` bytes, has at most `limit` bytes
-    /// and at most `COUNT_MAX` elements. An empty node accepts any element.
-    fn fits(&self, data: usize, limit: usize) -> bool {
+    /// Returns true if one more element, with `data_bytes` for its key and value, keeps the node within `limit` bytes
+    /// and `COUNT_MAX` elements. An empty node accepts any element.
+    fn fits(&self, data_bytes: usize, limit: usize) -> bool {
         self.count() == 0
-            || (self.count() < COUNT_MAX && self.bytes() + ELEMENT_BYTES + data <= limit)
+            || (self.count() < COUNT_MAX && self.bytes() + ELEMENT_BYTES + data_bytes <= limit)
     }
 
     fn push_item(&mut self, key: &[u8], kind: ValueKind, value: &[u8]) {
@@ -328,7 +329,7 @@ impl Node {
             start: self.data.len(),
             key_bytes: key.len(),
             value_bytes: value.len(),
-            value: kind,
+            value_kind: kind,
             child,
         });
         self.data.extend_from_slice(key);
@@ -365,7 +366,7 @@ impl Node {
             page.extend(match self.kind {
                 PageKind::Branch => BranchElement { pos, ksize, child: element.child }.encode(),
                 PageKind::Leaf => {
-                    let flags = match element.value {
+                    let flags = match element.value_kind {
                         ValueKind::Plain => 0,
                         ValueKind::Bucket => LeafElement::BUCKET,
                     };

@@ -1,8 +1,8 @@
-//! Writes a complete database from a sorted [`Source`], sequentially. Snapshots for followers and backups are written
-//! in this way.
+//! Writes a complete database from a sorted [`Source`], sequentially and without seeking. Backups and the snapshots
+//! for followers are written in this way.
 //!
 //! ```text
-//! pass one   source -> pack -> count        gives root, mark, length: the meta pages
+//! pass one   source -> pack -> count        id of the root page and number of pages, for the meta pages
 //! pass two   source -> pack -> write        meta 0, meta 1, pages 2, 3, 4 ...
 //! ```
 //! The meta pages are at the start of the file, but depend on all other pages. So the source is read and packed into
@@ -70,7 +70,7 @@ impl Default for PageBytes {
     }
 }
 
-/// Size and checksum of a new file, as computed by [`measure`].
+/// The size of a new file and a checksum of its source, as computed by [`measure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     page_bytes: PageBytes,
@@ -129,7 +129,7 @@ pub fn write_measured(
     }
     let remaining_bytes = (layout.mark - FIRST_ID) * u64::from(layout.page_bytes.0);
     let written =
-        pack(source, layout.page_bytes, Some(&mut Stream { out: &mut out, remaining_bytes }))?;
+        pack(source, layout.page_bytes, Some(&mut BoundedSink { out: &mut out, remaining_bytes }))?;
     if written != *layout {
         return Err(Error::SourceChanged);
     }
@@ -187,11 +187,11 @@ fn pack(
     sink: Option<&mut dyn Sink>,
 ) -> Result<Layout> {
     let mut pages = Pages::new(sink, page_bytes.0 as usize);
-    let mut root = Tree::new();
+    let mut bucket_list = Tree::new();
     let (mut items, mut digest) = (0, 0);
     for name in source.buckets()? {
-        check_key(&[], &name, root.last())?;
-        digest = digest_of(digest, &name);
+        check_key(&[], &name, bucket_list.last())?;
+        digest = add_to_digest(digest, &name);
         let mut tree = Tree::new();
         source.visit(&name, &mut |key, value| {
             check_key(&name, key, tree.last())?;
@@ -200,13 +200,13 @@ fn pack(
                 return Err(Error::ValueLength { bucket, key, bytes });
             }
             items += 1;
-            digest = digest_of(digest_of(digest, key), value);
+            digest = add_to_digest(add_to_digest(digest, key), value);
             tree.push(&mut pages, key, ValueKind::Plain, value)
         })?;
         let value = tree.finish_bucket(&mut pages)?;
-        root.push(&mut pages, &name, ValueKind::Bucket, &value)?;
+        bucket_list.push(&mut pages, &name, ValueKind::Bucket, &value)?;
     }
-    let root = root.finish_root(&mut pages)?;
+    let root = bucket_list.finish_root(&mut pages)?;
     Ok(Layout { page_bytes, root, mark: pages.mark(), items, digest })
 }
 
@@ -227,19 +227,19 @@ fn check_key(bucket: &[u8], key: &[u8], last: Option<&[u8]>) -> Result<()> {
 }
 
 /// Adds a name, key or value and its length to the checksum.
-fn digest_of(digest: u32, bytes: &[u8]) -> u32 {
+fn add_to_digest(digest: u32, bytes: &[u8]) -> u32 {
     let length = (bytes.len() as u64).to_le_bytes();
     crc32c::crc32c_append(crc32c::crc32c_append(digest, &length), bytes)
 }
 
 /// The sink of the second pass. It never writes more bytes than the first pass computed, because that length has
 /// already been announced to the receiver of a snapshot.
-struct Stream<'a, W: Write> {
+struct BoundedSink<'a, W: Write> {
     out: &'a mut W,
     remaining_bytes: u64,
 }
 
-impl<W: Write> Sink for Stream<'_, W> {
+impl<W: Write> Sink for BoundedSink<'_, W> {
     fn page(&mut self, bytes: &[u8]) -> Result<()> {
         self.remaining_bytes =
             self.remaining_bytes.checked_sub(bytes.len() as u64).ok_or(Error::SourceChanged)?;

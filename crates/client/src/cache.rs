@@ -12,8 +12,11 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 
 /// A copy of all keys with a prefix, which lags slightly behind the store. Clones share the copy. It is updated until
-/// the last clone is dropped. While the updates are interrupted, reads still return the last known keys; only
-/// [`revision`](Cache::revision) and [`wait_for`](Cache::wait_for) report the error.
+/// the last clone is dropped.
+///
+/// If the watch fails, for example after a compaction, the cache copies all keys again. Until that succeeds, reads
+/// return the last known keys; only [`revision`](Cache::revision) and [`wait_for`](Cache::wait_for) report the error. A
+/// watch that loses its connection reconnects without an error, and the copy lags until then.
 ///
 /// ```no_run
 /// # async fn run(client: quorate_client::Client) -> quorate_client::Result<()> {
@@ -84,14 +87,14 @@ impl Cache {
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> Vec<KeyValue> {
         let prefix = prefix.as_ref();
         let keys = self.0.read();
-        let from = keys.range(Bytes::copy_from_slice(prefix)..);
-        from.take_while(|(key, _)| key.starts_with(prefix)).map(|(_, kv)| kv.clone()).collect()
+        let tail = keys.range(Bytes::copy_from_slice(prefix)..);
+        tail.take_while(|(key, _)| key.starts_with(prefix)).map(|(_, kv)| kv.clone()).collect()
     }
 
     /// Returns the revision up to which the copy has all changes.
     ///
     /// # Errors
-    /// The error that interrupted the updates. The cache copies the keys again until that succeeds.
+    /// The error that interrupted the updates. It is returned until the cache has copied all keys again.
     pub fn revision(&self) -> Result<i64> {
         self.0.state.borrow().clone()
     }
@@ -99,7 +102,7 @@ impl Cache {
     /// Waits until the copy has all changes up to a revision.
     ///
     /// # Errors
-    /// The errors of [`revision`](Cache::revision).
+    /// The errors of [`revision`](Cache::revision). Such an error ends the wait at once.
     pub async fn wait_for(&self, revision: i64) -> Result<()> {
         let mut state = self.0.state.subscribe();
         let is_done = |state: &Result<i64>| state.as_ref().map_or(true, |at| *at >= revision);
@@ -173,19 +176,19 @@ async fn copy_keys<K: Kv>(
     }
 }
 
-/// Keeps the copy up to date until the last clone of the cache is dropped. `first` has read the initial copy. After an
-/// error, this task reads all keys again.
+/// Keeps the copy up to date until the last clone of the cache is dropped. `initial_mirror` has read the initial
+/// copy. After an error, this task reads all keys again.
 async fn follow<K: Kv>(
     store: K,
     prefix: Vec<u8>,
-    first: Mirror<K>,
+    initial_mirror: Mirror<K>,
     inner: Weak<Inner>,
     progress_wanted: Arc<Notify>,
     mut dropped: oneshot::Receiver<()>,
 ) {
-    let mut mirror = Some(first);
+    let mut mirror = Some(initial_mirror);
     loop {
-        let result = async {
+        let attempt = async {
             let mirror = match mirror.take() {
                 Some(mirror) => mirror,
                 None => {
@@ -198,7 +201,7 @@ async fn follow<K: Kv>(
             };
             let mut watcher = mirror.changes().await?;
             loop {
-                let next = tokio::select! {
+                let response = tokio::select! {
                     next = watcher.next() => next?,
                     () = progress_wanted.notified() => {
                         watcher.request_progress();
@@ -208,10 +211,10 @@ async fn follow<K: Kv>(
                     _ = &mut dropped => return Ok(()),
                 };
                 let Some(inner) = inner.upgrade() else { return Ok(()) };
-                inner.apply(next);
+                inner.apply(response);
             }
         };
-        let result: Result<()> = result.await;
+        let result: Result<()> = attempt.await;
         // Without an error, the last clone was dropped.
         let (Err(error), Some(inner)) = (result, inner.upgrade()) else { return };
         inner.set_state(Err(error));

@@ -1,10 +1,10 @@
 //! Sends requests to the members: chooses a connection, adds the headers, and decides whether to repeat a failed call.
 //! All requests of a [`Client`](crate::Client) use [`Caller::unary`] or one of the functions for streams.
 //!
-//! Repeatable calls (reads, and changes whose second execution does no harm) are repeated if a member fails. Other
-//! changes are repeated only if they certainly had no effect: no member has processed them, or a member has rejected
-//! them because their authentication is out of date, or because it is a learner. Applying such a change twice is worse
-//! than an error (etcd `client/v3/retry_interceptor.go`).
+//! Repeatable calls (reads, and changes whose second execution does no harm) are repeated after any error with the code
+//! `Unavailable`. Other changes are repeated only if they certainly had no effect, because applying them twice is worse
+//! than an error (etcd `client/v3/retry_interceptor.go`). A change had no effect if no member has processed it, if its
+//! authentication was out of date, or if a learner has rejected it.
 
 use crate::login::{Login, SentToken};
 use crate::method::Method;
@@ -104,7 +104,7 @@ impl Caller {
     }
 
     /// The part of [`unary`](Caller::unary) that is compiled only once, because it does not depend on the message
-    /// types.
+    /// types. `frame` is the encoded request with its gRPC prefix. The returned response has no prefix.
     fn send(&self, method: Method, frame: Bytes) -> Boxed<'_, Result<Bytes>> {
         boxed(async move {
             let code = Code::ResourceExhausted;
@@ -129,7 +129,8 @@ impl Caller {
         })
     }
 
-    /// Runs `work` within the time limit of a call.
+    /// Runs `work` within the time limit of a call. After a timeout, the error's `cause` lists the endpoints to which
+    /// the client cannot connect.
     pub(crate) async fn with_timeout<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let Some(limit) = self.timeout else { return work.await };
         if limit.is_zero() {
@@ -153,7 +154,7 @@ impl Caller {
         let mut attempts = 0;
         loop {
             let connection = self.pool.connection().await;
-            let (failure, sent_token) = match self.headers(&connection).await {
+            let (failure, sent_token) = match self.headers_with_token(&connection).await {
                 Ok((headers, sent_token)) => {
                     match connection.unary(method.path, headers, frame.clone()).await {
                         Ok(response) => return Ok(response),
@@ -172,12 +173,13 @@ impl Caller {
                 self.pool.discard(&connection);
             }
             let should_retry = match &error {
+                // The token is invalid, missing, or older than a change of the permissions. The retry logs in again.
                 error if error.is_invalid_token() && self.login.can_renew() => {
                     self.login.discard(&sent_token);
                     true
                 }
-                // A change of the permissions invalidated the request's auth revision. A user with a client certificate
-                // has no token to renew, and repeats the call.
+                // A change of the permissions invalidated the request's auth revision. An anonymous client has neither
+                // a user nor a token, but can have a client certificate. It has nothing to renew, and repeats the call.
                 Error::Refused(api::Error::AuthOldRevision) if self.login.is_anonymous() => true,
                 // Another endpoint may be a voter.
                 Error::Refused(api::Error::NotSupportedForLearner) => self.pool.urls().len() > 1,
@@ -196,7 +198,7 @@ impl Caller {
         }
     }
 
-    /// Logs in if the client has a user without a valid token.
+    /// Logs in if the client is configured with a user and has no token yet. Retries until the time limit of a call.
     pub(crate) async fn log_in(&self) -> Result<()> {
         if !self.login.can_renew() {
             return Ok(());
@@ -204,7 +206,10 @@ impl Caller {
         self.with_timeout(async {
             loop {
                 let connection = self.pool.connection().await;
-                let Err(error) = self.headers(&connection).await else { return Ok(()) };
+                // Only the login in `headers_with_token` is needed, not the headers.
+                let Err(error) = self.headers_with_token(&connection).await else {
+                    return Ok(());
+                };
                 if matches!(error, Error::Lost { .. }) {
                     self.pool.discard(&connection);
                 }
@@ -230,8 +235,8 @@ impl Caller {
         matches!(error.code(), Code::Internal | Code::Unknown) || self.is_retryable(error)
     }
 
-    /// Opens a stream at the next connected endpoint. If `requires_leader` is set, the member ends the stream when it
-    /// has no leader.
+    /// Opens a stream at the next connected endpoint. With `Config::requires_leader`, the member ends the stream when
+    /// it has no leader.
     pub(crate) async fn stream(&self, path: &'static str) -> Result<Call, Failure> {
         self.open_stream(path, self.requires_leader).await
     }
@@ -242,7 +247,7 @@ impl Caller {
         requires_leader: bool,
     ) -> Result<Call, Failure> {
         let connection = self.pool.connection().await;
-        let headers = self.headers(&connection).await;
+        let headers = self.headers_with_token(&connection).await;
         let (mut headers, _) = headers.map_err(|error| Failure { error, unprocessed: true })?;
         if requires_leader {
             headers.insert(HeaderName::from_static("hasleader"), HeaderValue::from_static("true"));
@@ -281,16 +286,16 @@ impl Caller {
     /// Handles the error of a failed stream: discards an invalid token, so that the next stream logs in again. Returns
     /// true if the error concerns the authentication and the next stream can succeed.
     pub(crate) fn renew_token(&self, error: &Error) -> bool {
-        let can_renew = error.is_invalid_token() && self.login.can_renew();
-        if can_renew {
+        let needs_new_token = error.is_invalid_token() && self.login.can_renew();
+        if needs_new_token {
             self.login.discard_current();
         }
-        let is_old = matches!(error, Error::Refused(api::Error::AuthOldRevision));
-        can_renew || (is_old && self.login.is_anonymous())
+        let is_old_auth_revision = matches!(error, Error::Refused(api::Error::AuthOldRevision));
+        needs_new_token || (is_old_auth_revision && self.login.is_anonymous())
     }
 
     /// Returns the headers of a request, and the token in them. Logs in on `connection` first if a token is needed.
-    async fn headers(&self, connection: &Connection) -> Result<(HeaderMap, SentToken)> {
+    async fn headers_with_token(&self, connection: &Connection) -> Result<(HeaderMap, SentToken)> {
         let mut headers = HeaderMap::clone(&self.headers);
         let sent_token = self.login.token(connection, &self.headers).await?;
         if let Some(token) = &sent_token {
@@ -307,10 +312,11 @@ fn too_large(what: &str, bytes: usize, max: usize) -> Option<String> {
 
 /// Returns a pause with a random deviation, so that clients do not retry at the same time.
 pub(crate) fn jittered(pause: Duration) -> Duration {
-    // `jitter` is in thousandths. Each `RandomState` has other keys, so its hash serves as a random number.
+    // `jitter` is the maximum deviation in thousandths.
     let jitter = 10 * RETRY_JITTER_PERCENT.get();
-    let chance = RandomState::new().build_hasher().finish() % (2 * jitter + 1);
-    let thousandths = u32::try_from(1000 + chance - jitter).unwrap_or(1000);
+    // Each `RandomState` has different keys, so its hash serves as a random number.
+    let random = RandomState::new().build_hasher().finish() % (2 * jitter + 1);
+    let thousandths = u32::try_from(1000 + random - jitter).unwrap_or(1000);
     pause * thousandths / 1000
 }
 

@@ -37,8 +37,9 @@ struct Inner {
     caller: Caller,
     watches: Hub,
     renewals: Renewals,
-    /// Set only in a client from [`Client::with_token`], which shares its endpoints with the original client. The task
-    /// that updates the endpoints stops when the original client is dropped, so this reference keeps it alive.
+    /// The client that started the task `follow_members`, which stops when that client is dropped. A client from
+    /// [`Client::with_token`] uses the same endpoints, and keeps the task running with this reference. `None` in all
+    /// other clients, and without `Config::sync_every`.
     endpoint_updater: Option<Client>,
 }
 
@@ -54,7 +55,7 @@ impl Client {
 
     pub(crate) fn new(config: Config) -> Result<Client> {
         let caller = Caller::new(&config)?;
-        let client = Client::with(config, caller, None);
+        let client = Client::from_parts(config, caller, None);
         if let Some(interval) = client.0.config.sync_interval {
             let runtime = tokio::runtime::Handle::try_current().map_err(|_| {
                 Error::Invalid("with `sync_every`, connect within a Tokio runtime".to_owned())
@@ -65,7 +66,7 @@ impl Client {
     }
 
     /// Creates a client without a task that updates the endpoints.
-    fn with(config: Config, caller: Caller, endpoint_updater: Option<Client>) -> Client {
+    fn from_parts(config: Config, caller: Caller, endpoint_updater: Option<Client>) -> Client {
         let watches = Hub::new(caller.clone());
         let renewals = Renewals::new(caller.clone());
         Client(Arc::new(Inner { config, caller, watches, renewals, endpoint_updater }))
@@ -130,9 +131,10 @@ impl Client {
     /// The errors of [`members`](Client::members).
     pub async fn sync(&self) -> Result<()> {
         let members = self.members().await?.members;
-        let started = members.iter().filter(|member| !member.name.is_empty() && !member.is_learner);
+        // A member has no name until its first start.
+        let voters = members.iter().filter(|member| !member.name.is_empty() && !member.is_learner);
         let urls: Vec<&String> =
-            started.flat_map(|member: &pb::Member| &member.client_urls).collect();
+            voters.flat_map(|member: &pb::Member| &member.client_urls).collect();
         if urls.is_empty() {
             return Ok(());
         }
@@ -149,9 +151,9 @@ impl Client {
         let caller = self.0.caller.with_login(&config)?;
         // The new client refers to the client whose task updates the endpoints, which need not be `self`. If it always
         // referred to `self`, the chain of clients would grow with each new token.
-        let first = self.0.endpoint_updater.as_ref().unwrap_or(self);
-        let endpoint_updater = config.sync_interval.is_some().then(|| first.clone());
-        Ok(Client::with(config, caller, endpoint_updater))
+        let updater = self.0.endpoint_updater.as_ref().unwrap_or(self);
+        let endpoint_updater = config.sync_interval.is_some().then(|| updater.clone());
+        Ok(Client::from_parts(config, caller, endpoint_updater))
     }
 
     /// Returns a client with the same settings and a single endpoint, for requests about one member, such as
@@ -162,7 +164,7 @@ impl Client {
     pub fn at(&self, endpoint: impl AsRef<str>) -> Result<Client> {
         let address = parse(endpoint.as_ref(), self.0.config.tls.is_some())?;
         let caller = self.0.caller.with_endpoints(vec![address]);
-        Ok(Client::with(self.0.config.clone(), caller, None))
+        Ok(Client::from_parts(self.0.config.clone(), caller, None))
     }
 }
 

@@ -51,7 +51,8 @@ impl<C> CommandQueue<C> {
         std::mem::take(&mut self.state().commands)
     }
 
-    /// Waits until a command was added since the last call. An intermediate `drain` may already have removed it.
+    /// Waits for a `push`. Returns at once if there was one since this function last returned, even if `drain` has
+    /// already removed that command.
     pub(crate) async fn added(&self) {
         self.0.added.notified().await;
     }
@@ -61,8 +62,8 @@ impl<C> CommandQueue<C> {
         !std::mem::replace(&mut self.state().has_task, true)
     }
 
-    /// Records that the task stops, and returns true, if the queue is empty. Otherwise, returns false, and the task
-    /// must continue. Both steps use one lock, so no command is left without a task.
+    /// If the queue is empty, records that the task stops, and returns true. Otherwise, returns false, and the task
+    /// must continue. The check and the update happen under one lock, so no command is left without a task.
     pub(crate) fn try_stop(&self) -> bool {
         let mut state = self.state();
         state.has_task = !state.commands.is_empty();

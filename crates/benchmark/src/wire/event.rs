@@ -24,11 +24,11 @@ pub(crate) struct Event {
 
 #[derive(Clone, Debug)]
 pub(crate) enum EventKind {
-    /// A received message, as its start and end offset. [`Events::message`] returns the content for these offsets.
+    /// A received message, as its start and end offset in `Events::bytes`. [`Events::message`] returns its content.
     Message(usize, usize),
     /// The length in bytes of a received message, for calls that discard the content of their messages.
     Counted(u64),
-    /// The end of the call. No other event follows.
+    /// The end of the call. No further event of this call follows.
     Ended(Result<(), Failure>),
 }
 

@@ -51,11 +51,11 @@ pub(super) fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
             if bits > LONGEST {
                 return None;
             }
-            // The code words of this length are consecutive, and so are the positions of their symbols.
-            let ((start, position), (_, end)) = (table.first[bits], table.first[bits + 1]);
-            let offset = code.checked_sub(start).map(|offset| offset as usize);
-            if let Some(offset) = offset.filter(|offset| position + offset < end) {
-                text.push(table.symbols[position + offset]);
+            // The code words of this length are consecutive from `first_code`, and stand for `symbols[start..end]`.
+            let ((first_code, start), (_, end)) = (table.first[bits], table.first[bits + 1]);
+            let offset = code.checked_sub(first_code).map(|offset| offset as usize);
+            if let Some(offset) = offset.filter(|offset| start + offset < end) {
+                text.push(table.symbols[start + offset]);
                 (code, bits) = (0, 0);
             }
         }

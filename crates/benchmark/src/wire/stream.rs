@@ -1,5 +1,5 @@
-//! The state of one gRPC call in the benchmark's HTTP/2 client: assembles messages from DATA frames, and counts the
-//! bytes for flow control.
+//! The state of one gRPC call in the benchmark's HTTP/2 client: assembles messages from DATA frames, and holds the
+//! flow-control counters that `conn.rs` updates.
 
 use super::event::{EventKind, Events, Failure};
 use super::hpack::Head;
@@ -16,7 +16,7 @@ pub(super) struct Stream {
     pub(super) window: i64,
     /// The number of bytes received since the last window update for the stream.
     pub(super) unacknowledged: u32,
-    /// Whether the client can send more messages.
+    /// Whether the request is open, so that the client can send more messages.
     pub(super) open: bool,
     reader: MessageReader,
     /// The error from the response headers or trailers. `None` if they have reported no error so far.
@@ -25,7 +25,7 @@ pub(super) struct Stream {
 
 #[derive(Debug)]
 enum MessageReader {
-    /// Messages are reported. Contains the start of an incomplete message.
+    /// Messages are reported with their content. The field has the received bytes of an incomplete message.
     Keep(Vec<u8>),
     /// Only the lengths of messages are reported. `prefix` has the received bytes of the current message's 5-byte gRPC
     /// prefix. Once the prefix is complete, `length` is the length of the message, and `left` is the number of its
@@ -100,7 +100,7 @@ impl Stream {
     }
 }
 
-/// Reports all complete messages, and returns the number of processed bytes.
+/// Adds an event for each complete message in `data`. Returns the total size of these messages with their prefixes.
 fn report_messages(token: u32, data: &[u8], at: Instant, events: &mut Events) -> usize {
     let mut used = 0;
     while let Some(length) = message_length(&data[used..]) {
@@ -111,8 +111,8 @@ fn report_messages(token: u32, data: &[u8], at: Instant, events: &mut Events) ->
     used
 }
 
-/// Returns the length of the message if its prefix is complete. Messages are not compressed, because the client does
-/// not offer compression.
+/// Returns the length of the first message in `data`, or `None` if its prefix is incomplete. Ignores the first byte of
+/// the prefix, the compression flag, because the client does not offer compression.
 fn message_length(data: &[u8]) -> Option<usize> {
     let prefix = data.get(..PREFIX_LEN)?;
     let length = prefix[1..].try_into().expect("the slice has 4 bytes");
@@ -130,6 +130,7 @@ mod tests {
     fn messages_do_not_depend_on_the_sizes_of_frames() {
         for size in 1..=DATA.len() {
             let mut events = Events::default();
+            // The last argument is `count_only`. The other arguments do not matter here.
             let mut kept = Stream::new(1, 0, false, false);
             let mut counted = Stream::new(2, 0, false, true);
             for piece in DATA.chunks(size) {

@@ -26,7 +26,8 @@ impl Source for Items {
 
 const PAGE: usize = 1024;
 
-/// Returns a file with leaves, two levels of branches, and the leaf with the list of buckets.
+/// Returns a file with the bucket `b`, which has 1000 items and two levels of branches. Its first leaf is page 2, and
+/// its root is the last branch in the file. The last page of the file is the leaf with the list of buckets.
 fn file() -> Vec<u8> {
     let mut file = Vec::new();
     write_image(&mut Items(1000), PageBytes::new(1024).unwrap(), &mut file).unwrap();
@@ -63,13 +64,13 @@ fn a_valid_file_is_read_completely() {
     assert!(cursor.next_item().unwrap().is_none());
 }
 
-/// Each bucket has a counter, which bbolt calls its sequence. It is always 0 in etcd's files, but others can use it.
+/// Each bucket has a counter, which bbolt calls its sequence. etcd leaves it at 0, but other programs use it.
 #[test]
 fn the_counter_of_a_bucket_is_read() {
     let mut file = file();
-    let root = file.len() / PAGE - 1;
+    let bucket_list = file.len() / PAGE - 1;
     // The counter follows the element (16 bytes), the name `b` (1 byte), and the id of the root page (8 bytes).
-    write_at(&mut file, root * PAGE + element_at(0) + 16 + 1 + 8, &7_u64.to_le_bytes());
+    write_at(&mut file, bucket_list * PAGE + element_at(0) + 16 + 1 + 8, &7_u64.to_le_bytes());
     let reader = Reader::open(file).unwrap();
     assert_eq!(reader.bucket(b"b").unwrap().unwrap().sequence(), 7);
 }
@@ -84,23 +85,23 @@ fn the_layout_has_the_number_of_items_and_bytes() {
 fn a_cursor_starts_at_the_requested_key() {
     let file = file();
     let reader = Reader::open(&file).unwrap();
-    let first = |from: &[u8]| {
+    let first_and_count = |from: &[u8]| {
         let mut cursor = reader.bucket(b"b").unwrap().unwrap().cursor_from(from).unwrap();
-        let mut left = 0;
+        let mut count = 0;
         let mut first = None;
         while let Some((key, _)) = cursor.next_item().unwrap() {
             first.get_or_insert_with(|| u32::from_be_bytes(key.try_into().unwrap()));
-            left += 1;
+            count += 1;
         }
-        (first, left)
+        (first, count)
     };
     for n in 0..1000_u32 {
-        assert_eq!(first(&n.to_be_bytes()), (Some(n), 1000 - n));
+        assert_eq!(first_and_count(&n.to_be_bytes()), (Some(n), 1000 - n));
         // A key between n and n + 1, which can also be between two leaves.
         let between = [&n.to_be_bytes()[..], &[0]].concat();
-        assert_eq!(first(&between), ((n < 999).then_some(n + 1), 999 - n));
+        assert_eq!(first_and_count(&between), ((n < 999).then_some(n + 1), 999 - n));
     }
-    assert_eq!(first(b""), (Some(0), 1000));
+    assert_eq!(first_and_count(b""), (Some(0), 1000));
     // Both the reader's `visit_from` and the default one, which `Items` uses, skip the items before the key.
     for source in [&mut Reader::open(&file).unwrap() as &mut dyn Source, &mut Items(1000)] {
         let mut found = Vec::new();
@@ -111,6 +112,7 @@ fn a_cursor_starts_at_the_requested_key() {
         source.visit_from(b"b", &700_u32.to_be_bytes(), &mut emit).unwrap();
         assert!(found.into_iter().eq((700..1000_u32).map(|n| n.to_be_bytes().to_vec())));
     }
+    // The lookup of a bucket needs the exact name, and does not continue at the next one.
     for absent in [&b""[..], b"a", b"b\0", b"c"] {
         assert!(reader.bucket(absent).unwrap().is_none());
     }
@@ -120,32 +122,33 @@ fn a_cursor_starts_at_the_requested_key() {
 fn cycles_of_pages_are_reported() {
     let mut file = file();
     let branches = pages(&file, 0x01);
-    let (inner, root) = (branches[0], *branches.last().unwrap());
+    let (branch, root) = (branches[0], *branches.last().unwrap());
     // Make the first element of a lower branch refer to the bucket's root page. The order of keys stays valid.
-    let child = inner * PAGE + element_at(0) + 8;
+    let child = branch * PAGE + element_at(0) + 8;
     write_at(&mut file, child, &(root as u64).to_le_bytes());
     let message = error_of(file);
     assert!(message.contains(&format!("a page not met before, found page {root}")), "{message}");
 }
 
 #[test]
-fn two_parents_of_one_page_are_reported() {
+fn two_references_to_one_page_are_reported() {
     let mut file = file();
-    let inner = pages(&file, 0x01)[0];
-    write_at(&mut file, inner * PAGE + element_at(1) + 8, &2_u64.to_le_bytes());
+    let branch = pages(&file, 0x01)[0];
+    // The second element now also refers to page 2, the child of the first element.
+    write_at(&mut file, branch * PAGE + element_at(1) + 8, &2_u64.to_le_bytes());
     let message = error_of(file);
     assert!(message.contains("a page not met before, found page 2"), "{message}");
 }
 
 #[test]
 fn invalid_page_ids_are_reported() {
-    let mark = file().len() / PAGE;
-    for id in [0, 1, mark as u64, u64::MAX] {
+    let page_count = file().len() / PAGE;
+    for id in [0, 1, page_count as u64, u64::MAX] {
         let mut file = file();
-        let inner = pages(&file, 0x01)[0];
-        write_at(&mut file, inner * PAGE + element_at(1) + 8, &id.to_le_bytes());
+        let branch = pages(&file, 0x01)[0];
+        write_at(&mut file, branch * PAGE + element_at(1) + 8, &id.to_le_bytes());
         let message = error_of(file);
-        assert!(message.contains(&format!("to below {mark}, found {id}")), "{message}");
+        assert!(message.contains(&format!("to below {page_count}, found {id}")), "{message}");
     }
 }
 
@@ -153,35 +156,35 @@ fn invalid_page_ids_are_reported() {
 fn keys_outside_their_branch_are_reported() {
     let check = |damage: &dyn Fn(&mut Vec<u8>, usize), wanted: &str| {
         let mut file = file();
-        let inner = pages(&file, 0x01)[0];
-        damage(&mut file, inner);
+        let branch = pages(&file, 0x01)[0];
+        damage(&mut file, branch);
         let message = error_of(file);
         assert!(message.contains(wanted), "{message}");
     };
-    let child = |file: &[u8], inner: usize, i: usize| {
-        let at = inner * PAGE + element_at(i) + 8;
+    let child = |file: &[u8], branch: usize, i: usize| {
+        let at = branch * PAGE + element_at(i) + 8;
         u64::from_le_bytes(*file[at..].first_chunk().unwrap())
     };
-    let swap = |file: &mut Vec<u8>, inner: usize, i: usize, j: usize| {
-        let (a, b) = (child(file, inner, i), child(file, inner, j));
-        write_at(file, inner * PAGE + element_at(i) + 8, &b.to_le_bytes());
-        write_at(file, inner * PAGE + element_at(j) + 8, &a.to_le_bytes());
+    let swap = |file: &mut Vec<u8>, branch: usize, i: usize, j: usize| {
+        let (a, b) = (child(file, branch, i), child(file, branch, j));
+        write_at(file, branch * PAGE + element_at(i) + 8, &b.to_le_bytes());
+        write_at(file, branch * PAGE + element_at(j) + 8, &a.to_le_bytes());
     };
-    check(&|file, inner| swap(file, inner, 1, 2), "expected keys below");
+    check(&|file, branch| swap(file, branch, 1, 2), "expected keys below");
     // Swap the last two children. The keys of the second to last child are then not below the last key of the branch.
     check(
-        &|file, inner| {
-            let count = usize::from(file[inner * PAGE + 10]);
-            swap(file, inner, count - 2, count - 1);
+        &|file, branch| {
+            let count = usize::from(file[branch * PAGE + 10]);
+            swap(file, branch, count - 2, count - 1);
         },
         "expected keys below",
     );
     // Make the last key of the branch higher than the first key of its child. The keys have 4 bytes each, and follow
     // the elements.
     check(
-        &|file, inner| {
-            let count = usize::from(file[inner * PAGE + 10]);
-            let last = inner * PAGE + element_at(count) + 4 * count - 1;
+        &|file, branch| {
+            let count = usize::from(file[branch * PAGE + 10]);
+            let last = branch * PAGE + element_at(count) + 4 * count - 1;
             file[last] += 1;
         },
         "expected a first key from",
@@ -205,17 +208,18 @@ fn an_overflow_beyond_the_file_or_the_limit_is_reported() {
 #[test]
 fn malformed_and_nested_buckets_are_reported() {
     let intact = file();
-    let root = intact.len() / PAGE - 1;
+    let bucket_list = intact.len() / PAGE - 1;
     let mut plain = intact.clone();
-    write_at(&mut plain, root * PAGE + element_at(0), &0_u32.to_le_bytes());
+    write_at(&mut plain, bucket_list * PAGE + element_at(0), &0_u32.to_le_bytes());
     assert!(error_of(plain).contains("expected a bucket, found the value of b"));
     let mut short = intact.clone();
-    write_at(&mut short, root * PAGE + element_at(0) + 12, &15_u32.to_le_bytes());
+    write_at(&mut short, bucket_list * PAGE + element_at(0) + 12, &15_u32.to_le_bytes());
     assert!(error_of(short).contains("expected a bucket's 16 bytes, found 15"));
     let mut inline = intact.clone();
-    write_at(&mut inline, root * PAGE + element_at(0) + 16 + 1, &0_u64.to_le_bytes());
+    write_at(&mut inline, bucket_list * PAGE + element_at(0) + 16 + 1, &0_u64.to_le_bytes());
     let message = error_of(inline);
-    let wanted = format!("page {root} at offset {}", root * PAGE + 16 + 16 + 1 + 16);
+    // The inline page would follow the page header, the element, the name `b`, and the bucket's value.
+    let wanted = format!("page {bucket_list} at offset {}", bucket_list * PAGE + 16 + 16 + 1 + 16);
     assert!(message.contains(&wanted), "{message}");
     assert!(message.contains("expected a page header, found 0 bytes"), "{message}");
     let mut nested = intact;
@@ -231,6 +235,7 @@ fn malformed_and_nested_buckets_are_reported() {
 #[test]
 fn a_page_may_be_as_large_as_the_limit() {
     let _limit = DATABASE_PAGE_BYTES_MAX.set(2048);
+    // `bytes` is the size of the value. Its page has 33 bytes more, and is padded to a multiple of 1024.
     for (bytes, expected) in [
         (2000, None),
         (2040, Some("page 2 has 3072 bytes, the limit is 2048")),
@@ -255,6 +260,8 @@ fn a_page_may_be_as_large_as_the_limit() {
 
 /// Returns a file in which the list of buckets is a chain of `branches` branch pages with one child each, and a leaf
 /// below them. The leaf contains one inline bucket, whose page `inline` is stored inside the bucket's value.
+///
+/// Each page has one element at byte 16, and the key `k` at byte 32. `mark` is the number of pages in the file.
 fn chain(branches: u64, inline: &[u8]) -> Vec<u8> {
     let leaf = 2 + branches;
     let meta = |txid| Meta { page_bytes: 1024, root: 2, mark: leaf + 1, txid }.encode(txid);
@@ -300,7 +307,7 @@ fn a_tree_may_be_as_deep_as_the_limit() {
 
 #[test]
 fn a_chain_of_branches_beyond_the_default_depth_limit_is_reported() {
-    // Each branch has one child, which is the next branch.
+    // Each branch has one child, which is the next branch. The last one refers to itself, but is never read.
     let count = 60_u64;
     let mut file = Meta { page_bytes: 1024, root: 2, mark: 2 + count, txid: 0 }.encode(0);
     file.extend(Meta { page_bytes: 1024, root: 2, mark: 2 + count, txid: 1 }.encode(1));
@@ -317,9 +324,9 @@ fn a_chain_of_branches_beyond_the_default_depth_limit_is_reported() {
 }
 
 /// A file (the first field) whose bytes after an offset (the second field) cannot be read.
-struct Breaks(Vec<u8>, u64);
+struct FailingFile(Vec<u8>, u64);
 
-impl ReadAt for Breaks {
+impl ReadAt for FailingFile {
     fn byte_len(&self) -> std::io::Result<u64> {
         self.0.byte_len()
     }
@@ -335,12 +342,13 @@ impl ReadAt for Breaks {
 #[test]
 fn disk_errors_are_not_reported_as_damage() {
     let file = file();
-    for good in (0..file.len() as u64).step_by(512) {
-        let error = Reader::open(Breaks(file.clone(), good)).and_then(|reader| reader.check());
+    for readable_bytes in (0..file.len() as u64).step_by(512) {
+        let error = Reader::open(FailingFile(file.clone(), readable_bytes))
+            .and_then(|reader| reader.check());
         let error = error.unwrap_err();
-        assert!(matches!(error, Error::Read { .. }), "{good}: {error}");
+        assert!(matches!(error, Error::Read { .. }), "{readable_bytes}: {error}");
     }
-    let error = Reader::open(Breaks(file, 5000)).unwrap().check().unwrap_err().to_string();
+    let error = Reader::open(FailingFile(file, 5000)).unwrap().check().unwrap_err().to_string();
     assert!(error.ends_with(": bad sector"), "{error}");
 }
 

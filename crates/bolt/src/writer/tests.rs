@@ -45,23 +45,24 @@ fn header_of(file: &[u8], page: usize) -> Header {
 fn small_and_empty_buckets_are_inline() {
     // A bucket is inline up to a quarter of a page, and then needs no page of its own. This is the longest value that
     // fits, after 16 bytes for the page's header, 16 for the element, and 1 for the key.
-    let quarter = 1024 - 16 - 16 - 1;
-    for (bytes, pages) in [(quarter, 3), (quarter + 1, 4)] {
+    let inline_value_max = 1024 - 16 - 16 - 1;
+    // Without a page for the bucket, the file has the two meta pages and the list of buckets.
+    for (bytes, pages) in [(inline_value_max, 3), (inline_value_max + 1, 4)] {
         let file = written(&mut list(&[("k", bytes)]));
         assert_eq!(file.len(), pages * 4096, "{bytes}");
     }
     let file = written(&mut list(&[]));
     assert_eq!(file.len(), 3 * 4096);
-    // The root has one element (flags 1 for a bucket, position 16, key length 6, value length 32), the key, and the
-    // value. The value is a bucket header of zeros, followed by an empty leaf with id 0.
+    // The list of buckets has one element (flags 1 for a bucket, position 16, key length 6, value length 32), the key,
+    // and the value. The value is a bucket header of zeros, followed by an empty leaf with id 0.
     let mut value = [0; 32];
     value[16..].copy_from_slice(&header(0, PageKind::Leaf, 0, 0).encode());
-    let root = &file[2 * 4096..];
-    assert_eq!(root[..16], header(2, PageKind::Leaf, 1, 0).encode());
-    assert_eq!(root[16..32], *b"\x01\0\0\0\x10\0\0\0\x06\0\0\0\x20\0\0\0");
-    assert_eq!(root[32..38], *b"bucket");
-    assert_eq!(root[38..70], value);
-    assert!(root[70..].iter().all(|byte| *byte == 0));
+    let bucket_list = &file[2 * 4096..];
+    assert_eq!(bucket_list[..16], header(2, PageKind::Leaf, 1, 0).encode());
+    assert_eq!(bucket_list[16..32], *b"\x01\0\0\0\x10\0\0\0\x06\0\0\0\x20\0\0\0");
+    assert_eq!(bucket_list[32..38], *b"bucket");
+    assert_eq!(bucket_list[38..70], value);
+    assert!(bucket_list[70..].iter().all(|byte| *byte == 0));
 }
 
 #[test]
@@ -88,8 +89,8 @@ fn pages_are_filled_to_nine_tenths() {
     assert_eq!(header_of(&file, 4), header(4, PageKind::Branch, 2, 0));
 }
 
-/// Each item alone would occupy two page slots. A leaf receives further items until at most an eighth of its slots is
-/// unused, which is the case with 7 items in 8 slots.
+/// Each item alone would occupy two page slots. A leaf receives further items until at most an eighth of its bytes is
+/// padding, which is the case with 7 items in 8 slots.
 #[test]
 fn items_that_would_leave_pages_half_empty_share_a_leaf() {
     let names: Vec<String> = (10..24).map(|n| n.to_string()).collect();
@@ -101,6 +102,7 @@ fn items_that_would_leave_pages_half_empty_share_a_leaf() {
 
 #[test]
 fn a_very_large_item_has_a_leaf_of_its_own() {
+    // `b` needs 17 page slots, and a shared leaf may have only 16. `c` nearly fills its page, so `d` starts a new leaf.
     let file = written(&mut list(&[("a", 5), ("b", 16 * 4096), ("c", 4000), ("d", 5)]));
     assert_eq!(header_of(&file, 2), header(2, PageKind::Leaf, 1, 0));
     assert_eq!(header_of(&file, 3), header(3, PageKind::Leaf, 1, 16));
@@ -112,12 +114,12 @@ fn a_very_large_item_has_a_leaf_of_its_own() {
 fn every_branch_has_at_least_two_children_and_their_first_keys() {
     let long = |n: usize| format!("{n:04}{}", "k".repeat(1500));
     let longest = |n: usize| format!("{n:04}{}", "k".repeat(30_000));
-    for leaves in 1..40 {
+    for item_count in 1..40 {
         // A long key can be the last one of a branch with many short keys.
         let mixed = |n: usize| if n.is_multiple_of(7) { longest(n) } else { format!("{n:04}") };
         let short = |n: usize| format!("{n:04}");
         for key in [&long as &dyn Fn(usize) -> String, &longest, &mixed, &short] {
-            let items = (0..leaves).map(|n| (key(n).into_bytes(), vec![0; 3000]));
+            let items = (0..item_count).map(|n| (key(n).into_bytes(), vec![0; 3000]));
             let mut source = List(vec![(b"b".to_vec(), items.collect())]);
             let file = written(&mut source);
             check_branches(&file);
@@ -129,7 +131,7 @@ fn every_branch_has_at_least_two_children_and_their_first_keys() {
 /// Checks that each branch has at least two children, and that its key for a child is the child's first key.
 fn check_branches(file: &[u8]) {
     let mut page = 2;
-    let mut firsts = BTreeMap::new();
+    let mut first_keys = BTreeMap::new();
     while page < file.len() / 4096 {
         let header = header_of(file, page);
         let slots = header.overflow as usize + 1;
@@ -139,10 +141,10 @@ fn check_branches(file: &[u8]) {
         if parsed.kind() == PageKind::Branch {
             assert!(parsed.count() >= 2);
             for i in 0..parsed.count() {
-                assert_eq!(firsts[&parsed.child(i)], parsed.key(i));
+                assert_eq!(first_keys[&parsed.child(i)], parsed.key(i));
             }
         }
-        firsts.insert(page as u64, parsed.key(0).to_vec());
+        first_keys.insert(page as u64, parsed.key(0).to_vec());
         page += slots;
     }
 }
@@ -203,9 +205,10 @@ fn invalid_input_is_reported() {
              have 1 to 32768"
         ),
     );
+    // A key of 32768 bytes is valid.
     measure(&mut list(&[(&long[1..], 1)]), PageBytes::default()).unwrap();
-    let two = List(vec![(b"b".to_vec(), Vec::new()), (b"a".to_vec(), Vec::new())]);
-    check(two, "key a of bucket  is not greater than the previous key b");
+    let unsorted_buckets = List(vec![(b"b".to_vec(), Vec::new()), (b"a".to_vec(), Vec::new())]);
+    check(unsorted_buckets, "key a of bucket  is not greater than the previous key b");
 }
 
 #[test]
@@ -257,8 +260,8 @@ fn the_error_for_a_missing_bucket_contains_its_name() {
 
 #[test]
 fn writer_and_source_errors_differ() {
-    struct Full;
-    impl Write for Full {
+    struct FullDisk;
+    impl Write for FullDisk {
         fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
             Err(std::io::ErrorKind::StorageFull.into())
         }
@@ -266,11 +269,11 @@ fn writer_and_source_errors_differ() {
             Ok(())
         }
     }
-    let error = write_image(&mut list(&[]), PageBytes::default(), &mut Full).unwrap_err();
+    let error = write_image(&mut list(&[]), PageBytes::default(), &mut FullDisk).unwrap_err();
     assert!(matches!(error, Error::Write(_)), "{error}");
 
-    struct Breaks;
-    impl Source for Breaks {
+    struct FailingSource;
+    impl Source for FailingSource {
         fn buckets(&mut self) -> Result<Vec<Vec<u8>>> {
             Ok(vec![b"b".to_vec()])
         }
@@ -278,7 +281,7 @@ fn writer_and_source_errors_differ() {
             Err(Error::source("no more"))
         }
     }
-    let error = measure(&mut Breaks, PageBytes::default()).unwrap_err().to_string();
+    let error = measure(&mut FailingSource, PageBytes::default()).unwrap_err().to_string();
     assert_eq!(error, "the source of the database failed: no more");
 }
 

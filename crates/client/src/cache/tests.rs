@@ -20,7 +20,7 @@ async fn wait_for(cache: &Cache, revision: i64) {
     timeout(millis(10_000), reached).await.expect("the cache recovers");
 }
 
-async fn keys(client: &Client, prefix: &str) -> Vec<KeyValue> {
+async fn stored_keys(client: &Client, prefix: &str) -> Vec<KeyValue> {
     client.get(prefix).prefix().await.expect("the server responds").kvs
 }
 
@@ -44,6 +44,7 @@ async fn keys_are_copied_again_after_a_compaction() {
 #[tokio::test(start_paused = true)]
 async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
     for seed in 0..12 {
+        // Each seed also selects random values for the client's internal limits.
         let _limits = limits::draw(seed);
         let mut random = Rng::new(seed);
         let server = FakeServer::default();
@@ -56,7 +57,8 @@ async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
             let key = format!("k/{}", random.below(6));
             let revision = match random.below(8) {
                 0 | 1 => server.delete(&key),
-                // The cache learns of this revision only from a progress response, which can be lost.
+                // The key is outside the prefix, so the cache learns of this revision only from a progress response.
+                // The server ignores one progress request, so the cache must repeat it.
                 2 => {
                     server.set_next_outcome("Progress", Outcome::Ignore);
                     server.put("other", "")
@@ -77,9 +79,13 @@ async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
             };
             if random.one_in(2) {
                 wait_for(&cache, revision).await;
-                assert_eq!(cache.list(""), keys(&client, "k/").await, "seed {seed}, step {step}");
-                assert_eq!(cache.list("k/3"), keys(&client, "k/3").await);
-                assert_eq!(cache.get("k/3"), keys(&client, "k/3").await.pop());
+                assert_eq!(
+                    cache.list(""),
+                    stored_keys(&client, "k/").await,
+                    "seed {seed}, step {step}"
+                );
+                assert_eq!(cache.list("k/3"), stored_keys(&client, "k/3").await);
+                assert_eq!(cache.get("k/3"), stored_keys(&client, "k/3").await.pop());
             }
         }
     }
@@ -93,13 +99,13 @@ async fn the_revision_of_a_cache_does_not_decrease() {
     let revision = server.put("k/a", "1");
     // The first connection goes to `server`, and all later ones to `lagging`.
     let members = std::sync::Mutex::new(vec![lagging, server.clone()]);
-    let client = Config::in_process(move || {
+    let config = Config::in_process(move || {
         let mut members = members.lock().expect("the mutex is not poisoned");
         if members.len() > 1 { members.pop() } else { members.last().cloned() }
             .expect("there is always a member")
             .open()
     });
-    let cache = Cache::new(client.connect().expect("valid settings"), "k/").await;
+    let cache = Cache::new(config.connect().expect("valid settings"), "k/").await;
     let cache = cache.expect("the server responds");
     assert_eq!(cache.revision().expect("the cache is up to date"), revision);
     server.stop();
@@ -159,7 +165,7 @@ async fn wait_for_sends_a_progress_request_after_each_interval() {
     let _limit = CACHE_PROGRESS_INTERVAL.set(millis(70));
     let server = FakeServer::default();
     let cache = Cache::new(connect(&server), "k/").await.expect("the server responds");
-    // The watch starts.
+    // Wait until the watch is created, so that all later messages on its stream are progress requests.
     sleep(millis(10)).await;
     let (before, start) = (server.times("Watch").len(), Instant::now());
     let revision = cache.revision().expect("the cache is up to date") + 1;
@@ -179,7 +185,8 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
     server.compact(server.put("k/a", "3"));
     server.resume();
     server.set_next_outcome("Range", Outcome::Delay(millis(2000)));
-    // The copy starts after a pause, and takes two seconds.
+    // The watch fails because of the compaction. The second copy starts after the retry delay and takes two seconds, so
+    // this sleep ends during that copy.
     sleep(CACHE_RETRY_DELAY.get() + millis(1000)).await;
     cache.revision().expect_err("the copy is not complete");
     drop(cache);
@@ -193,15 +200,15 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
 async fn the_initial_copy_restarts_after_a_compaction_and_fails_on_other_errors() {
     let server = FakeServer::default();
     server.put("k/a", "1");
-    // A copy first sends a range request for the current revision. `read` lets that request succeed, so that the error
+    // A copy first sends a range request for the current revision. That request must succeed, so that the error
     // affects the request for the first page.
-    let read = || Outcome::Delay(Duration::ZERO);
-    for outcome in [read(), Outcome::Fail(EtcdError::Compacted)] {
+    let succeed = || Outcome::Delay(Duration::ZERO);
+    for outcome in [succeed(), Outcome::Fail(EtcdError::Compacted)] {
         server.set_next_outcome("Range", outcome);
     }
     let cache = Cache::new(connect(&server), "k/").await.expect("the second copy succeeds");
     assert_eq!(cache.list("").len(), 1);
-    for outcome in [read(), Outcome::Fail(EtcdError::PermissionDenied)] {
+    for outcome in [succeed(), Outcome::Fail(EtcdError::PermissionDenied)] {
         server.set_next_outcome("Range", outcome);
     }
     let error =
@@ -217,8 +224,8 @@ async fn keys_that_are_deleted_during_an_interrupted_copy_are_not_in_the_cache()
     let kvs = vec![KeyValue { key: "k/a".into(), ..KeyValue::default() }];
     let page = RangeResponse { kvs, more: true, ..RangeResponse::default() };
     // The outcomes of the request for the current revision, of the first page, and of the second page.
-    let read = Outcome::Delay(Duration::ZERO);
-    for outcome in [read, Outcome::message(&page), Outcome::Fail(EtcdError::Compacted)] {
+    let succeed = Outcome::Delay(Duration::ZERO);
+    for outcome in [succeed, Outcome::message(&page), Outcome::Fail(EtcdError::Compacted)] {
         server.set_next_outcome("Range", outcome);
     }
     let cache = Cache::new(connect(&server), "k/").await.expect("the second copy succeeds");

@@ -28,14 +28,14 @@ async fn reads_are_retried_up_to_the_attempt_limit() {
     }
     // Each read makes at most three attempts. So the last read has consumed only three of its four failures.
     assert_eq!(server.requests::<RangeRequest>("Range").len(), 1 + 2 + 3 + 3 + 3);
-    client.get("a").await.expect("the second attempt succeeds");
+    client.get("a").await.expect("the attempt after the remaining failure succeeds");
 }
 
 #[tokio::test(start_paused = true)]
 async fn retries_back_off_once_more_than_half_of_the_endpoints_have_failed() {
     let _delay = CALL_RETRY_DELAY.set(millis(7));
     let _jitter = RETRY_JITTER_PERCENT.set(0);
-    // `expected` has the time of each of the four attempts, in milliseconds.
+    // Each case has the number of endpoints, and the time of each of the four attempts in milliseconds.
     for (endpoints, expected) in [(1, [0, 7, 14, 21]), (2, [0, 0, 7, 14]), (4, [0, 0, 0, 7])] {
         let server = FakeServer::default();
         let endpoints = (0..endpoints).map(|nth| format!("http://member-{nth}:1")).collect();
@@ -61,7 +61,8 @@ fn jitter_varies_the_retry_delay_by_up_to_ten_percent() {
 /// is better than a change that is applied twice.
 #[tokio::test(start_paused = true)]
 async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
-    // `puts` is the number of times that the server applies the put.
+    // `puts` is the number of times that the server applies the put. `NoSpace` is uncertain because a real member can
+    // return it for a change that it has applied.
     for (outcome, puts, result) in [
         (Outcome::RejectStream, 1, "done"),
         (Outcome::LoseRequest, 0, "uncertain"),
@@ -90,8 +91,8 @@ async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
 async fn a_read_that_a_learner_rejects_is_retried_at_the_next_endpoint() {
     let server = FakeServer::default();
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
-    let alone = connect(&server).get("a").await;
-    assert!(matches!(alone, Err(Error::Refused(EtcdError::NotSupportedForLearner))), "{alone:?}");
+    let result = connect(&server).get("a").await;
+    assert!(matches!(result, Err(Error::Refused(EtcdError::NotSupportedForLearner))), "{result:?}");
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
     let endpoints = vec!["http://one:1".to_owned(), "http://two:1".to_owned()];
     let client = Config { endpoints, ..config(&server) }.connect().expect("valid settings");
@@ -187,12 +188,12 @@ async fn calls_that_fail_with_an_expired_token_share_one_login() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     let client = ann(&server);
-    for expired in 1..=3 {
+    for round in 1..=3 {
         let puts = ["a", "b", "c", "d"].map(|key| client.put(key, "1").into_future());
         for put in join_all(puts).await {
             put.expect("the client logs in again");
         }
-        assert_eq!(logins(&server), expired);
+        assert_eq!(logins(&server), round);
         server.expire_tokens();
     }
     // In the second and third round, each of the four puts is sent twice: with the expired token, and with the new one.
@@ -207,6 +208,7 @@ async fn logins_survive_lost_connections_and_fail_with_a_wrong_password() {
     ann(&server).put("a", "1").await.expect("the put is sent after the login succeeds");
     server.set_next_outcome("Authenticate", Outcome::LoseRequest);
     ann(&server).log_in().await.expect("the second attempt succeeds");
+    // The server has received all of the four attempts except the lost request.
     assert_eq!(logins(&server), 3);
     let wrong = config(&server).user("ann", "guess").connect().expect("valid settings");
     let errors = [wrong.log_in().await.err(), wrong.put("a", "2").await.err()];
@@ -226,7 +228,7 @@ async fn a_client_with_a_user_works_before_and_after_logins_are_required() {
     assert_eq!(logins(&server), 1, "the client remembers that authentication is disabled");
     server.require_login("ann", "secret");
     client.put("a", "2").await.expect("the client logs in");
-    // A client with a token from its settings cannot get another one.
+    // A client with a fixed token cannot log in to get another one.
     let other = client.with_token("another").expect("a valid token");
     let error = other.get("a").await.expect_err("the token is unknown");
     assert!(matches!(error, Error::Refused(EtcdError::InvalidAuthToken)), "{error}");
@@ -234,7 +236,7 @@ async fn a_client_with_a_user_works_before_and_after_logins_are_required() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_login_at_a_learner_is_repeated_at_the_next_endpoint() {
+async fn logins_and_lease_renewals_that_a_learner_rejects_are_retried() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     let connect = || {
@@ -275,6 +277,7 @@ async fn a_download_renews_an_expired_token() {
     client.put("a", "1").await.expect("the client logs in");
     server.expire_tokens();
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
+    // The attempt with the expired token is rejected, but also consumes an outcome.
     for _ in 0..2 {
         server.set_next_outcome("Snapshot", Outcome::message(&part));
     }
@@ -305,8 +308,8 @@ async fn an_old_auth_revision_is_retried_without_a_token_but_not_with_a_fixed_on
     let server = FakeServer::default();
     for (token, is_repeated) in [(None, true), (Some("0"), false)] {
         server.set_next_outcome("Put", Outcome::Fail(EtcdError::AuthOldRevision));
-        let client = Config { token: token.map(str::to_owned), ..config(&server) };
-        let put = client.connect().expect("valid settings").put("a", "1").await;
+        let config = Config { token: token.map(str::to_owned), ..config(&server) };
+        let put = config.connect().expect("valid settings").put("a", "1").await;
         assert_eq!(put.is_ok(), is_repeated, "{token:?}: {put:?}");
     }
 }
@@ -327,12 +330,12 @@ async fn streams_continue_with_a_new_token() {
         assert_eq!(event.kv.expect("an event has a key").value, value);
         lease.renewed().await.expect("the lease exists");
     }
-    // A client whose token comes from its settings cannot replace it.
+    // A client with a fixed token cannot replace it. The fake server numbers its tokens, and token 1 has expired.
     server.expire_tokens();
-    let token = client.with_token("1").expect("a valid token");
-    let refused = |error| matches!(error, Error::Refused(EtcdError::InvalidAuthToken));
-    assert!(refused(token.watch("a").await.expect_err("the token is too old")));
-    assert!(refused(token.keep_alive(lease.lease()).lost().await));
+    let fixed = client.with_token("1").expect("a valid token");
+    let is_invalid_token = |error| matches!(error, Error::Refused(EtcdError::InvalidAuthToken));
+    assert!(is_invalid_token(fixed.watch("a").await.expect_err("the token is too old")));
+    assert!(is_invalid_token(fixed.keep_alive(lease.lease()).lost().await));
 }
 
 #[tokio::test(start_paused = true)]
@@ -351,12 +354,12 @@ async fn a_watch_can_use_a_member_without_a_leader_if_the_settings_permit_it() {
 async fn a_watch_that_is_canceled_because_of_its_token_starts_again_with_a_new_one() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
-    for reason in ["", "rpc error: code = Unauthenticated desc = "] {
+    for prefix in ["", "rpc error: code = Unauthenticated desc = "] {
         let canceled = WatchResponse {
             watch_id: -1,
             created: true,
             canceled: true,
-            cancel_reason: format!("{reason}{}", EtcdError::InvalidAuthToken),
+            cancel_reason: format!("{prefix}{}", EtcdError::InvalidAuthToken),
             ..WatchResponse::default()
         };
         server.set_next_outcome("Watch", Outcome::message(&canceled));
@@ -436,8 +439,8 @@ async fn conflicting_credentials_and_malformed_tokens_are_rejected() {
     assert!(error(config().token("a").user("ann", "secret")).contains("a token and a user"));
     assert!(error(config().token("a\nb")).contains("invalid characters"));
     let server = FakeServer::default();
-    let token = AuthenticateResponse { token: "a\nb".to_owned(), ..<_>::default() };
-    server.set_next_outcome("Authenticate", Outcome::message(&token));
+    let response = AuthenticateResponse { token: "a\nb".to_owned(), ..<_>::default() };
+    server.set_next_outcome("Authenticate", Outcome::message(&response));
     let error = ann(&server).put("a", "1").await.expect_err("the token is invalid");
     assert_eq!(error.code(), Code::Internal, "{error}");
     assert!(server.requests::<PutRequest>("Put").is_empty());

@@ -17,8 +17,11 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::pin;
 
-/// Waits until the candidate is the leader. If the lease has a key in this election already, its value is replaced.
-/// Returns the entry in the queue, and the header of the response that created or found the key.
+/// Waits until the candidate is the leader of the election whose `prefix` is `<name>/`. If the lease has a key in this
+/// election already, the key's value is replaced. Returns the entry in the queue, and the header of the response that
+/// created or found the key.
+///
+/// The wait ends when all older keys are deleted. It does not check that the candidate's own key still exists.
 ///
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
@@ -68,7 +71,7 @@ pub async fn proclaim<S: Store>(
     if response.succeeded { Ok(response.header) } else { Err(Error::NotLeader) }
 }
 
-/// Resigns. This succeeds even if the candidate was not the leader.
+/// Resigns by deleting the key of `entry`. This succeeds even if the candidate was not the leader.
 ///
 /// # Errors
 /// The errors of the store.
@@ -101,7 +104,7 @@ pub struct Observer<S: Store> {
     store: S,
     prefix: Bytes,
     /// The watch of the leader's key, or `None` if the leader is not known yet.
-    events: Option<S::Events>,
+    watch: Option<S::Events>,
     /// Received values of the leader that [`next`](Observer::next) has not returned yet.
     pending: VecDeque<(Option<ResponseHeader>, KeyValue)>,
 }
@@ -109,7 +112,7 @@ pub struct Observer<S: Store> {
 impl<S: Store> Observer<S> {
     /// Returns an observer of the election with this name.
     pub fn new(store: S, name: &[u8]) -> Observer<S> {
-        Observer { store, prefix: queue::prefix(name), events: None, pending: VecDeque::new() }
+        Observer { store, prefix: queue::prefix(name), watch: None, pending: VecDeque::new() }
     }
 
     /// Waits for the next value, and returns the leader's key with it.
@@ -122,21 +125,22 @@ impl<S: Store> Observer<S> {
             if let Some(pending) = self.pending.pop_front() {
                 return Ok(pending);
             }
-            let Some(events) = &mut self.events else {
+            let Some(watch) = &mut self.watch else {
                 let (header, kv) = self.find_leader().await?;
                 let from = revision(header) + 1;
-                self.events = Some(self.store.watch(kv.key.clone(), Bytes::new(), from).await?);
+                self.watch = Some(self.store.watch(kv.key.clone(), Bytes::new(), from).await?);
                 return Ok((header, kv));
             };
-            let next = events.next().await;
+            let next = watch.next().await;
             let Ok(Some(WatchResponse { header, events, .. })) = next else {
-                self.events = None;
+                self.watch = None;
                 return Err(next.err().map_or(Error::LostWatch, Error::Store));
             };
             for event in events {
                 if is_delete(&event) {
-                    // The key may have been created again. A new read determines the leader.
-                    self.events = None;
+                    // The leadership has ended. If the key was created again, it is now at the end of the queue. So
+                    // ignore the later events, and look up the leader again.
+                    self.watch = None;
                     break;
                 }
                 self.pending.extend(event.kv.map(|kv| (header, kv)));
@@ -152,8 +156,8 @@ impl<S: Store> Observer<S> {
             return Ok((response.header, kv));
         }
         let (from, end) = (revision(response.header), queue::prefix_end(&self.prefix));
-        let mut events = self.store.watch(self.prefix.clone(), end, from).await?;
-        while let Some(response) = events.next().await? {
+        let mut watch = self.store.watch(self.prefix.clone(), end, from).await?;
+        while let Some(response) = watch.next().await? {
             let put = response.events.into_iter().find(|event| !is_delete(event));
             if let Some(kv) = put.and_then(|event| event.kv) {
                 // The first new key is the oldest one, and belongs to the leader. Later events in
@@ -180,6 +184,7 @@ impl Session {
         value: impl Into<Vec<u8>>,
     ) -> Result<Leadership> {
         let (prefix, value) = (queue::prefix(name.as_ref()), value.into().into());
+        // `run` starts a task, which deletes the candidate's key if this future is dropped.
         let waiting = self.run(|session, canceled| async move {
             let (store, lease) = (session.store(), session.lease());
             let (entry, _) = campaign(&store, &prefix, lease, value, canceled).await?;
