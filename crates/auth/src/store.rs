@@ -20,7 +20,7 @@ const ENABLED: &[u8] = b"authEnabled";
 /// Key of the auth revision in the bucket `auth`.
 pub const REVISION: &[u8] = b"authRevision";
 
-/// The auth revision before any change. Members of etcd store it when they start.
+/// The auth revision before any change. An etcd member writes this value to the bucket `auth` when it starts.
 pub const FIRST_REVISION: u64 = 1;
 
 /// All users and roles.
@@ -79,24 +79,24 @@ impl AuthStore {
         let damaged =
             |bucket: Bucket, key: &Bytes| Error { bucket: bucket.name(), key: key.clone() };
         let name = |key: &Bytes| name_from_bytes(key).into_owned();
-        let mut store = Self::default();
+        let mut auth_store = Self::default();
         let enabled = buckets.get(Bucket::Auth, ENABLED);
-        store.enabled = enabled.is_some_and(|value| value.as_ref() == [1]);
+        auth_store.enabled = enabled.is_some_and(|value| value.as_ref() == [1]);
         if let Some(value) = buckets.get(Bucket::Auth, REVISION) {
             let bytes = value.as_ref().try_into();
             let bytes = bytes.map_err(|_| damaged(Bucket::Auth, &Bytes::from_static(REVISION)))?;
-            store.revision = u64::from_be_bytes(bytes).max(FIRST_REVISION);
+            auth_store.revision = u64::from_be_bytes(bytes).max(FIRST_REVISION);
         }
         for (key, value) in buckets.bucket(Bucket::AuthRoles) {
             let role = Role::decode(value.clone()).map_err(|_| damaged(Bucket::AuthRoles, key))?;
-            store.roles.insert(name(key), Arc::new(role));
+            auth_store.roles.insert(name(key), Arc::new(role));
         }
         for (key, value) in buckets.bucket(Bucket::AuthUsers) {
             let user = decode_user(value.clone()).map_err(|_| damaged(Bucket::AuthUsers, key))?;
-            let permissions = store.permissions_of(user);
-            store.users.insert(name(key), Arc::new(permissions));
+            let permissions = auth_store.permissions_of(user);
+            auth_store.users.insert(name(key), Arc::new(permissions));
         }
-        Ok(store)
+        Ok(auth_store)
     }
 
     /// Returns true if authentication is enabled.
@@ -284,8 +284,8 @@ impl AuthStore {
         self.users.extend(updated);
     }
 
-    /// Computes the permissions of a user's roles. They are inserted in the same order as in etcd, because the shape of
-    /// the tree can affect the result of a check (see `intervals.rs`).
+    /// Computes the permissions of a user's roles. They are inserted into the interval trees in the same order as in
+    /// etcd, because the shape of a tree can affect the result of a check (see `intervals.rs`).
     fn permissions_of(&self, user: User) -> UserPermissions {
         let (mut read, mut write) = (Intervals::default(), Intervals::default());
         let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
@@ -314,14 +314,15 @@ fn is_single_key(range_end: &Bytes) -> bool {
         || (planted::is(Bug::OpenRangeCheckedAsKey) && range_end.as_ref() == [0])
 }
 
-/// Converts the range of a request or permission. An end of `\0` means that the range has no end.
+/// Converts the range of a request or permission. A `range_end` of `\0` means that the range has no end, which an
+/// `Interval` represents by an empty `end`.
 fn interval(key: &Bytes, range_end: &Bytes) -> Interval {
     let end = if range_end.as_ref() == [0] { Bytes::new() } else { range_end.clone() };
     Interval { begin: key.clone(), end }
 }
 
-/// Returns true if the user has the role root. Compat: etcd uses a binary search too, because the list of roles is
-/// sorted.
+/// Returns true if the user has the role root. A user's list of roles is sorted. Compat: etcd also uses a binary
+/// search.
 fn is_root(user: &User) -> bool {
     let has_root = user.roles.binary_search_by(|role| role.as_str().cmp(ROOT)).is_ok();
     has_root || (planted::is(Bug::AnyRoleIsRoot) && !user.roles.is_empty())

@@ -28,7 +28,7 @@ pub enum Bucket {
     Members = 7,
     /// IDs of removed members.
     MembersRemoved = 8,
-    /// The compact revision, the raft configuration and the storage version.
+    /// Metadata, such as the compact revision, the raft configuration and the storage version.
     Meta = 9,
 }
 
@@ -80,13 +80,13 @@ impl Buckets {
         self.bucket(bucket).get(key)
     }
 
-    /// Returns all entries of a bucket by key.
+    /// Returns the entries of a bucket, as a map from key to value.
     #[must_use]
     pub fn bucket(&self, bucket: Bucket) -> &BTreeMap<Bytes, Bytes> {
         &self.entries[bucket as usize - 1]
     }
 
-    /// Returns all entries by bucket and key.
+    /// Returns all entries, sorted by bucket and key.
     pub fn iter(&self) -> impl Iterator<Item = (Bucket, &Bytes, &Bytes)> {
         let entries =
             |bucket| self.bucket(bucket).iter().map(move |(key, value)| (bucket, key, value));
@@ -118,8 +118,8 @@ mod tests {
     #[test]
     fn buckets_are_sorted_and_numbered() {
         assert!(Bucket::ALL.is_sorted_by_key(|bucket| bucket.name()));
-        for (number, bucket) in Bucket::ALL.into_iter().enumerate() {
-            assert_eq!(bucket as usize, number + 1);
+        for (index, bucket) in Bucket::ALL.into_iter().enumerate() {
+            assert_eq!(bucket as usize, index + 1);
             assert_eq!(Bucket::from_number(bucket as u8), Some(bucket));
         }
         assert_eq!(Bucket::from_number(0), None);

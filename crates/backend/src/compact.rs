@@ -1,19 +1,20 @@
 //! The [`Compactor`], which removes unused records from the files. The store stage of `crates/server` owns it and calls
 //! [`Compactor::step`] regularly.
 //!
-//! A *rewrite* copies the live records of the segment with the most unused space into a new file, together with
-//! neighbors that are small or also have much unused space. Then it deletes the old files.
+//! A *rewrite* selects the file with the highest percentage of waste, and neighbors that are small or also have much
+//! waste. It copies their live records into a new file, and then deletes the old files. *Waste* is what a rewrite does
+//! not copy: unused records, records of the small buckets, and headers.
 //!
 //! Invariants:
 //! - The new file is complete and synced before it gets its name, and readers use it before the old files are deleted.
-//!   After a crash at any point, either the new or the old files exist.
+//!   After a crash at any point, the new file or all old files exist. If both do, the next start uses the new file.
 //! - Existing locations stay valid, because [`Slot::moved`] contains the new offset of each record.
-//! - A segment is rewritten only after the checkpoint of a later segment is synced. So the small buckets can be
-//!   restored without the rewritten segment.
+//! - A segment is rewritten only after the checkpoint of a later segment is synced. A checkpoint is a copy of the small
+//!   buckets (all data except revisions), so they can be restored without the rewritten segment.
 //! - A deletion (a tombstone) is removed only after all records that it deleted. Otherwise, the next start would treat
-//!   an older record of the key as live. So a rewrite keeps an unused deletion while an older file can contain such
-//!   records. Once these kept deletions use a tenth of the store, a *sweep* removes them: it rewrites all files with
-//!   unused records, starting with the oldest.
+//!   an older record of the key as live. So a rewrite keeps an unused deletion while an older file can contain records
+//!   that it deleted. Once these kept deletions use a tenth of the store, a *sweep* removes them: it rewrites all files
+//!   with unused records or kept deletions, starting with the oldest.
 //! - If the new file cannot be written, for example because the disk is full, the rewrite is repeated later, because
 //!   the old files have all data. If an old file cannot be read, the compactor stops.
 //!
@@ -53,7 +54,7 @@ impl From<vfs::Error> for Failure {
     }
 }
 
-/// The result of a part of a step.
+/// The result of an operation within a step.
 type Attempt<T> = std::result::Result<T, Failure>;
 
 limits::limit! {
@@ -85,7 +86,7 @@ pub trait Liveness {
 /// Result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// No segment has enough unused space.
+    /// No file needs a rewrite.
     Idle,
     /// Nothing was done, because the store is not synced up to the index of [`Liveness`], or a new file could not be
     /// written recently.
@@ -116,7 +117,7 @@ pub struct Compactor {
     swept_to: i64,
     /// Remaining steps to skip after a new file could not be written.
     steps_to_skip: u32,
-    /// Files with little unused space are rewritten as well. See [`Compactor::set_thorough`].
+    /// True if files with little waste are rewritten as well. See [`Compactor::set_thorough`].
     thorough: bool,
     /// The error that has stopped the compactor. Every later step returns it.
     failure: Option<Error>,
@@ -133,12 +134,12 @@ pub const THOROUGH_PERCENT: u64 = THOROUGH_REWRITE_PERCENT.in_release();
 struct Rewrite {
     /// The files to rewrite, in the order of their segments.
     inputs: Vec<Arc<Segment>>,
-    /// For each input: the new offset of each copied record.
+    /// For each input: the old and the new offset of each copied record.
     moves: Vec<MovedOffsets>,
     /// Index of the input that is being read, and the offset up to which it was read.
     input: usize,
     read_to: u64,
-    /// The final name of the new file, which is written at the path `tmp` first.
+    /// The final name of the new file. Until the file is complete, it has the path `tmp`.
     name: Name,
     tmp: PathBuf,
     file: Box<dyn File>,
@@ -151,13 +152,13 @@ struct Rewrite {
     /// The raft position of the last copied frame.
     position: RaftPosition,
     /// Bytes of the unused revisions that were not copied.
-    dropped: u64,
-    /// Bytes of the unused deletions that were copied, because they are later than `deletions_to`.
-    kept_tombstones: u64,
+    dropped_bytes: u64,
+    /// Bytes of the unused deletions that were copied, because their revisions are above `drop_tombstones_to`.
+    kept_tombstone_bytes: u64,
     /// [`Liveness::compacted_to`] at the start of the rewrite.
     compacted_to: i64,
     /// Unused deletions up to this revision can be removed, because no older file contains records that they deleted.
-    deletions_to: i64,
+    drop_tombstones_to: i64,
 }
 
 impl Compactor {
@@ -194,13 +195,13 @@ impl Compactor {
         self.shared.snapshot().files().for_each(|file| file.discard());
     }
 
-    /// Returns the percentage of a file that must be unused for a rewrite.
+    /// Returns the percentage of a file that must be waste for a rewrite.
     fn rewrite_percent(&self) -> u64 {
         let usual = self.options.rewrite_percent;
         if self.thorough { usual.min(THOROUGH_REWRITE_PERCENT.get()) } else { usual }
     }
 
-    /// Reads about `bytes` of old segments, and copies their live records. The caller determines the pace.
+    /// Reads about `bytes` of old segments, and copies their live records.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if an old segment is damaged; the segment is not changed. Disk errors. After an error, every
@@ -251,61 +252,66 @@ impl Compactor {
     }
 
     /// Selects the files for the next rewrite: one file, and its neighbors that fit into the same new file. During a
-    /// sweep, this is the next file of the sweep. Otherwise, it is the file with the highest percentage of unused
-    /// space, if that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
+    /// sweep, this is the next file of the sweep. Otherwise, it is the file with the highest percentage of waste, if
+    /// that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
     fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<Segment>>> {
-        // Only the files before the last synced checkpoint may be rewritten.
-        let limit = self.shared.checkpointed();
+        // Only the files before the segment with the last synced checkpoint may be rewritten.
+        let checkpoint_segment = self.shared.checkpointed();
         let state = self.shared.snapshot();
-        let files: Vec<_> = state.files().filter(|file| file.name.last < limit).collect();
+        let files: Vec<_> =
+            state.files().filter(|file| file.name.last < checkpoint_segment).collect();
         if let Some(index) = self.next_of_sweep(&files, compacted_to) {
             return Some(self.with_neighbors(&files, index));
         }
         // Compute the percentages only once, because other threads can change them during the
         // sorting.
         let waste = files.iter().map(|file| file.waste_percent()).enumerate();
-        let mut has_waste: Vec<(usize, u64)> =
+        let mut candidates: Vec<(usize, u64)> =
             waste.filter(|(_, waste)| *waste >= self.rewrite_percent()).collect();
-        has_waste.sort_by_key(|(_, waste)| std::cmp::Reverse(*waste));
-        let mut inputs = has_waste.into_iter().map(|(index, _)| self.with_neighbors(&files, index));
+        candidates.sort_by_key(|(_, waste)| std::cmp::Reverse(*waste));
+        let mut groups =
+            candidates.into_iter().map(|(index, _)| self.with_neighbors(&files, index));
         // Do not rewrite a single file that is itself the result of a rewrite (its generation is above 0) and has no
         // unused records. The result would be the same. Such a file can pass the filter above if it is small, because
-        // its headers count as unused space.
-        inputs.find(|inputs| match &**inputs {
+        // its headers count as waste.
+        groups.find(|inputs| match &**inputs {
             [only] => only.unused_bytes() > 0 || only.name.generation == 0,
             _ => true,
         })
     }
 
-    /// Returns the file at `index`, and the neighbors that are small or have much unused space, as long as all fit into
-    /// one file.
+    /// Returns the file at `index`, and the consecutive neighbors that are small or have much waste. Neighbors are
+    /// added only while the live records of all returned files fit into `segment_bytes`.
     fn with_neighbors(&self, files: &[&Arc<Segment>], index: usize) -> Vec<Arc<Segment>> {
         let segment_bytes = u64::from(self.options.segment_bytes);
         let mut live_bytes = files[index].live_bytes();
-        let mut is_included = |file: &Segment| {
-            let has_waste = file.waste_percent() >= self.rewrite_percent() / 2;
+        let mut try_include = |file: &Segment| {
+            let has_much_waste = file.waste_percent() >= self.rewrite_percent() / 2;
             let is_small = file.live_bytes() < segment_bytes / 4;
-            let fits = (has_waste || is_small) && live_bytes + file.live_bytes() <= segment_bytes;
-            live_bytes += if fits { file.live_bytes() } else { 0 };
-            fits
+            let is_included =
+                (has_much_waste || is_small) && live_bytes + file.live_bytes() <= segment_bytes;
+            live_bytes += if is_included { file.live_bytes() } else { 0 };
+            is_included
         };
         let (mut from, mut to) = (index, index + 1);
-        while to < files.len() && is_included(files[to]) {
+        while to < files.len() && try_include(files[to]) {
             to += 1;
         }
-        while from > 0 && is_included(files[from - 1]) {
+        while from > 0 && try_include(files[from - 1]) {
             from -= 1;
         }
         files[from..to].iter().map(|file| Arc::clone(file)).collect()
     }
 
-    /// Returns the oldest file that the current sweep has not yet rewritten. Starts a sweep if one is due.
+    /// Starts a sweep if one is due. Returns the index of the oldest file that the current sweep must still rewrite. If
+    /// there is no such file, ends the sweep and returns `None`.
     fn next_of_sweep(&mut self, files: &[&Arc<Segment>], compacted_to: i64) -> Option<usize> {
         if self.sweep.is_none() && compacted_to > self.swept_to {
-            let kept_tombstones: u64 = files.iter().map(|file| file.kept_tombstone_bytes()).sum();
-            let all: u64 = files.iter().map(|file| file.frames_end()).sum();
-            self.sweep = (kept_tombstones > 0
-                && kept_tombstones * 100 >= all * SWEEP_PERCENT.get())
+            let kept_tombstone_bytes: u64 =
+                files.iter().map(|file| file.kept_tombstone_bytes()).sum();
+            let total_bytes: u64 = files.iter().map(|file| file.frames_end()).sum();
+            self.sweep = (kept_tombstone_bytes > 0
+                && kept_tombstone_bytes * 100 >= total_bytes * SWEEP_PERCENT.get())
             .then_some(compacted_to);
         }
         let target = self.sweep?;
@@ -321,10 +327,11 @@ impl Compactor {
         let (first, last) = (inputs[0].name.first, inputs[inputs.len() - 1].name.last);
         let state = self.shared.snapshot();
         let older = state.files().take_while(|file| file.name.last < first);
-        // Deletions can be removed up to the lowest revision to which all older files are free of unused records.
-        let deletions_to = older.map(|file| file.cleaned_to()).fold(compacted_to, i64::min);
-        let newest = inputs.iter().map(|input| input.name.generation).max().unwrap_or_default();
-        let name = Name { first, last, generation: newest + 1 };
+        // A deletion can be removed if no older file has records that compactions up to its revision made unused.
+        let drop_tombstones_to = older.map(|file| file.cleaned_to()).fold(compacted_to, i64::min);
+        let generation_max =
+            inputs.iter().map(|input| input.name.generation).max().unwrap_or_default();
+        let name = Name { first, last, generation: generation_max + 1 };
         let tmp = self.dir.join(format!("{name}.tmp"));
         let file = self.fs.open(&tmp, OpenMode::Truncate).map_err(Failure::NewFile)?;
         file.write_at(&name.head(), 0).map_err(Failure::NewFile)?;
@@ -341,10 +348,10 @@ impl Compactor {
             frame: FrameBuilder::new(),
             footer: FooterBuilder::default(),
             position: RaftPosition::default(),
-            dropped: 0,
-            kept_tombstones: 0,
+            dropped_bytes: 0,
+            kept_tombstone_bytes: 0,
             compacted_to,
-            deletions_to,
+            drop_tombstones_to,
         })
     }
 
@@ -368,7 +375,7 @@ impl Compactor {
         let segment = Arc::new(Segment::from_file(rewrite.name, path, file));
         segment.set_frames_end(rewrite.written);
         segment.set_revision_bytes(footer.revision_bytes);
-        segment.set_cleaned(rewrite.compacted_to, rewrite.kept_tombstones);
+        segment.set_cleaned(rewrite.compacted_to, rewrite.kept_tombstone_bytes);
         self.publish(&segment, &rewrite.inputs, &rewrite.moves);
         // Records that became unused after they were copied must be counted as unused in the new file. Their size is
         // that of all unused records of the old files, minus those that the rewrite has already found to be unused.
@@ -376,7 +383,9 @@ impl Compactor {
         let unused =
             rewrite.inputs.iter().map(|input| input.unused_bytes() + input.kept_tombstone_bytes());
         segment.add_unused(
-            unused.sum::<u64>().saturating_sub(rewrite.dropped + rewrite.kept_tombstones),
+            unused
+                .sum::<u64>()
+                .saturating_sub(rewrite.dropped_bytes + rewrite.kept_tombstone_bytes),
         );
         for input in &rewrite.inputs {
             self.fs.remove(&input.path)?;
@@ -393,7 +402,7 @@ impl Compactor {
     /// slot maps a segment number to its file, and the original offsets of records to the current ones.
     fn publish(&self, segment: &Arc<Segment>, inputs: &[Arc<Segment>], moves: &[MovedOffsets]) {
         let range = segment.name.first..=segment.name.last;
-        // No other stage changes the slots of full segments, so they stay the same until `replace_slots`.
+        // Only the compactor changes the slots of sealed segments, so they stay the same until `replace_slots`.
         let old: Vec<(u32, Slot)> =
             self.shared.snapshot().slots.range(range).map(|(n, slot)| (*n, slot.clone())).collect();
         let new: Vec<(u32, Slot)> = old
@@ -403,7 +412,7 @@ impl Compactor {
                 let moved = &moves[input.expect("the inputs contain all segments of the range")];
                 let moved = match &slot.moved {
                     None => MovedOffsets { from: moved.from.clone(), to: moved.to.clone() },
-                    Some(before) => compose(before, moved),
+                    Some(earlier) => compose(earlier, moved),
                 };
                 (number, Slot { segment: Arc::clone(segment), moved: Some(Arc::new(moved)) })
             })
@@ -450,7 +459,7 @@ impl Rewrite {
         Ok(())
     }
 
-    /// Copies the live records of a frame of the current input.
+    /// Copies the live revisions of a frame of the current input, and the unused deletions that must be kept.
     ///
     /// # Errors
     /// Describes an invalid record.
@@ -463,11 +472,11 @@ impl Rewrite {
         for (at, record) in frame.revisions(self.inputs[self.input].name.first) {
             let (revision, tombstone, value) = record.revision()?;
             if !liveness.is_live(value.key, revision) {
-                if !tombstone || revision.main <= self.deletions_to {
-                    self.dropped += u64::from(at.len);
+                if !tombstone || revision.main <= self.drop_tombstones_to {
+                    self.dropped_bytes += u64::from(at.len);
                     continue;
                 }
-                self.kept_tombstones += u64::from(at.len);
+                self.kept_tombstone_bytes += u64::from(at.len);
             }
             let (to, len) = self.frame.push(Kind::Revision, record.key, record.value);
             let to = location(self.name.first, self.written + to as u64, len);
@@ -483,7 +492,7 @@ impl Rewrite {
         if self.frame.records() > 0 {
             let at = u32::try_from(self.written).expect("segments stay below 4 GiB");
             let start = (self.name.first, at);
-            // 0 is the number of bytes of the file that are known to be synced.
+            // The argument 0 means that the frame declares no bytes of the file as synced.
             let bytes = self.frame.finish(FrameKind::Copied, start, 0, self.position);
             self.file.write_at(&bytes, self.written).map_err(Failure::NewFile)?;
             self.written += bytes.len() as u64;

@@ -1,14 +1,14 @@
 //! The [`Flusher`], which writes frames to segment files in the background. The store stage of `crates/server` owns it
-//! and calls [`Flusher::step`] regularly. A frame contains the records of one commit. Until it is written, it is in the
-//! *overlay*, a queue in memory.
+//! and calls [`Flusher::step`] regularly. A frame contains the records of one commit, or of a part of a very large
+//! commit. Until it is written, it is in the *overlay*, a queue in memory.
 //!
 //! A frame is written only after the write-ahead log is durable up to the frame's raft index. So after a crash, the
 //! store is never ahead of the log.
 //!
 //! Frames are written together, after `STORE_WRITE_PERIOD` or `STORE_WRITE_BYTES`. The delay does not affect readers,
 //! which use the frames in memory. Files are synced after `STORE_SYNC_PERIOD`, `STORE_SYNC_RECORDS` or
-//! `STORE_SYNC_BYTES`, whichever comes first. A full segment gets its footer and is synced before the next file is
-//! created, so only the last segment can end with an incomplete frame.
+//! `STORE_SYNC_BYTES`, whichever comes first. A segment is sealed (its footer is written) and synced before the next
+//! file is created, so only the last segment can end with an incomplete frame.
 
 use crate::footer::FooterBuilder;
 use crate::frame::{FrameKind, FrameRef, RaftPosition};
@@ -71,7 +71,7 @@ pub struct Flusher {
     /// Whether the last written commit is incomplete: it is very large, and continues in the next segment.
     within_commit: bool,
     /// Whether the last step found at least `write_bytes` of unwritten frames. Then the next step is due at once, so
-    /// that the writes stay small.
+    /// that frames do not accumulate to a large write.
     is_busy: bool,
     /// The first failure. All later calls return it, because the state of the files is unknown.
     failure: Option<Error>,
@@ -140,7 +140,7 @@ impl Flusher {
         (self.sync_period, self.sync_records) = (period, records);
     }
 
-    /// Disables automatic syncs, except for full segments. The caller must sync.
+    /// Disables automatic syncs, except for the sync at the end of each segment. The caller must call `sync`.
     pub fn sync_on_request(&mut self) {
         (self.sync_period, self.sync_records) = (Duration::MAX, u64::MAX);
         self.sync_bytes = u64::MAX;
@@ -161,10 +161,10 @@ impl Flusher {
     pub fn step(&mut self, now: Duration, durable_index: u64) -> Result<()> {
         self.durable_index = durable_index.max(self.written.index);
         self.run_or_fail(|flusher| {
-            let waiting = flusher.shared.overlay_bytes();
-            flusher.is_busy = waiting >= flusher.write_bytes;
+            let unwritten_bytes = flusher.shared.overlay_bytes();
+            flusher.is_busy = unwritten_bytes >= flusher.write_bytes;
             let since = *flusher.waiting_since.get_or_insert(now);
-            if waiting == 0 {
+            if unwritten_bytes == 0 {
                 flusher.waiting_since = None;
             } else if flusher.is_busy || now.saturating_sub(since) >= flusher.write_period {
                 flusher.write_all(now)?;
@@ -265,14 +265,15 @@ impl Flusher {
         if let Some(error) = &self.failure {
             return Err(error.clone());
         }
-        let done = work(self);
-        if let Err(error) = &done {
+        let result = work(self);
+        if let Err(error) = &result {
             tracing::error!(%error, "store is unusable from now on");
             self.failure = Some(error.clone());
         }
-        done
+        result
     }
 
+    /// Syncs the last segment if it has unsynced frames, and restarts the counters for the next sync.
     fn sync_tail(&mut self) -> Result<()> {
         if let Some(tail) = self.tail.as_ref().filter(|_| self.unsynced_since.is_some()) {
             tail.file.sync_data()?;
@@ -343,12 +344,14 @@ pub(crate) fn add_frame(
 
 #[cfg(test)]
 mod tests {
+    // `store.frame(n)` commits one record in a frame of `n` bytes, with the next raft index, starting at 1.
+
     use super::*;
     use crate::testing::{FIRST_FRAME, FRAME, TestStore};
     use vfs::Operation;
 
-    fn at(millis: u64) -> Duration {
-        Duration::from_millis(millis)
+    fn millis(count: u64) -> Duration {
+        Duration::from_millis(count)
     }
 
     /// Returns a store that writes each frame in the next step, as long as the returned guard exists.
@@ -359,14 +362,14 @@ mod tests {
 
     #[test]
     fn frames_are_written_after_a_time_or_a_number_of_bytes() {
-        let _limits = (STORE_WRITE_BYTES.set(200), STORE_WRITE_PERIOD.set(at(10)));
+        let _limits = (STORE_WRITE_BYTES.set(200), STORE_WRITE_PERIOD.set(millis(10)));
         // The first commit also adds an empty checkpoint of `FRAME` bytes, so the overlay has `bytes` in total.
         // `written_at` is in milliseconds.
         for (bytes, written_at) in [(199, 10), (200, 0)] {
             let mut store = TestStore::new(crate::Options::default());
             store.frame(bytes - FRAME);
             for now in [0, 9, 10] {
-                store.opened.flusher.step(at(now), u64::MAX).unwrap();
+                store.opened.flusher.step(millis(now), u64::MAX).unwrap();
                 let is_written = store.opened.reader.usage().overlay_bytes == 0;
                 assert_eq!(is_written, now >= written_at, "{bytes} bytes after {now} ms");
             }
@@ -375,12 +378,12 @@ mod tests {
 
     #[test]
     fn written_frames_are_synced_after_a_time() {
-        let _limit = STORE_SYNC_PERIOD.set(at(100));
+        let _limit = STORE_SYNC_PERIOD.set(millis(100));
         let (_eager, mut store) = eager();
         store.frame(100);
-        for (now, synced) in [(5, 0), (104, 0), (105, 1)] {
-            store.opened.flusher.step(at(now), u64::MAX).unwrap();
-            assert_eq!(store.opened.flusher.synced_index(), synced, "after {now} ms");
+        for (now, synced_index) in [(5, 0), (104, 0), (105, 1)] {
+            store.opened.flusher.step(millis(now), u64::MAX).unwrap();
+            assert_eq!(store.opened.flusher.synced_index(), synced_index, "after {now} ms");
         }
     }
 
@@ -388,46 +391,46 @@ mod tests {
     fn written_frames_are_synced_after_a_number_of_records() {
         let _limit = STORE_SYNC_RECORDS.set(3);
         let (_eager, mut store) = eager();
-        let synced = [1, 2, 3, 4, 5, 6].map(|_| {
+        let synced_index = [1, 2, 3, 4, 5, 6].map(|_| {
             store.frame(100);
-            store.opened.flusher.step(at(0), u64::MAX).unwrap();
+            store.opened.flusher.step(millis(0), u64::MAX).unwrap();
             store.opened.flusher.synced_index()
         });
-        assert_eq!(synced, [0, 0, 3, 3, 3, 6]);
+        assert_eq!(synced_index, [0, 0, 3, 3, 3, 6]);
     }
 
     #[test]
     fn written_frames_are_synced_after_a_number_of_bytes() {
         let _limit = STORE_SYNC_BYTES.set(400);
-        for (bytes, synced) in [(399, 0), (400, 2)] {
+        for (bytes, synced_index) in [(399, 0), (400, 2)] {
             let (_eager, mut store) = eager();
             // Two commits that write `bytes` in total. The first one includes an empty checkpoint of `FRAME` bytes.
-            for bytes in [150, bytes - 150] {
-                store.frame(bytes - if bytes == 150 { FRAME } else { 0 });
-                store.opened.flusher.step(at(0), u64::MAX).unwrap();
+            for step_bytes in [150, bytes - 150] {
+                store.frame(step_bytes - if step_bytes == 150 { FRAME } else { 0 });
+                store.opened.flusher.step(millis(0), u64::MAX).unwrap();
             }
-            assert_eq!(store.opened.flusher.synced_index(), synced, "{bytes}");
+            assert_eq!(store.opened.flusher.synced_index(), synced_index, "{bytes}");
         }
     }
 
     #[test]
     fn frames_are_batched_into_one_write_up_to_the_group_size() {
         let _limit = STORE_GROUP_BYTES.set(300);
-        for (second, writes) in [(101, vec![300, 90]), (100, vec![299 + 90])] {
+        for (second_commit_bytes, write_sizes) in [(101, vec![300, 90]), (100, vec![299 + 90])] {
             let mut store = TestStore::new(crate::Options::default());
             // An empty checkpoint of 44 bytes, and three commits. If the first three frames reach the limit of 300
             // bytes, the last one needs its own write.
-            for bytes in [155, second, 90] {
+            for bytes in [155, second_commit_bytes, 90] {
                 store.frame(bytes);
             }
             store.fs.record();
             store.flush();
             // The first write is the segment's head. Each expected write is an offset and a length.
-            let offset = FIRST_FRAME - FRAME;
-            let mut expected = vec![(0, offset)];
-            for bytes in writes {
-                let (at, before) = expected[expected.len() - 1];
-                expected.push((at + before as u64, bytes));
+            let head_bytes = FIRST_FRAME - FRAME;
+            let mut expected = vec![(0, head_bytes)];
+            for bytes in write_sizes {
+                let (last_offset, last_len) = expected[expected.len() - 1];
+                expected.push((last_offset + last_len as u64, bytes));
             }
             assert_eq!(store.accesses(Operation::Write), expected);
         }
@@ -436,18 +439,18 @@ mod tests {
     #[test]
     fn the_caller_can_set_the_sync_interval() {
         let (_eager, mut store) = eager();
-        store.opened.flusher.set_sync_interval(at(20), 2);
+        store.opened.flusher.set_sync_interval(millis(20), 2);
         // Three commits at time 0: the second reaches the limit of 2 records, and the third is synced after 20 ms.
-        for (now, synced) in [(0, 0), (0, 2), (0, 2), (19, 2), (20, 3)] {
+        for (now, synced_index) in [(0, 0), (0, 2), (0, 2), (19, 2), (20, 3)] {
             if now == 0 {
                 store.frame(100);
             }
-            store.opened.flusher.step(at(now), u64::MAX).unwrap();
-            assert_eq!(store.opened.flusher.synced_index(), synced, "after {now} ms");
+            store.opened.flusher.step(millis(now), u64::MAX).unwrap();
+            assert_eq!(store.opened.flusher.synced_index(), synced_index, "after {now} ms");
         }
         store.opened.flusher.sync_on_request();
         (0..9).for_each(|_| _ = store.frame(100));
-        store.opened.flusher.step(at(100_000), u64::MAX).unwrap();
+        store.opened.flusher.step(millis(100_000), u64::MAX).unwrap();
         assert_eq!(store.opened.flusher.synced_index(), 3);
         store.opened.flusher.sync().unwrap();
         assert_eq!(store.opened.flusher.synced_index(), 12);
@@ -458,7 +461,7 @@ mod tests {
         let (_eager, mut store) = eager();
         store.opened.flusher.sync_on_request();
         store.frame(100);
-        store.opened.flusher.step(at(0), u64::MAX).unwrap();
+        store.opened.flusher.step(millis(0), u64::MAX).unwrap();
         let tail = store.opened.flusher.tail().unwrap();
         let index_after_crash = |seed| {
             let fs = Arc::new(store.fs.crash(seed));

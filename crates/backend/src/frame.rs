@@ -10,6 +10,9 @@
 //! +--------+--------+------+----------+---------+-----------+------------+---------+---------+
 //!  trailer: consistent index u64, its term u64, crc u32
 //! ```
+//! In the head, `records` is the number of records. The consistent index is the raft index up to which the store
+//! contains the applied entries.
+//!
 //! The head's CRC covers the 20 bytes before it. Its initial value is derived from the segment's number and the frame's
 //! offset. This prevents two mistakes: reading a frame that was written at another position, and reading bytes of a
 //! value that look like a frame.
@@ -27,8 +30,8 @@ const MAGIC: &[u8; 4] = b"QFRM";
 
 // Offsets in the head of a frame.
 const KIND: usize = MAGIC.len();
-const BODY_BYTES: usize = KIND + 4;
-const RECORDS: usize = BODY_BYTES + 4;
+const BODY_LEN: usize = KIND + 4;
+const RECORDS: usize = BODY_LEN + 4;
 const DURABLE: usize = RECORDS + 4;
 const HEAD_CRC: usize = DURABLE + 4;
 /// Size of the head of a frame.
@@ -42,10 +45,10 @@ const CRC: usize = TERM + 8;
 pub(crate) const TRAILER_BYTES: usize = CRC + 4;
 const _: () = assert!(HEAD_BYTES == 24 && TRAILER_BYTES == 20, "they are part of the file format");
 
-/// The start of a footer, which follows the last frame of a full segment.
+/// The first bytes of a footer, which follows the last frame of a segment that has ended.
 pub(crate) const FOOTER_MAGIC: &[u8; 4] = b"QFTR";
 
-/// Maximum initial capacity for the next frame in bytes.
+/// Maximum number of bytes that a `FrameBuilder` reserves in advance for its next frame.
 const FRAME_CAPACITY_MAX: usize = 1 << 20;
 
 limits::limit! {
@@ -94,7 +97,7 @@ impl Head {
         let mut bytes = [0; HEAD_BYTES];
         bytes[..KIND].copy_from_slice(MAGIC);
         bytes[KIND] = self.kind as u8;
-        bytes[BODY_BYTES..RECORDS].copy_from_slice(&self.body_bytes.to_le_bytes());
+        bytes[BODY_LEN..RECORDS].copy_from_slice(&self.body_bytes.to_le_bytes());
         bytes[RECORDS..DURABLE].copy_from_slice(&self.records.to_le_bytes());
         bytes[DURABLE..HEAD_CRC].copy_from_slice(&self.durable.to_le_bytes());
         let crc = head_crc(segment, offset, &bytes[..HEAD_CRC]);
@@ -111,11 +114,12 @@ impl Head {
         segment: u32,
         offset: u64,
     ) -> std::result::Result<Self, &'static str> {
-        let has_crc = || u32_at(bytes, HEAD_CRC) == head_crc(segment, offset, &bytes[..HEAD_CRC]);
-        if bytes[..KIND] != *MAGIC || !has_crc() {
+        let has_valid_crc =
+            || u32_at(bytes, HEAD_CRC) == head_crc(segment, offset, &bytes[..HEAD_CRC]);
+        if bytes[..KIND] != *MAGIC || !has_valid_crc() {
             return Err("no frame head");
         }
-        let kind = match bytes[KIND..BODY_BYTES] {
+        let kind = match bytes[KIND..BODY_LEN] {
             [0, 0, 0, 0] => FrameKind::Commit,
             [1, 0, 0, 0] => FrameKind::Checkpoint,
             [2, 0, 0, 0] => FrameKind::Copied,
@@ -124,20 +128,20 @@ impl Head {
         };
         Ok(Self {
             kind,
-            body_bytes: u32_at(bytes, BODY_BYTES),
+            body_bytes: u32_at(bytes, BODY_LEN),
             records: u32_at(bytes, RECORDS),
             durable: u32_at(bytes, DURABLE),
         })
     }
 
-    /// Checks the records and the trailer of the frame. `bytes` is the encoded head. Returns the position in the
+    /// Checks the records and the trailer of the frame. `head_bytes` is the encoded head. Returns the position in the
     /// trailer.
     ///
     /// # Errors
     /// Describes the invalid part.
     fn check(
         &self,
-        bytes: &[u8; HEAD_BYTES],
+        head_bytes: &[u8; HEAD_BYTES],
         body: &[u8],
         trailer: &[u8],
     ) -> std::result::Result<RaftPosition, &'static str> {
@@ -148,7 +152,7 @@ impl Head {
             from += record.len;
             records += 1;
         }
-        crc = crc32c::crc32c_append(crc, bytes);
+        crc = crc32c::crc32c_append(crc, head_bytes);
         crc = crc32c::crc32c_append(crc, &trailer[..CRC]);
         if records != self.records || u32_at(trailer, CRC) != crc {
             return Err("a frame trailer with another CRC");
@@ -204,13 +208,13 @@ impl FrameBuilder {
         durable: u32,
         position: RaftPosition,
     ) -> Vec<u8> {
-        let body = self.bytes.len() - HEAD_BYTES;
+        let body_len = self.bytes.len() - HEAD_BYTES;
         // The next frame will probably have a similar size, and also needs a trailer.
-        let expected = self.bytes.len() + self.bytes.len() / 8 + TRAILER_BYTES;
-        let next = Vec::with_capacity(expected.min(FRAME_CAPACITY_MAX));
+        let next_capacity = self.bytes.len() + self.bytes.len() / 8 + TRAILER_BYTES;
+        let next = Vec::with_capacity(next_capacity.min(FRAME_CAPACITY_MAX));
         let mut bytes = std::mem::replace(&mut self.bytes, next);
         self.bytes.resize(HEAD_BYTES, 0);
-        let body_bytes = u32::try_from(body).expect("frames are smaller than 4 GiB");
+        let body_bytes = u32::try_from(body_len).expect("frames are smaller than 4 GiB");
         let head = Head { kind, body_bytes, records: self.records, durable };
         let head = head.encode(segment, u64::from(offset));
         bytes[..HEAD_BYTES].copy_from_slice(&head);
@@ -345,7 +349,7 @@ impl<'a> FrameScan<'a> {
             Ok(head) => head,
             Err(found) => return Ok(ScanResult::Damage(found)),
         };
-        let body_len = usize::try_from(head.body_bytes).expect("memory is larger than 4 GiB");
+        let body_len = usize::try_from(head.body_bytes).expect("`usize` has at least 32 bits");
         let len = HEAD_BYTES + body_len + TRAILER_BYTES;
         let Some(bytes) = self.bytes(at, len)? else {
             return Ok(ScanResult::Damage("a cut frame"));
@@ -356,7 +360,7 @@ impl<'a> FrameScan<'a> {
             Err(found) => return Ok(ScanResult::Damage(found)),
         };
         self.at = at + len as u64;
-        // Borrow the window again, because the previous borrow ended when the position was changed.
+        // `body` is borrowed again, because `self.at` could not be assigned during the first borrow.
         let body = &self.window[usize_of(at - self.window_at) + HEAD_BYTES..][..body_len];
         let Head { kind, durable, .. } = head;
         Ok(ScanResult::Frame(FrameRef { kind, position, durable, offset: at, body }))
@@ -384,9 +388,10 @@ impl<'a> FrameScan<'a> {
     /// Disk errors.
     pub(crate) fn search(&mut self) -> Result<Option<u64>> {
         while self.at + HEAD_BYTES as u64 <= self.end {
-            let (at, left) = (self.at, self.end - self.at);
-            let window = SCAN_READ_BYTES.get().max(MAGIC.len());
-            let len = usize::try_from(left).map_or(window, |left| left.min(window));
+            let (at, remaining) = (self.at, self.end - self.at);
+            let read_bytes = SCAN_READ_BYTES.get().max(MAGIC.len());
+            let len = usize::try_from(remaining)
+                .map_or(read_bytes, |remaining| remaining.min(read_bytes));
             let Some(bytes) = self.bytes(at, len)? else { return Ok(None) };
             if let Some(distance) = bytes.windows(MAGIC.len()).position(|four| four == MAGIC) {
                 self.at += distance as u64;
@@ -405,8 +410,8 @@ impl<'a> FrameScan<'a> {
         }
         let window_end = self.window_at + self.window.len() as u64;
         if at + len as u64 > window_end {
-            let left = usize::try_from(self.end - at).unwrap_or(usize::MAX);
-            self.window.resize(len.max(SCAN_READ_BYTES.get().min(left)), 0);
+            let remaining = usize::try_from(self.end - at).unwrap_or(usize::MAX);
+            self.window.resize(len.max(SCAN_READ_BYTES.get().min(remaining)), 0);
             self.window_at = at;
             let read = self.file.read_at(&mut self.window, at)?;
             self.window.truncate(read);
@@ -509,19 +514,19 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_after_damage_is_found_across_reads() {
+    fn a_search_finds_a_magic_number_that_is_split_between_reads() {
         let fs = vfs::MemFs::new();
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         for at in 0..40 {
             file.set_len(0).unwrap();
             file.write_at(MAGIC, at).unwrap();
             file.set_len(100).unwrap();
-            for part in 1..40 {
-                let _limit = SCAN_READ_BYTES.set(part);
+            for read_bytes in 1..40 {
+                let _limit = SCAN_READ_BYTES.set(read_bytes);
                 let mut scan = FrameScan::new(&*file, 0, 0, 100);
-                assert_eq!(scan.search().unwrap(), Some(at), "parts of {part}");
+                assert_eq!(scan.search().unwrap(), Some(at), "reads of {read_bytes} bytes");
                 scan.seek(at + 1);
-                assert_eq!(scan.search().unwrap(), None, "parts of {part}");
+                assert_eq!(scan.search().unwrap(), None, "reads of {read_bytes} bytes");
             }
         }
     }

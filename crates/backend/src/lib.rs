@@ -13,11 +13,13 @@
 //! ```
 //!
 //! Terms:
-//! - A *frame* contains the records of one commit of the [`Store`].
+//! - A *frame* contains the records of one commit of the [`Store`]. Only a very large commit has several frames.
 //! - The *overlay* contains the committed frames that are not yet written to a file.
-//! - A record is *unused* if no read can return it any more. A compaction in `mvcc` makes records unused. A *rewrite*
-//!   by the [`Compactor`] then removes them from the files.
-//! - A segment is *full* when no further frames are appended to it, and *sealed* when its footer is written.
+//! - A record is *live* while a read can return it, and *unused* afterwards. A compaction in `mvcc` makes records
+//!   unused. A *rewrite* by the [`Compactor`] then removes them from the files.
+//! - A *segment* is a numbered sequence of frames. A new segment has its own file; a rewrite can combine several
+//!   segments in one file. A segment *ends* when it is full, or earlier. It is *sealed* when its footer, a list of its
+//!   revisions, is written.
 //!
 //! Invariants:
 //! - A frame is either complete or absent. After a crash, the store has the state of a commit, and includes at least
@@ -28,8 +30,8 @@
 //! - The CRC-32C of a record is checked each time it is read from a file.
 //!
 //! The crate has no index of the keys; `mvcc` builds one in memory from [`Restored`]. The crate caches only a few
-//! frequently read values, because the system's page cache contains the files. It has no threads: the store stage of
-//! `crates/server` runs [`Flusher`] and [`Compactor`].
+//! frequently read values, because the system's page cache contains the files. It has no threads: the store stage
+//! (`crates/server/src/stages/store.rs`) runs [`Flusher`] and [`Compactor`].
 
 mod bucket;
 mod compact;

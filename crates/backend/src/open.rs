@@ -2,8 +2,8 @@
 //! calls [`open`] at its start, and when it replaces the store by a snapshot.
 //!
 //! The store consists of segment files. A segment contains frames, which are the checksummed writes of the store, and
-//! is sealed with a footer when it is full. The small buckets are all of etcd's buckets except the one with the
-//! revisions. `docs/glossary.md` has further terms.
+//! is sealed with a footer when it ends. The small buckets are all of etcd's buckets except the one with the revisions.
+//! `docs/glossary.md` has further terms.
 //!
 //! Of all segments but the last, only the heads and footers are read, unless a footer is damaged. The last segment is
 //! read completely, because it contains the latest state of the small buckets, and can end with an incomplete frame.
@@ -50,14 +50,18 @@ pub struct Opened {
 /// Opens the store in `dir`, or creates an empty one.
 ///
 /// # Errors
-/// [`Error::Locked`], [`Error::Corrupt`], [`Error::Later`], [`Error::MissingSegment`], and disk errors.
+/// [`Error::Locked`], [`Error::Corrupt`], [`Error::Later`] if a file has a newer format, [`Error::MissingSegment`], and
+/// disk errors.
 ///
 /// # Panics
 /// If an option is out of range.
 pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
-    assert!((1..1 << 30).contains(&options.segment_bytes), "segments have 1 B to 1 GiB");
-    assert!((1..=512 << 20).contains(&options.commit_part_bytes), "parts have 1 B to 512 MiB");
-    assert!((1..=100).contains(&options.rewrite_percent), "a share is 1 to 100 percent");
+    assert!((1..1 << 30).contains(&options.segment_bytes), "`segment_bytes` is out of range");
+    assert!(
+        (1..=512 << 20).contains(&options.commit_part_bytes),
+        "`commit_part_bytes` is out of range"
+    );
+    assert!((1..=100).contains(&options.rewrite_percent), "`rewrite_percent` is out of range");
     fs.create_dir_all(dir)?;
     let lock = fs.open(&dir.join("lock"), OpenMode::Create)?;
     lock.try_lock().map_err(|error| {
@@ -88,7 +92,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
         resume.last_revision = resume.last_revision.max(tail.footer.last_revision);
         // New frames are appended to the last segment only if it is unsealed and has the current format. The flusher
         // seals an unsealed segment of an older format before it creates the next segment.
-        let continues = !tail.sealed && !tail.is_older;
+        let continues = !tail.sealed && !tail.has_older_format;
         resume.segment = segment.name.last + u32::from(!continues);
         resume.offset = if continues { offset_of(tail.footer.frames_end) } else { 0 };
         (resume.buckets, resume.position) = (tail.buckets, tail.footer.position);
@@ -98,7 +102,8 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
             (unsealed, unsealed_footer) = (Some(segment), tail.builder);
         }
     }
-    // Finish the removal of the files that a rewrite has replaced. The new files are complete.
+    // Remove the files that a rewrite has replaced. This is done only now, after the files that replace them were
+    // opened without an error.
     for name in &replaced {
         fs.remove(&name.path(dir))?;
     }
@@ -108,9 +113,9 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
     let shared = Arc::new(Shared::new(slots, resume.position.index));
     shared.set_durable(resume.segment, u64::from(resume.offset));
     let lock: Arc<dyn File> = lock.into();
-    let parts = (Arc::clone(&fs), dir.to_owned(), Arc::clone(&shared), lock);
-    let compactor = Compactor::new(parts.clone(), options);
-    let flusher = Flusher::new(parts, unsealed, unsealed_footer, resume.position);
+    let handles = (Arc::clone(&fs), dir.to_owned(), Arc::clone(&shared), lock);
+    let compactor = Compactor::new(handles.clone(), options);
+    let flusher = Flusher::new(handles, unsealed, unsealed_footer, resume.position);
     Ok(Opened {
         store: Store::new(Arc::clone(&shared), options, resume),
         reader: Reader::new(shared),
@@ -150,7 +155,7 @@ fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
     Ok((kept, replaced))
 }
 
-/// Reads the footer of a segment that is not the last one.
+/// Reads the footer of a segment that is not the last one, and stores the sizes from the footer in `segment`.
 fn read_sealed(segment: &Segment) -> Result<Footer> {
     if segment.check_head()? == HeadState::Unwritten {
         return Err(segment.corrupt(0, "the head of a segment", "an empty file"));
@@ -192,7 +197,7 @@ fn rebuild_footer(segment: &Segment, len: u64) -> Result<Footer> {
 }
 
 /// The content of the last segment.
-struct Tail {
+struct LastSegment {
     segment: Segment,
     buckets: Buckets,
     /// The footer for the frames that were read, for building the index. The file has a footer only if `sealed` is set.
@@ -202,13 +207,13 @@ struct Tail {
     /// The file already has a valid footer.
     sealed: bool,
     /// The file has an earlier format, so nothing is appended to it.
-    is_older: bool,
+    has_older_format: bool,
 }
 
 /// Removes the last segment from `names` and reads it. If the segment has no readable frame, or lies entirely within an
 /// incomplete commit, deletes or renames its file and continues with the previous segment. Returns `None` if no segment
 /// is left.
-fn open_tail(fs: &dyn Fs, dir: &Path, names: &mut Vec<Name>) -> Result<Option<Tail>> {
+fn open_tail(fs: &dyn Fs, dir: &Path, names: &mut Vec<Name>) -> Result<Option<LastSegment>> {
     while let Some(name) = names.pop() {
         let segment = Segment::open(fs, dir, name, OpenMode::Write)?;
         let head = segment.check_head()?;
@@ -228,12 +233,12 @@ fn remove_unreadable(fs: &dyn Fs, dir: &Path, name: Name) -> Result<()> {
     let path = name.path(dir);
     let file = fs.open(&path, OpenMode::Read)?;
     if file.len()? > HEAD_BYTES as u64 {
-        let copy = copy_path(fs, &path)?;
+        let new_path = copy_path(fs, &path)?;
         tracing::warn!(
-            path = %copy.display(),
+            path = %new_path.display(),
             "set aside a segment without a readable frame: it was never synced, or is damaged"
         );
-        fs.rename(&path, &copy)?;
+        fs.rename(&path, &new_path)?;
     } else {
         tracing::info!(segment = %name, "removing an empty segment");
         fs.remove(&path)?;
@@ -242,7 +247,7 @@ fn remove_unreadable(fs: &dyn Fs, dir: &Path, name: Name) -> Result<()> {
     Ok(())
 }
 
-/// Returns an unused path for a copy of the unreadable part of a segment.
+/// Returns an unused path for the unreadable data of a segment: `<segment>.broken`, with a number if that file exists.
 fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
     let mut name = segment.as_os_str().to_owned();
     name.push(".broken");
@@ -255,13 +260,13 @@ fn copy_path(fs: &dyn Fs, segment: &Path) -> Result<PathBuf> {
 fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
     let copy = copy_path(fs, &segment.path)?;
     let path = segment.path.display();
-    let kept = copy_remains(fs, &*segment.file, offset, &copy).and_then(|is_kept| {
-        if is_kept {
+    let copied = copy_remains(fs, &*segment.file, offset, &copy).and_then(|has_copy| {
+        if has_copy {
             fs.sync_dir(copy.parent().expect("it is in the directory of the store"))?;
         }
-        Ok(is_kept)
+        Ok(has_copy)
     });
-    match kept {
+    match copied {
         Ok(true) => {
             let copy = copy.display();
             tracing::warn!(%path, offset, aside = %copy, "cutting a torn write, kept aside");
@@ -275,15 +280,16 @@ fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
     Ok(segment.file.set_len(offset)?)
 }
 
-/// Reads a whole segment, and removes an incomplete commit at its end. Returns `None` if the segment has no complete
-/// frame, or lies entirely within an incomplete commit.
-fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Tail>> {
+/// Reads a whole segment, removes an incomplete frame, commit or footer at its end, and syncs the file. Returns `None`
+/// if the segment has no complete frame, or lies entirely within an incomplete commit.
+fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<LastSegment>> {
     let (first, len) = (segment.name.first, segment.file.len()?);
     let mut builder = FooterBuilder::default();
     let (mut buckets, mut position, mut frames) = (Buckets::default(), RaftPosition::default(), 0);
     let mut scan = FrameScan::new(&*segment.file, first, HEAD_BYTES as u64, len);
-    let (mut has_footer, mut is_damaged) = (false, false);
-    // The offset in this segment of a commit whose last frame was not read yet.
+    let (mut has_footer_magic, mut is_damaged) = (false, false);
+    // While the last frame of a commit with several frames is not read yet: the offset from which this segment belongs
+    // to that commit.
     let mut commit_start = (head == HeadState::WithinCommit).then_some(HEAD_BYTES as u64);
     let offset = loop {
         let offset = scan.offset();
@@ -306,7 +312,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Ta
                 (position, frames) = (frame.position, frames + 1);
             }
             ScanResult::End => {
-                has_footer = offset < len;
+                has_footer_magic = offset < len;
                 break offset;
             }
             ScanResult::Damage(found) => {
@@ -316,7 +322,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Ta
             }
         }
     };
-    if frames == 0 && !has_footer {
+    if frames == 0 && !has_footer_magic {
         return Ok(None);
     }
     if frames == 0 {
@@ -347,10 +353,10 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<Ta
     segment.file.sync_data()?;
     let footer = builder.finish(position, offset);
     segment.set_frames_end(offset);
-    // The size stays 0 until the flusher seals the segment.
+    // For an unsealed segment, the flusher sets this size when it writes the footer.
     segment.set_revision_bytes(if sealed { footer.revision_bytes } else { 0 });
-    let is_older = head == HeadState::Older;
-    Ok(Some(Tail { segment, buckets, footer, builder, sealed, is_older }))
+    let has_older_format = head == HeadState::Older;
+    Ok(Some(LastSegment { segment, buckets, footer, builder, sealed, has_older_format }))
 }
 
 /// Returns an error if a later frame declares that the bytes at `offset` were synced. Then the damage there cannot be a

@@ -1,4 +1,5 @@
-//! The [`Pin`], which keeps the store readable in its state at one moment, for images, exports and hashes.
+//! The [`Pin`], which keeps the store readable in its state at one moment, for hashes, exports and images. An image is
+//! a database file in etcd's format, which backups and snapshots contain.
 //!
 //! A pin keeps the store's files open, and holds the frames that were only in memory (the overlay). The compactor
 //! continues to rewrite files: those that it replaces are removed from the directory, but stay readable until the pin
@@ -20,8 +21,8 @@ pub struct Pin {
 
 impl Pin {
     pub(crate) fn new(shared: &Shared) -> Self {
-        // Read both lists under a single lock. Otherwise, a frame that is written in between could
-        // be in both or in none of them.
+        // Read both lists under a single lock. Otherwise, a frame that is written in between could be in both lists or
+        // in neither.
         let state = shared.read();
         let files = state.files().map(|file| (Arc::clone(file), file.frames_end())).collect();
         Self { files, overlay: state.overlay.iter().cloned().collect() }

@@ -3,7 +3,7 @@
 //! A record is in a file, or still in the overlay: the committed frames in memory that are not yet written to a file.
 //!
 //! A reader locks the state in [`Shared`] only to find the file of a record, so it never waits for a sync, for another
-//! reader, or for a rewrite (the compactor copying the used records of a file to a new one). If a rewrite replaces the
+//! reader, or for a rewrite (the compactor copying the live records of a file to a new one). If a rewrite replaces the
 //! file while it is being read, the old file stays readable.
 
 use crate::frame::usize_of;
@@ -35,7 +35,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns the key of the revision, see [`crate::RevisionKey`].
+    /// Returns the encoded revision ([`crate::RevisionKey`]), not the user's key.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         &self.bytes[HEAD_BYTES..HEAD_BYTES + self.key_len]
@@ -157,8 +157,8 @@ impl Reader {
         Ok(plan)
     }
 
-    /// Counts the records at these locations as unused. The [`Compactor`](crate::Compactor) rewrites the segments with
-    /// the most unused records. The caller must first ensure that no new read needs the records.
+    /// Counts the records at these locations as unused. The [`Compactor`](crate::Compactor) uses the counts to select
+    /// the files that it rewrites. The caller must first ensure that no new read needs the records.
     pub fn mark_unused(&self, locations: impl IntoIterator<Item = Location>) {
         self.shared.add_unused(locations);
     }

@@ -32,8 +32,8 @@ pub const LOCATED_RECORD_BYTES: usize = size_of::<Location>();
 pub struct Records {
     shared: Arc<Shared>,
     sources: Vec<Source>,
-    /// The location of each record, with other meanings of its fields: `segment` is an index in `sources`, and `offset`
-    /// is relative to the start of that source.
+    /// The position of each record. These are not locations in the store: `segment` is an index in `sources`, and
+    /// `offset` is relative to the start of that source.
     locations: Vec<Location>,
 }
 
@@ -83,12 +83,12 @@ impl Records {
     /// [`Error::Corrupt`] and disk errors. Some values can already have been passed to `take`.
     pub fn read(&self, indexes: Range<usize>, mut take: impl FnMut(&[u8])) -> Result<()> {
         let mut scratch = SCRATCH.take();
-        let done = self.read_with(&mut scratch, indexes, &mut take);
+        let result = self.read_with(&mut scratch, indexes, &mut take);
         if scratch.capacity() > KEPT_SCRATCH_BYTES_MAX.get() {
             scratch = Vec::new();
         }
         SCRATCH.set(scratch);
-        done
+        result
     }
 
     fn read_with(
@@ -104,8 +104,8 @@ impl Records {
         if !order.is_sorted_by_key(at) {
             order.sort_unstable_by_key(at);
         }
-        // `used` is the filled length of `scratch`. `bytes[i]` is the range of `scratch` that contains `wanted[i]`.
-        let (mut used, mut bytes) = (0, vec![0..0; wanted.len()]);
+        // `used` is the filled length of `scratch`. `ranges[i]` is the range of `scratch` that contains `wanted[i]`.
+        let (mut used, mut ranges) = (0, vec![0..0; wanted.len()]);
         let mut remaining = &order[..];
         while let Some(first) = remaining.first() {
             let (count, len) = self.next_group(wanted, remaining);
@@ -118,13 +118,13 @@ impl Records {
                 // After a short read, the range is cut off, so that the check of the record reports the error.
                 let start = usize_of(u64::from(wanted[*index].offset - from)).min(read);
                 let end = (start + wanted[*index].len as usize).min(read);
-                bytes[*index] = used + start..used + end;
+                ranges[*index] = used + start..used + end;
             }
             used += len;
             remaining = &remaining[count..];
         }
-        for (index, bytes) in bytes.into_iter().enumerate() {
-            take(self.value(wanted[index], &scratch[bytes])?);
+        for (index, range) in ranges.into_iter().enumerate() {
+            take(self.value(wanted[index], &scratch[range])?);
         }
         Ok(())
     }
@@ -154,7 +154,7 @@ impl Records {
     fn next_group(&self, wanted: &[Location], order: &[usize]) -> (usize, usize) {
         let first = wanted[order[0]];
         // Only records in the written part of a file are read together. Records in memory are copied one by one,
-        // because they need no system call.
+        // because they need no system call, and their frames are separate buffers.
         let written = match &self.sources[first.segment as usize] {
             Source::File(segment) => segment.frames_end(),
             Source::Frame(_) => 0,
@@ -172,10 +172,10 @@ impl Records {
             Source::Frame(_) => decode_trusted(bytes).expect(ENCODED_HERE).value,
             Source::File(segment) => {
                 let record = segment.check_record(at.offset, bytes, at.len as usize)?;
-                // The key of a put is a revision. The key of a deletion has one more byte.
+                // The key of a put is an encoded revision of `PLAIN_BYTES`. The key of a deletion has one more byte.
                 if record.key.len() != PLAIN_BYTES {
-                    let key = "a record with another key";
-                    return Err(segment.corrupt(u64::from(at.offset), "a put", key));
+                    let found = "a record with another key";
+                    return Err(segment.corrupt(u64::from(at.offset), "a put", found));
                 }
                 record.value
             }
@@ -195,12 +195,13 @@ fn copy(frame: &UnwrittenFrame, from: usize, out: &mut [u8]) -> Result<usize> {
 #[derive(Default)]
 struct Sources {
     list: Vec<Source>,
-    /// Index in `list` by segment number and offset of a frame, or by segment number and [`IS_FILE`].
+    /// The index in `list` of each source. The key of a frame is its segment and its offset. The key of a file is its
+    /// first segment and [`IS_FILE`].
     source_indexes: BTreeMap<(u32, u32), u32>,
 }
 
 impl Sources {
-    /// Returns the location of a record as in [`Records::locations`].
+    /// Converts a location in the store to the form in [`Records::locations`]. Adds the record's source if it is new.
     fn find(&mut self, state: &State, location: Location) -> Result<Location> {
         if let Some(slot) = state.slots.get(&location.segment) {
             let offset = slot.offset_of(location)?;
@@ -210,14 +211,14 @@ impl Sources {
         }
         let found = state.find_unwritten(location);
         let (frame, from) = found.ok_or_else(|| Error::compacted(location))?;
-        let at = (frame.segment, frame.offset);
-        let source = self.source_index(at, || Source::Frame(frame));
+        let key = (frame.segment, frame.offset);
+        let source = self.source_index(key, || Source::Frame(frame));
         let offset = u32::try_from(from).expect("frames are smaller than segments");
         Ok(Location { segment: source, offset, len: location.len })
     }
 
-    fn source_index(&mut self, at: (u32, u32), source: impl FnOnce() -> Source) -> u32 {
-        *self.source_indexes.entry(at).or_insert_with(|| {
+    fn source_index(&mut self, key: (u32, u32), source: impl FnOnce() -> Source) -> u32 {
+        *self.source_indexes.entry(key).or_insert_with(|| {
             self.list.push(source());
             u32::try_from(self.list.len() - 1).expect("there are fewer sources than records")
         })
@@ -328,13 +329,13 @@ mod tests {
     fn a_thread_keeps_a_read_buffer_of_limited_size() {
         let _limit = KEPT_SCRATCH_BYTES_MAX.set(1000);
         let mut store = TestStore::new(Options::default());
-        for (bytes, kept) in [(1000, 1000), (1001, 0), (900, 900)] {
+        for (bytes, kept_capacity) in [(1000, 1000), (1001, 0), (900, 900)] {
             let location = store.put(bytes);
             let records = store.opened.reader.find(vec![location]).unwrap();
             SCRATCH.set(Vec::new());
             let mut read = 0;
             records.read(0..1, |value| read = value.len()).unwrap();
-            assert_eq!((read, SCRATCH.take().capacity()), (bytes - 29, kept), "{bytes}");
+            assert_eq!((read, SCRATCH.take().capacity()), (bytes - 29, kept_capacity), "{bytes}");
         }
     }
 }

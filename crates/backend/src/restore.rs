@@ -30,9 +30,9 @@ pub struct RestoredRevision<'a> {
     pub tombstone: bool,
     /// The revision that created the key, or 0 for a deletion.
     pub create_revision: i64,
-    /// Number of times that the key was put since its creation, or 0 for a deletion.
+    /// Number of puts of the key, starting at 1 with the put that created it, or 0 for a deletion.
     pub version: i64,
-    /// ID of the lease to which the key is attached, or 0 for none.
+    /// ID of the lease to which the key is attached, or 0 for a key without a lease and for a deletion.
     pub lease: i64,
     /// Position of the record.
     pub location: Location,
@@ -90,8 +90,8 @@ impl Restored {
         loop {
             let children = [2 * index + 1, 2 * index + 2];
             let existing = children.into_iter().filter(|child| *child < self.heap.len());
-            let Some(least) = existing.min_by(|a, b| self.order(*a, *b)) else { return };
-            if self.order(index, least) != Ordering::Greater {
+            let Some(least) = existing.min_by(|a, b| self.compare(*a, *b)) else { return };
+            if self.compare(index, least) != Ordering::Greater {
                 return;
             }
             self.heap.swap(index, least);
@@ -99,7 +99,7 @@ impl Restored {
         }
     }
 
-    fn order(&self, a: usize, b: usize) -> Ordering {
+    fn compare(&self, a: usize, b: usize) -> Ordering {
         let (a, b) = (&self.heap[a].1, &self.heap[b].1);
         a.key.cmp(&b.key).then_with(|| a.revision.cmp(&b.revision))
     }

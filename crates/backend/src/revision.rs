@@ -43,7 +43,7 @@ impl RevisionKey {
         bytes[9..PLAIN_BYTES].copy_from_slice(&revision.sub.to_be_bytes());
         bytes[PLAIN_BYTES] = if tombstone { b't' } else { 0 };
         let len = if tombstone { TOMBSTONE_BYTES } else { PLAIN_BYTES };
-        Self { bytes, len: u8::try_from(len).expect("18 fits") }
+        Self { bytes, len: u8::try_from(len).expect("a key has at most 18 bytes") }
     }
 
     /// Returns the 17 or 18 bytes of the key.
@@ -62,7 +62,7 @@ impl RevisionKey {
             _ => return None,
         };
         let number = |at: usize| {
-            let field = bytes[at..at + 8].try_into().expect("eight bytes were cut");
+            let field = bytes[at..at + 8].try_into().expect("the slice has 8 bytes");
             Some(i64::from_be_bytes(field)).filter(|number| *number >= 0)
         };
         if bytes[8] != b'_' {
@@ -92,6 +92,7 @@ mod tests {
 
     #[test]
     fn invalid_keys_are_rejected() {
+        // Too short; `-` as the separator; no separator; 18 bytes that do not end with `t`.
         for bad in [&b""[..], b"\0\0\0\0\0\0\0\x02-\0\0\0\0\0\0\0\0", &[0xff; 17], &[0x5f; 18]] {
             assert_eq!(RevisionKey::parse(bad), None, "{bad:?}");
         }

@@ -19,16 +19,16 @@ use vfs::{File, Fs, OpenMode};
 pub(crate) const HEAD_BYTES: usize = 32;
 const MAGIC: &[u8; 7] = b"quorseg";
 
-/// The format of all new files that do not start within a commit. It follows the magic number as an ASCII digit. Each
-/// version of Quorate rejects files with a format that is later than those it knows.
+/// The format of all new files, except those with `FORMAT_WITHIN_COMMIT`. In the head, the format is an ASCII digit
+/// after the magic number. Each version of Quorate rejects files with a format that is later than those it knows.
 ///
 /// Format 2: the bucket `meta` can contain a flag which states that the user's permissions were checked for each write
 /// in this store. Versions that only know format 1 do not check permissions, but would keep the flag. So they must not
 /// write to such a store.
 const FORMAT: u8 = b'2';
 
-/// Format 3: the segment starts within a commit that began in an earlier segment. Versions that only know format 2
-/// would treat such a commit as damaged.
+/// Format 3: the segment continues a very large commit that began in an earlier segment. Versions that only know format
+/// 2 would treat such a commit as damaged.
 const FORMAT_WITHIN_COMMIT: u8 = b'3';
 
 /// The name of a segment file. Names sort in the order of the records.
@@ -49,8 +49,8 @@ impl Name {
         let mut parts = name.strip_suffix(".seg")?.split('-');
         let mut number = || {
             let digits = parts.next()?;
-            let eight = digits.len() == 8 && digits.bytes().all(|b| b.is_ascii_hexdigit());
-            eight.then(|| u32::from_str_radix(digits, 16).ok()).flatten()
+            let is_valid = digits.len() == 8 && digits.bytes().all(|b| b.is_ascii_hexdigit());
+            is_valid.then(|| u32::from_str_radix(digits, 16).ok()).flatten()
         };
         let name = Self { first: number()?, last: number()?, generation: number()? };
         (parts.next().is_none() && name.first <= name.last).then_some(name)
@@ -122,8 +122,8 @@ pub(crate) struct Segment {
     /// their keys.
     kept_tombstone_bytes: AtomicU64,
     /// The compact revision of the rewrite that created this file. That rewrite removed all records that compactions up
-    /// to this revision made unused, except the tombstones in `kept_tombstone_bytes`. `i64::MIN` if no such rewrite is
-    /// known.
+    /// to this revision made unused, except the tombstones in `kept_tombstone_bytes`. It is `i64::MIN` if the file was
+    /// not rewritten since the store was opened.
     cleaned_to: AtomicI64,
     /// Set by [`Segment::discard`].
     is_discarded: AtomicBool,
@@ -150,7 +150,7 @@ impl Segment {
         }
     }
 
-    /// Records that this store removes the file, so that the last reader frees its disk space.
+    /// Marks the file as removed by this store. Its disk space is then freed when the last reader drops the `Segment`.
     pub(crate) fn discard(&self) {
         self.is_discarded.store(true, Ordering::Relaxed);
     }
@@ -236,13 +236,15 @@ impl Segment {
         self.kept_tombstone_bytes.load(Ordering::Relaxed)
     }
 
+    /// Records the compact revision of the rewrite that created this file, and the size of the tombstones that it kept.
     pub(crate) fn set_cleaned(&self, to: i64, kept_tombstone_bytes: u64) {
         self.cleaned_to.store(to, Ordering::Relaxed);
         self.kept_tombstone_bytes.store(kept_tombstone_bytes, Ordering::Relaxed);
     }
 
-    /// Returns the revision up to which compactions have left no unused records in this file. This is `i64::MAX` if the
-    /// file has no unused records. Tombstones that a rewrite has kept do not count as unused records here.
+    /// Returns the highest compact revision whose unused records are known to be removed from this file. This is
+    /// `i64::MAX` if the file has no unused records. Tombstones that a rewrite has kept do not count as unused records
+    /// here.
     pub(crate) fn cleaned_to(&self) -> i64 {
         if self.unused_bytes() == 0 { i64::MAX } else { self.cleaned_to.load(Ordering::Relaxed) }
     }
@@ -254,22 +256,23 @@ impl Segment {
         has_unused && self.cleaned_to.load(Ordering::Relaxed) < revision
     }
 
-    /// Returns the size of the records of live revisions, or 0 while the segment has no footer.
+    /// Returns the size of the records of live revisions and of kept tombstones, or 0 while the segment has no footer.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.revision_bytes.load(Ordering::Relaxed).saturating_sub(self.unused_bytes())
     }
 
-    /// Returns the percentage of the bytes before the footer that do not belong to live revisions.
+    /// Returns the percentage of the bytes before the footer that `live_bytes` does not include: unused records,
+    /// records of the small buckets, and headers.
     pub(crate) fn waste_percent(&self) -> u64 {
-        let all = self.frames_end();
-        (all - self.live_bytes().min(all)) * 100 / all.max(1)
+        let total = self.frames_end();
+        (total - self.live_bytes().min(total)) * 100 / total.max(1)
     }
 }
 
 impl Drop for Segment {
-    /// Truncates the file to free its disk space, but only after [`Segment::discard`]. Other removed files must stay
-    /// readable: this `Segment` can belong to a reader of a closed store, and the store that was opened next may have
-    /// removed the file while its own readers still use it.
+    /// Frees the disk space of a removed file, which destroys its content for all handles. This is done only after
+    /// [`Segment::discard`]. Other removed files must stay readable: this `Segment` can belong to a reader of a closed
+    /// store, and the store that was opened next may have removed the file while its own readers still use it.
     fn drop(&mut self) {
         if *self.is_discarded.get_mut() {
             self.file.free();

@@ -2,9 +2,8 @@
 //! [`Compactor`](crate::Compactor) share: the file of each segment, and the frames that are not yet written to a file
 //! (the overlay).
 //!
-//! A single lock protects [`State`]. It is never held during a disk operation or a long loop. Code with many lookups
-//! uses a copy of the state ([`Shared::snapshot`]). A copy is cheap, because copies share the map of files, and the
-//! overlay is short.
+//! A single lock protects [`State`]. It is never held during a disk operation. Reads of many records use a copy of the
+//! state ([`Shared::snapshot`]). A copy is cheap, because copies share the map of files, and the overlay is short.
 //!
 //! Invariants:
 //! - The frames of the overlay follow those in the files, in order and without gaps.
@@ -41,8 +40,8 @@ pub(crate) struct Shared {
 
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    /// The file for each segment number that occurs in a [`Location`]. Copies of the state share this map, because it
-    /// changes only when a segment starts or a rewrite finishes.
+    /// The file for each segment number that occurs in a [`Location`], once the flusher has created that file. Copies
+    /// of the state share this map, because it changes only when a segment starts or a rewrite finishes.
     pub slots: Arc<BTreeMap<u32, Slot>>,
     pub overlay: VecDeque<Arc<UnwrittenFrame>>,
     /// By segment: the size of the records that became unused before the flusher created the segment's file.
@@ -61,7 +60,7 @@ impl Slot {
     /// Returns the current offset of a record.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if a compaction has removed it.
+    /// [`Error::Compacted`] if a rewrite has removed the record.
     pub(crate) fn offset_of(&self, location: Location) -> Result<u32> {
         match &self.moved {
             None => Ok(location.offset),
@@ -119,7 +118,8 @@ pub struct Usage {
     pub files: u64,
     /// Size of the files in bytes, without their footers.
     pub file_bytes: u64,
-    /// Size of the records of live revisions in sealed segments, which are those with a footer.
+    /// Size of the records of live revisions in sealed segments, which are those with a footer. It includes unused
+    /// deletions that a rewrite had to keep.
     pub live_bytes: u64,
     /// Size of the frames that are only in memory.
     pub overlay_bytes: u64,
@@ -212,7 +212,8 @@ impl Shared {
     }
 
     /// Counts records as unused. No unused record may be left out, because [`Segment::cleaned_to`] treats a file with a
-    /// count of 0 as free of unused records.
+    /// count of 0 as free of unused records. A rewrite could then remove a deletion while this file still has the
+    /// deleted value.
     pub(crate) fn add_unused(&self, locations: impl IntoIterator<Item = Location>) {
         // Returns false if the segment has no file yet.
         let count_in_file = |state: &State, segment: u32, bytes: u64| {
@@ -277,19 +278,19 @@ impl Shared {
     /// Returns the synced length of `segment` in bytes, or 0 if it is not the segment to which the flusher appends.
     pub(crate) fn durable_in(&self, segment: u32) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
-        let low = u32::try_from(packed & u64::from(u32::MAX)).expect("the lower half");
-        if packed >> 32 == u64::from(segment) { low } else { 0 }
+        let bytes = u32::try_from(packed & u64::from(u32::MAX)).expect("the mask leaves 32 bits");
+        if packed >> 32 == u64::from(segment) { bytes } else { 0 }
     }
 
-    /// Returns the last segment whose checkpoint is known to be synced, but no segment after the one in which an
-    /// unfinished commit starts, because a crash removes those. The small buckets can be restored without any segment
-    /// before the returned one.
+    /// Returns the last segment whose checkpoint (a copy of the small buckets) is certain to survive a crash. Earlier
+    /// segments are not needed to restore the small buckets. The result is never after the segment in which an
+    /// unfinished commit starts, because the next start after a crash would remove the later segments.
     pub(crate) fn checkpointed(&self) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
         // The first frame of a segment is its checkpoint. While only the head is synced, the checkpoint of the previous
         // segment is the last synced one.
         let has_frames = packed & u64::from(u32::MAX) > HEAD_BYTES as u64;
-        let segment = u32::try_from(packed >> 32).expect("the upper half");
+        let segment = u32::try_from(packed >> 32).expect("the shift leaves 32 bits");
         let checkpointed = if has_frames { segment } else { segment.saturating_sub(1) };
         checkpointed.min(self.unfinished_commit.load(Ordering::Acquire))
     }
@@ -325,7 +326,7 @@ impl Shared {
 }
 
 impl State {
-    /// Returns each file once, in the order of the records. A file with several segments has a slot for each of them.
+    /// Returns each file once, in the order of the records. A file with several segments can have several slots.
     pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<Segment>> {
         let firsts = self.slots.iter().filter(|(number, slot)| **number == slot.segment.name.first);
         firsts.map(|(_, slot)| &slot.segment)

@@ -8,8 +8,8 @@
 //! The location of a record is known when it is appended. A segment ends when it has reached
 //! [`Options::segment_bytes`](crate::Options::segment_bytes), or earlier if [`Store::end_segment`] finds that enough of
 //! its records are unused, so that the [`Compactor`](crate::Compactor) can remove them. The first frame of the next
-//! segment is a checkpoint, which contains all buckets except the one with the revisions. A segment with a large
-//! checkpoint is longer ([`full_bytes`]).
+//! segment is a checkpoint, a copy of the *small buckets*, which are all buckets except the one with the revisions. A
+//! segment with a large checkpoint is longer ([`full_bytes`]).
 //!
 //! A commit has no maximum size, because a single request can delete all keys. If it is larger than
 //! [`Options::commit_part_bytes`](crate::Options::commit_part_bytes), it continues in the next segment. Its frames
@@ -167,7 +167,7 @@ impl Store {
         self.position.term
     }
 
-    /// Returns the last revision.
+    /// Returns the highest revision in the store, even if it is not committed yet.
     #[must_use]
     pub fn last_revision(&self) -> Revision {
         self.last_revision
@@ -187,9 +187,9 @@ impl Store {
     /// Starts a new segment with a checkpoint, if the current segment is full, has ended, or has no frames yet. Does
     /// nothing if the frame already has records, because a frame is in a single segment.
     fn begin_segment_if_needed(&mut self) {
-        let is_first_record = self.frame.len() == HEAD_BYTES;
+        let is_frame_empty = self.frame.len() == HEAD_BYTES;
         let has_space = self.offset > 0 && self.offset < self.full_bytes && !self.ended;
-        if !is_first_record || has_space {
+        if !is_frame_empty || has_space {
             return;
         }
         self.ended = false;
@@ -287,9 +287,10 @@ mod tests {
             store.mark_unused(1);
             store.opened.store.end_segment(unused_min, percent)
         };
-        let ended = [(500, 500, 50), (500, 501, 50), (500, 500, 51), (499, 1, 50)];
+        // `unused`, `unused_min` and `percent`.
+        let cases = [(500, 500, 50), (500, 501, 50), (500, 500, 51), (499, 1, 50)];
         assert_eq!(
-            ended.map(|(unused, min, percent)| end(unused, min, percent)),
+            cases.map(|(unused, min, percent)| end(unused, min, percent)),
             [true, false, false, false]
         );
         let mut store = TestStore::new(Options::default());
@@ -313,15 +314,15 @@ mod tests {
 
     #[test]
     fn a_commit_continues_in_the_next_segment_when_its_part_is_full() {
-        // A frame head of 24 bytes and two records of 100 bytes need 224 bytes. `second` is the expected segment of the
-        // second record.
-        for (part_bytes, second) in [(224, 0), (223, 1)] {
+        // A value of 71 bytes makes a record of 100 bytes. A frame head of 24 bytes and two such records need 224
+        // bytes.
+        for (part_bytes, second_segment) in [(224, 0), (223, 1)] {
             let _limit = STORE_COMMIT_PART_BYTES.set(part_bytes);
             let mut store = TestStore::new(Options::default());
             let locations = [0, 1]
                 .map(|sub| store.opened.store.put(Revision { main: 1, sub }, false, &[7; 71]));
             let found = locations.map(|location| (location.segment, location.len));
-            assert_eq!(found, [(0, 100), (second, 100)], "{part_bytes}");
+            assert_eq!(found, [(0, 100), (second_segment, 100)], "{part_bytes}");
         }
     }
 }

@@ -22,7 +22,7 @@ fn step(store: &mut TestStore, bytes: u64) -> Step {
     store.opened.compactor.step(&UnusedRevisions(&store.unused), bytes).unwrap()
 }
 
-/// Returns true if a full segment is rewritten when this percentage of it is unused.
+/// Returns true if the compactor starts to rewrite a full segment of which `waste_percent` percent is unused.
 fn is_rewritten(options: Options, thorough: bool, waste_percent: u64) -> bool {
     let mut store = TestStore::new(options);
     // A single large record uses almost all of its segment.
@@ -30,12 +30,12 @@ fn is_rewritten(options: Options, thorough: bool, waste_percent: u64) -> bool {
     store.put(100);
     store.flush();
     let usage = store.opened.reader.usage();
-    let frames = store.opened.compactor.shared.snapshot().files().next().unwrap().frames_end();
-    assert!(usage.files == 2 && usage.live_bytes * 1000 > frames * 999, "{usage:?}");
+    let file_bytes = store.opened.compactor.shared.snapshot().files().next().unwrap().frames_end();
+    assert!(usage.files == 2 && usage.live_bytes * 1000 > file_bytes * 999, "{usage:?}");
     // `mark_unused` uses the size in the location, so a changed location simulates any amount of
     // unused space.
-    let live = frames - (frames * waste_percent).div_ceil(100);
-    let unused = Location { len: u32::try_from(usage.live_bytes - live).unwrap(), ..first };
+    let live_bytes = file_bytes - (file_bytes * waste_percent).div_ceil(100);
+    let unused = Location { len: u32::try_from(usage.live_bytes - live_bytes).unwrap(), ..first };
     store.opened.reader.mark_unused([unused]);
     store.opened.compactor.set_thorough(thorough);
     step(&mut store, 1) != Step::Idle
@@ -67,6 +67,7 @@ fn a_reader_of_a_closed_store_does_not_free_files_that_the_next_store_reads() {
     let pin = store.opened.reader.pin();
     store.mark_unused(1);
     assert!(matches!(step(&mut store, u64::MAX), Step::Done { .. }));
+    // The rewrite has removed the first file. The old reader also has it open, and the pin still needs it.
     drop(old_reader);
     let mut records = 0;
     let count = |_: &[u8], _: &[u8]| {
@@ -79,7 +80,7 @@ fn a_reader_of_a_closed_store_does_not_free_files_that_the_next_store_reads() {
 
 #[test]
 fn rewritten_and_discarded_files_are_freed_after_their_last_reader() {
-    for is_rewritten in [true, false] {
+    for by_rewrite in [true, false] {
         let mut store = TestStore::new(OPTIONS);
         store.put(900);
         store.put(100);
@@ -87,7 +88,7 @@ fn rewritten_and_discarded_files_are_freed_after_their_last_reader() {
         let path = Name::new(0).path(Path::new("/store"));
         let file = store.fs.open(&path, OpenMode::Read).unwrap();
         let pin = store.opened.reader.pin();
-        if is_rewritten {
+        if by_rewrite {
             store.mark_unused(1);
             assert!(matches!(step(&mut store, u64::MAX), Step::Done { .. }));
         } else {
@@ -97,7 +98,7 @@ fn rewritten_and_discarded_files_are_freed_after_their_last_reader() {
         drop(store);
         assert!(file.len().unwrap() > 900);
         drop(pin);
-        assert_eq!(file.len().unwrap(), 0, "rewritten: {is_rewritten}");
+        assert_eq!(file.len().unwrap(), 0, "rewritten: {by_rewrite}");
     }
 }
 
@@ -117,6 +118,7 @@ fn the_compactor_backs_off_after_a_failed_rewrite() {
 
 #[test]
 fn damage_in_an_old_file_is_reported() {
+    // The start of the first commit is overwritten with the magic number of a footer, or with arbitrary bytes.
     for (bytes, found) in [(b"QFTR", "a footer"), (b"lost", "no frame head")] {
         let mut store = TestStore::new(OPTIONS);
         store.put(900);
@@ -129,9 +131,9 @@ fn damage_in_an_old_file_is_reported() {
         let compactor = &mut store.opened.compactor;
         let mut step = || compactor.step(&UnusedRevisions(&store.unused), 10_000).unwrap_err();
         let pin = store.opened.reader.pin();
-        let by_pin = pin.for_each(|_, _| Ok::<_, Error>(())).unwrap_err();
+        let pin_error = pin.for_each(|_, _| Ok::<_, Error>(())).unwrap_err();
         // The compactor returns the same error in every later step.
-        for error in [step(), step(), by_pin] {
+        for error in [step(), step(), pin_error] {
             let expected = format!(
                 "corrupt segment {} at {FIRST_FRAME}: expected a frame, found {found}",
                 path.display()
@@ -143,7 +145,7 @@ fn damage_in_an_old_file_is_reported() {
 
 /// Only a bug can write such a record. A rewrite must not drop it.
 #[test]
-fn a_record_without_a_revision_is_reported() {
+fn a_record_whose_key_is_not_a_revision_is_reported() {
     let mut store = TestStore::new(OPTIONS);
     store.put(900);
     store.put(100);
@@ -182,7 +184,7 @@ fn a_thorough_rewrite_is_finished_after_the_mode_has_changed() {
 /// A rewrite keeps an unused deletion while an older file can contain the deleted value. A sweep removes these
 /// deletions by rewriting the files from the oldest on. It is due if they use `SWEEP_PERCENT` of the store.
 #[test]
-fn retained_tombstones_are_swept_when_they_reach_the_sweep_percentage() {
+fn kept_tombstones_are_swept_when_they_reach_the_sweep_percentage() {
     let _limit = SWEEP_PERCENT.set(10);
     for (kept_bytes, is_due) in [(99, false), (100, true)] {
         let mut store = TestStore::new(OPTIONS);
@@ -191,14 +193,16 @@ fn retained_tombstones_are_swept_when_they_reach_the_sweep_percentage() {
         store.flush();
         let state = store.opened.compactor.shared.snapshot();
         let files: Vec<_> = state.files().collect();
-        // The store has 1000 bytes. The second file was cleaned up to revision 5, and has `kept_bytes` of deletions.
-        // The last argument of `next_of_sweep` is the compacted revision, and the result is an index into `files`.
+        // The store has 1000 bytes. The second file was rewritten at the compact revision 5, and has `kept_bytes` of
+        // kept deletions. The last argument of `next_of_sweep` is the current compact revision, and the result is an
+        // index into `files`.
         files[0].set_frames_end(600);
         files[1].set_frames_end(400);
         files[1].set_cleaned(5, kept_bytes);
         let compactor = &mut store.opened.compactor;
         assert_eq!(compactor.next_of_sweep(&files, 6), is_due.then_some(1), "{kept_bytes}");
         if is_due {
+            // Simulates the rewrite by the sweep for revision 6. Only a later compaction starts another sweep.
             files[1].set_cleaned(6, kept_bytes);
             assert_eq!(compactor.next_of_sweep(&files, 7), None, "the sweep ends");
             assert_eq!(
@@ -228,20 +232,20 @@ fn copied_records_are_written_in_frames_of_limited_size() {
     let frames: Vec<_> = writes[1..writes.len() - 1].iter().map(|(_, bytes)| bytes - 44).collect();
     // A frame is written once it reaches the limit. The second one has 100 + 99 + 90 bytes, as record 5 is unused.
     assert_eq!(frames, [200, 289, 224, 50][..]);
-    let mut left = Vec::new();
+    let mut remaining = Vec::new();
     let pin = store.opened.reader.pin();
     pin.for_each(|key, _| {
-        left.extend(RevisionKey::parse(key).map(|(revision, _)| revision.main));
+        remaining.extend(RevisionKey::parse(key).map(|(revision, _)| revision.main));
         Ok::<_, Error>(())
     })
     .unwrap();
-    assert_eq!(left, [1, 2, 3, 4, 6, 7, 8, 9]);
+    assert_eq!(remaining, [1, 2, 3, 4, 6, 7, 8, 9]);
 }
 
 #[test]
-fn joined_files_have_at_most_the_size_of_a_segment() {
+fn files_are_joined_while_their_live_records_fit_into_a_segment() {
     let mut store = TestStore::new(OPTIONS);
-    // Each segment has two records, of which one is unused.
+    // Each segment has a live record of 300 bytes, and a record of 600 bytes that becomes unused.
     for number in 0..6 {
         assert_eq!([300, 600].map(|bytes| store.put(bytes).segment), [number; 2]);
     }
@@ -273,6 +277,7 @@ fn unused_bytes(store: &TestStore) -> BTreeMap<u32, u64> {
 fn unused_bytes_are_counted_exactly_under_random_puts_and_rewrites() {
     let mut rewrites = 0;
     for seed in 0..200 {
+        // Sets all limits to random values.
         let _limits = limits::draw(seed);
         let (mut store, mut random) = (TestStore::new(OPTIONS), testkit::Rng::new(seed));
         let mut live = Vec::new();
@@ -369,6 +374,7 @@ fn live_records_are_found_after_repeated_rewrites() {
             } else {
                 let record = found.unwrap();
                 let value = KeyValue::parse(record.value()).unwrap().value;
+                // `put` fills the value with the revision.
                 assert_eq!(i64::from(value[0]), main, "after {unused}");
             }
         }
@@ -382,7 +388,7 @@ fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     let mut store = TestStore::new(OPTIONS);
     store.opened.store.set(Bucket::Lease, b"id", b"lease");
     assert_eq!([900, 900, 100].map(|bytes| store.put(bytes).segment), [0, 1, 2]);
-    // All frames are written, but those of the last segment are not synced.
+    // After 50 ms, all frames are written, but those of the last segment are not yet synced.
     for now in [0, 50].map(Duration::from_millis) {
         store.opened.flusher.step(now, u64::MAX).unwrap();
     }
@@ -424,7 +430,8 @@ fn a_deletion_is_kept_while_any_older_file_has_the_value() {
         }
     }
     let mut store = TestStore::new(OPTIONS);
-    // The first segment has the deleted value. The second one has no unused records.
+    // Segment 0 has the deleted value, but too little waste for a rewrite. Segment 1 has no unused records. Only
+    // segment 2, which has the deletion, is rewritten.
     assert_eq!([100, 900, 900].map(|bytes| store.put(bytes).segment), [0, 0, 1]);
     let key = KeyValue { key: b"k", ..KeyValue::default() }.encode();
     let deletion = store.opened.store.put(Revision { main: 4, sub: 0 }, true, &key);
