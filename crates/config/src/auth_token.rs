@@ -18,7 +18,7 @@ const INVALID: &str = "auth: invalid auth options";
 const OPTIONS: [&str; 4] = ["pub-key", "priv-key", "sign-method", "ttl"];
 
 /// The default lifetime of a signed token.
-const TTL: Duration = Duration::from_secs(5 * 60);
+const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// Parses the flag, and reads the key files that it names.
 pub(super) fn auth_token(raw: &RawSettings) -> Result<AuthToken, ConfigError> {
@@ -47,8 +47,8 @@ fn parse(text: &str) -> Result<Parsed, String> {
         let pair = part.split_once('=').filter(|(_, value)| !value.contains('='));
         let (name, value) = pair.ok_or_else(|| {
             // Do not print an unknown option: it may be a misplaced secret.
-            let is_option = OPTIONS.contains(&part.split('=').next().unwrap_or_default().trim());
-            let option = if is_option { format!("{part:?}") } else { "an option".to_owned() };
+            let is_known = OPTIONS.contains(&part.split('=').next().unwrap_or_default().trim());
+            let option = if is_known { format!("{part:?}") } else { "an option".to_owned() };
             format!("{INVALID}: {option} is not name=value")
         })?;
         let (name, value) = (name.trim(), value.trim());
@@ -65,14 +65,14 @@ fn parse(text: &str) -> Result<Parsed, String> {
 }
 
 fn jwt(options: &BTreeMap<&str, &str>) -> Result<JwtOptions, String> {
-    let keys: Vec<_> = options.keys().filter(|name| !OPTIONS.contains(name)).collect();
-    if !keys.is_empty() {
-        tracing::warn!(?keys, "unknown JWT options");
+    let unknown: Vec<_> = options.keys().filter(|name| !OPTIONS.contains(name)).collect();
+    if !unknown.is_empty() {
+        tracing::warn!(keys = ?unknown, "unknown JWT options");
     }
     // Compat: as in etcd, an option with an empty value, such as `priv-key=`, counts as not set.
     let option = |name| options.get(name).copied().filter(|value| !value.is_empty());
     let ttl = match option("ttl") {
-        None => TTL,
+        None => DEFAULT_TTL,
         Some(text) => {
             let nanos = go::parse_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
             let ttl = nanos.filter(|nanos| *nanos > 0).map(Duration::from_nanos);
@@ -105,14 +105,14 @@ mod tests {
         };
         let text = "jwt, pub-key=a.pem, priv-key=,sign-method = RS256, ttl=10m,,color=blue,";
         assert_eq!(parse(text), Ok(Parsed::Jwt(options.clone())));
-        let options = JwtOptions { ttl: TTL, ..options };
+        let options = JwtOptions { ttl: DEFAULT_TTL, ..options };
         assert_eq!(parse("jwt,sign-method=RS256,pub-key=a.pem"), Ok(Parsed::Jwt(options)));
     }
 
     #[test]
     fn invalid_options_are_rejected() {
         // Each row has the value of the flag, and a part of the expected error.
-        for (text, named) in [
+        for (text, expected) in [
             ("JWT", "\"JWT\""),
             ("jwt,ttl", "\"ttl\""),
             ("jwt,ttl=1=2", "ttl=1=2"),
@@ -124,7 +124,7 @@ mod tests {
             ("jwt,secret", "an option is not name=value"),
         ] {
             let error = parse(text).expect_err(text);
-            assert!(error.starts_with(INVALID) && error.contains(named), "{error}");
+            assert!(error.starts_with(INVALID) && error.contains(expected), "{error}");
         }
     }
 }

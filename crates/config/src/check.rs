@@ -75,13 +75,13 @@ pub struct Http2Limits {
 }
 
 /// grpc-go's default for the idle time after which the server sends a ping (`internal/transport/defaults.go`).
-const KEEPALIVE: Duration = Duration::from_secs(2 * 60 * 60);
+const GRPC_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 /// grpc-go's default for the time that a client has to respond to a ping (`internal/transport/defaults.go`).
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+const GRPC_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The shortest idle time before a ping that grpc-go permits (`internal/internal.go`).
-const KEEPALIVE_MIN: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// grpc-go's default for the shortest time between two pings of a client (`internal/transport/defaults.go`).
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(5 * 60);
+const GRPC_KEEPALIVE_MIN_TIME: Duration = Duration::from_secs(5 * 60);
 
 /// Converts the settings to typed values.
 ///
@@ -144,14 +144,14 @@ fn console(raw: &RawSettings) -> Result<ConsoleSettings, ConfigError> {
 /// Returns true if profiling data is served, which needs the Cargo feature `profiles`. Compat: the log level `debug`
 /// enables profiling too, like `--enable-pprof`.
 fn profiles(raw: &RawSettings) -> Result<bool, ConfigError> {
-    let are_built = cfg!(feature = "profiles");
-    if raw.is_on(Flag::EnablePprof) && !are_built {
+    let has_feature = cfg!(feature = "profiles");
+    if raw.is_on(Flag::EnablePprof) && !has_feature {
         return Err(value_error(
             Flag::EnablePprof,
             "this program was built without the feature profiles",
         ));
     }
-    Ok(are_built && (raw.is_on(Flag::EnablePprof) || raw.get(Flag::LogLevel) == "debug"))
+    Ok(has_feature && (raw.is_on(Flag::EnablePprof) || raw.get(Flag::LogLevel) == "debug"))
 }
 
 /// Returns the settings of the audit log, or `None` without `--audit-log`. The rules are not parsed here:
@@ -173,6 +173,7 @@ fn audit(raw: &RawSettings) -> Result<Option<AuditSettings>, ConfigError> {
         "reject" => true,
         _ => return Err(value_error(Flag::AuditLogOnError, "must be continue or reject")),
     };
+    // The audit log is always rotated, even without `--enable-log-rotation`.
     let rotation = Rotation::parse(raw.get(Flag::LogRotationConfigJson));
     Ok(Some(AuditSettings {
         path: path.into(),
@@ -204,30 +205,32 @@ fn tracing(raw: &RawSettings) -> Result<Option<Tracing>, ConfigError> {
 /// Returns the limits of connections.
 ///
 /// Compat: 0 concurrent requests means no limit. A duration that is not positive selects the default of grpc-go, and
-/// not the default of the flag. For the server's pings, one such value is enough: if the interval or the timeout is not
-/// positive, both have grpc-go's defaults.
+/// not the default of the flag. If either the interval or the timeout of the server's pings is not positive, both get
+/// grpc-go's defaults.
 fn http2_limits(raw: &RawSettings) -> Result<Http2Limits, ConfigError> {
     let streams = Flag::MaxConcurrentStreams;
-    let above_zero = |name| {
-        let nanos = u64::try_from(nanos(raw, name)).ok();
+    let above_zero = |flag| {
+        let nanos = u64::try_from(nanos(raw, flag)).ok();
         nanos.filter(|nanos| *nanos > 0).map(Duration::from_nanos)
     };
     let interval = above_zero(Flag::GrpcKeepaliveInterval);
     let timeout = above_zero(Flag::GrpcKeepaliveTimeout);
-    let (interval, timeout) = interval.zip(timeout).unwrap_or((KEEPALIVE, KEEPALIVE_TIMEOUT));
+    let (interval, timeout) =
+        interval.zip(timeout).unwrap_or((GRPC_KEEPALIVE_INTERVAL, GRPC_KEEPALIVE_TIMEOUT));
     Ok(Http2Limits {
         max_concurrent_streams: match convert(streams, number(raw, streams)?)? {
             0 => u32::MAX,
             limit => limit,
         },
-        keepalive_min_time: above_zero(Flag::GrpcKeepaliveMinTime).unwrap_or(PING_INTERVAL_MIN),
-        keepalive_interval: interval.max(KEEPALIVE_MIN),
+        keepalive_min_time: above_zero(Flag::GrpcKeepaliveMinTime)
+            .unwrap_or(GRPC_KEEPALIVE_MIN_TIME),
+        keepalive_interval: interval.max(KEEPALIVE_INTERVAL_MIN),
         keepalive_timeout: timeout,
     })
 }
 
-/// Returns the permitted origins. Compat: etcd requires URLs with a host and a port, although browsers omit default
-/// ports.
+/// Returns the permitted origins of browser requests. Compat: as in etcd, each URL must have a host and a port,
+/// although browsers omit default ports.
 fn origins(raw: &RawSettings) -> Result<BTreeSet<String>, ConfigError> {
     match raw.get(Flag::Cors) {
         "" => Ok(BTreeSet::new()),

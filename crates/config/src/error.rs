@@ -98,13 +98,14 @@ impl FlagError {
 pub struct ConfigError {
     /// The flag.
     pub flag: Flag,
-    /// The reason, with the valid values.
+    /// The message for the user.
     pub text: String,
     /// The phase in which etcd detects the error.
     pub phase: Phase,
 }
 
-/// The phase in which etcd detects an error. It determines the exit code and the output.
+/// The phase of its start in which etcd detects an error. Quorate uses it to report the error like etcd: the exit code
+/// and the form of the message depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Before the log is configured.
@@ -115,17 +116,17 @@ pub enum Phase {
     Starting,
 }
 
-/// Returns an error that etcd detects when it verifies its flags, with etcd's text.
+/// Returns an error of `Phase::Verifying`. `text` is the whole message, so that it can be the same as etcd's.
 pub(super) fn verification_error(flag: Flag, text: &str) -> ConfigError {
     ConfigError { flag, text: text.to_owned(), phase: Phase::Verifying }
 }
 
-/// Returns an error that etcd detects when it starts the server, with etcd's text.
+/// Like `verification_error`, but for `Phase::Starting`.
 pub(super) fn start_error(flag: Flag, text: &str) -> ConfigError {
     ConfigError { phase: Phase::Starting, ..verification_error(flag, text) }
 }
 
-/// Returns an error that etcd detects when it verifies its flags. The text starts with the name of the flag.
+/// Returns an error of `Phase::Verifying` with the message `--<flag>: <reason>`.
 pub(super) fn value_error(flag: Flag, reason: &str) -> ConfigError {
     verification_error(flag, &format!("--{flag}: {reason}"))
 }

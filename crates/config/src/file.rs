@@ -40,12 +40,12 @@ const CLIENT_CNS: &str = "client-transport-security.allowed-cn";
 /// certificate's subject alternative names, which etcd performs only for peers, and never for clients.
 const CLIENT_SKIP_SAN: &str = "client-transport-security.skip-client-san-verification";
 
-/// The last parts of the keys with permitted names in certificates.
-const ALLOWED_NAMES: [&str; 2] = [".allowed-cn", ".allowed-hostname"];
+/// The endings of the keys that list the permitted common names or host names of certificates.
+const ALLOWED_NAME_SUFFIXES: [&str; 2] = [".allowed-cn", ".allowed-hostname"];
 
 /// Keys whose values etcd first decodes into an intermediate structure. Error messages about these keys contain the
 /// name of this structure, `configJSON`.
-const TRANSLATED: &[&str] = &[
+const CONFIG_JSON_KEYS: &[&str] = &[
     "listen-peer-urls",
     "listen-client-urls",
     "listen-client-http-urls",
@@ -58,7 +58,8 @@ const TRANSLATED: &[&str] = &[
     "feature-gates",
 ];
 
-/// The shortest plausible duration. A smaller number was probably meant as seconds or milliseconds.
+/// The shortest plausible duration. A smaller positive number is accepted with a warning, because it was probably
+/// meant as seconds or milliseconds.
 const DURATION_MIN_NANOS: i64 = 1_000_000;
 
 /// Reads a configuration file.
@@ -72,6 +73,7 @@ pub(super) fn read_file(path: &Path) -> Result<RawSettings, FlagError> {
         let operation = if is_directory { "read" } else { "open" };
         FlagError::File(go::path_error_text(operation, path, &error))
     })?;
+    // The file is UTF-8, unless a byte order mark selects another encoding.
     let text = net::decode_text(&bytes);
     let text = text.map_err(|reason| {
         FlagError::File(format!(
@@ -84,7 +86,7 @@ pub(super) fn read_file(path: &Path) -> Result<RawSettings, FlagError> {
 
 /// Parses the text of a configuration file. `path` is the path of the file, for messages.
 pub(super) fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
-    let failed = |reason: &dyn std::fmt::Display| {
+    let syntax_error = |reason: &dyn std::fmt::Display| {
         // Text copied from web pages may contain no-break spaces, which look like ordinary spaces.
         let line = text.lines().position(|line| line.contains(":\u{a0}"));
         let cause =
@@ -98,9 +100,9 @@ pub(super) fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
     // Compat: the last of several equal keys takes precedence.
     loader.allow_duplicate_keys(true);
     let mut parser = saphyr_parser::Parser::new_from_str(text);
-    parser.load(&mut loader, true).map_err(|error| failed(&error))?;
+    parser.load(&mut loader, true).map_err(|error| syntax_error(&error))?;
     if let Some(error) = loader.error() {
-        return Err(failed(error));
+        return Err(syntax_error(error));
     }
     let mut collected = CollectedSettings::default();
     let mut file = FileSettings { path: path.to_owned(), ..FileSettings::default() };
@@ -111,7 +113,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<RawSettings, FlagError> {
         Some(other) => {
             return Err(FlagError::File(format!(
                 "{DECODING}: json: cannot unmarshal {} into Go value of type embed.configYAML",
-                other.name()
+                other.json_type()
             )));
         }
     }
@@ -135,7 +137,7 @@ enum Value {
 
 impl Value {
     /// Returns the name of the type in the error messages of Go's decoder.
-    fn name(&self) -> &'static str {
+    fn json_type(&self) -> &'static str {
         match self {
             Self::Null => unreachable!("null selects the default"),
             Self::Bool(_) => "bool",
@@ -254,6 +256,8 @@ fn number(text: &str) -> Option<String> {
 }
 
 /// Reads the settings in a map. `prefix` contains the keys of the outer maps, each with a dot after it.
+///
+/// Here and below, `path` is not a file path, but the full key in lower case, such as `socket-options.reuse-port`.
 fn read_map(
     map: BTreeMap<String, Value>,
     prefix: &str,
@@ -266,12 +270,11 @@ fn read_map(
     }
     for (key, value) in map {
         let path = format!("{prefix}{}", key.to_ascii_lowercase());
-        // True for the keys that list the permitted common names or host names of certificates.
-        let has_names = ALLOWED_NAMES.iter().any(|key| path.ends_with(key));
+        let is_name_list = ALLOWED_NAME_SUFFIXES.iter().any(|suffix| path.ends_with(suffix));
         let value = match value {
             // Compat: etcd 3.5.14 expects a single name, and other versions expect a list. Both forms are accepted.
-            Value::Text(name) if has_names && name.is_empty() => Value::Null,
-            Value::Text(name) if has_names => Value::List(vec![Value::Text(name)]),
+            Value::Text(name) if is_name_list && name.is_empty() => Value::Null,
+            Value::Text(name) if is_name_list => Value::List(vec![Value::Text(name)]),
             value => value,
         };
         if let Some((_, go_type)) = MAPS.iter().find(|(name, _)| *name == path) {
@@ -300,7 +303,7 @@ fn read_map(
             if !matches!(value, Value::Null | Value::Bool(_)) {
                 return Err(type_error(&path, &value, "bool"));
             }
-        } else if !is_default(&path, &value) {
+        } else if !is_removed_flag_with_default(&path, &value) {
             let keys = FLAGS.iter().map(|flag| flag.row().key).filter(|key| !key.is_empty());
             let reason = match nearest(&path, keys) {
                 Some(key) => format!("did you mean {key}?"),
@@ -330,8 +333,9 @@ fn flag_of_key(path: &str) -> Option<AnyFlag> {
     flag.or_else(|| old().map(|(name, successor)| AnyFlag::Old(name, successor)))
 }
 
-/// Returns true if the key of a removed flag has its default value, and can be ignored without a note.
-fn is_default(path: &str, value: &Value) -> bool {
+/// Returns true if `path` is the key of a removed flag and `value` is null or that flag's default. Such a key is
+/// ignored without a warning.
+fn is_removed_flag_with_default(path: &str, value: &Value) -> bool {
     match (Successor::find(path), value) {
         (Some(_), Value::Null) => true,
         (Some((_, Successor::Ignored(default, _) | Successor::Rejected(default, _))), value) => {
@@ -346,7 +350,7 @@ fn is_default(path: &str, value: &Value) -> bool {
 }
 
 /// Converts a value to the text that the flag would have on the command line. Returns `None` if the value selects the
-/// default. `path` is the key, preceded by the keys of its outer maps. Warnings for the log are added to `notes`.
+/// default. Warnings for the log are added to `notes`.
 fn read_value(
     flag: AnyFlag,
     path: &str,
@@ -397,7 +401,7 @@ fn read_value(
             };
             FlagError::FileUrls { key, reason }
         }),
-        // Compat: choices are not checked here, but where the value is used.
+        // Compat: an invalid choice is accepted here. The code that uses the value checks it.
         Kind::Choice(_) | Kind::Choices(_) => Ok(Some(text)),
         Kind::Gates => kind.parse(default, &text).map(Some).map_err(FlagError::File),
         Kind::Path => {
@@ -435,22 +439,24 @@ fn number_error(path: &str, number: &str, kind: Kind) -> FlagError {
 }
 
 fn type_error(path: &str, value: &Value, go_type: &str) -> FlagError {
-    field_error(path, value.name(), go_type)
+    field_error(path, value.json_type(), go_type)
 }
 
-fn field_error(path: &str, what: &str, go_type: &str) -> FlagError {
+/// Returns the error of Go's decoder for a key whose value cannot be decoded into `go_type`. `found` describes the
+/// value, as in `string` or `number -1`.
+fn field_error(path: &str, found: &str, go_type: &str) -> FlagError {
     let outer = path.split('.').next().unwrap_or(path);
-    let part = if TRANSLATED.contains(&outer) { "configJSON" } else { "Config" };
-    // Compat: within a map, the message starts with the name of the innermost structure.
+    let embedded = if CONFIG_JSON_KEYS.contains(&outer) { "configJSON" } else { "Config" };
+    // Compat: for a key within a map, the field name in the message starts with the Go type of the innermost map.
     let structure = match path.rsplit_once('.').map(|(map, _)| map) {
         None => "configYAML",
         Some(map) => {
-            let found = MAPS.iter().find(|(name, _)| *name == map);
-            found.and_then(|(_, name)| name.split('.').nth(1)).unwrap_or("configYAML")
+            let entry = MAPS.iter().find(|(name, _)| *name == map);
+            entry.and_then(|(_, name)| name.split('.').nth(1)).unwrap_or("configYAML")
         }
     };
     FlagError::File(format!(
-        "{DECODING}: json: cannot unmarshal {what} into Go struct field {structure}.{part}.{path} \
+        "{DECODING}: json: cannot unmarshal {found} into Go struct field {structure}.{embedded}.{path} \
          of type {go_type}"
     ))
 }

@@ -26,8 +26,8 @@ replaces flags and variables. Durations are written like 100ms, 5s or 1h30m.
 Defaults are in brackets.
 ";
 
-/// Maximum length in bytes of a default that the help shows. A longer default is omitted.
-const DEFAULT_MAX: usize = 40;
+/// Maximum length in bytes of a default that the help shows. A longer default is omitted, to keep the line short.
+const DEFAULT_LEN_MAX: usize = 40;
 
 /// Returns the text of `--help`.
 #[must_use]
@@ -55,7 +55,7 @@ pub(super) fn line(flag: Flag) -> String {
     let row = flag.row();
     let default = match row.default {
         "" => String::new(),
-        long if long.len() > DEFAULT_MAX => String::new(),
+        long if long.len() > DEFAULT_LEN_MAX => String::new(),
         default => format!(" [{default}]"),
     };
     let effect = match row.effect {

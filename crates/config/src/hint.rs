@@ -1,7 +1,7 @@
 //! Suggestions for a misspelled or invalid flag, variable, key or value.
 
 use super::error::FlagError;
-use super::help::line;
+use super::help;
 use super::kind::Kind;
 use super::parse::flag_name;
 use super::raw_settings::AnyFlag;
@@ -57,13 +57,13 @@ fn flag_description(name: &str) -> Option<String> {
         Kind::Uint | Kind::Uint32 | Kind::Uint64 | Kind::Int | Kind::Int64 => {
             "a number without a unit"
         }
-        _ => return Some(description(flag)),
+        _ => return Some(help_line(flag)),
     };
-    Some(format!("{}. It must be {form}", description(flag)))
+    Some(format!("{}. It must be {form}", help_line(flag)))
 }
 
-fn description(flag: Flag) -> String {
-    format!("--{flag}: {}", line(flag))
+fn help_line(flag: Flag) -> String {
+    format!("--{flag}: {}", help::line(flag))
 }
 
 #[cfg(test)]
@@ -89,6 +89,7 @@ mod tests {
              without a unit",
         );
         check("run", "");
+        // A flag of an earlier version without its value.
         check("--discovery", "");
     }
 }

@@ -9,7 +9,7 @@ use super::normalize;
 /// The type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Any text. Surrounding spaces and one pair of quotes are removed.
+    /// Any text. Surrounding spaces and one pair of quotes are removed, except in a configuration file.
     Text,
     /// Any text, unchanged: secrets, and names that must be identical on all members.
     Exact,
@@ -17,19 +17,19 @@ pub(super) enum Kind {
     Path,
     /// A boolean.
     Switch,
-    /// An unsigned integer with the width of a machine word.
+    /// An unsigned integer with 64 bits (Go's `uint`).
     Uint,
     /// Like [`Kind::Uint`], but error messages about a configuration file contain Go's type name `uint64`.
     Uint64,
     /// An unsigned integer with 32 bits.
     Uint32,
-    /// A signed integer.
+    /// A signed integer with 64 bits (Go's `int`).
     Int,
     /// Like [`Kind::Int`], but error messages about a configuration file contain Go's type name `int64`.
     Int64,
     /// A duration in Go's format.
     Duration,
-    /// Comma-separated URLs. An empty list selects the default.
+    /// Comma-separated URLs, which are sorted and deduplicated. An empty list selects the default.
     Urls,
     /// One of these texts, in any letter case.
     Choice(&'static [&'static str]),
@@ -110,8 +110,8 @@ mod tests {
     fn each_default_is_valid() {
         for flag in FLAGS {
             let row = flag.row();
-            let read = row.kind.parse(row.default, row.default);
-            assert_eq!(read.as_deref(), Ok(row.default), "{}", row.name);
+            let parsed = row.kind.parse(row.default, row.default);
+            assert_eq!(parsed.as_deref(), Ok(row.default), "{}", row.name);
         }
     }
 }

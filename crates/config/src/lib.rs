@@ -6,7 +6,7 @@
 //! 1. [`parse()`] reads flags and environment variables, or the configuration file that replaces them (`file.rs`), into
 //!    [`RawSettings`], which has each value as normalized text. `table.rs` lists the flags.
 //! 2. [`check_log`] (`logging.rs`) returns the settings of the log, and [`log::configure`] applies them.
-//! 3. [`check()`] converts the strings to a [`ServerSettings`]. Other crates only use these typed values.
+//! 3. [`check()`] converts the strings to a [`ServerSettings`]. The server runs with these typed values.
 //!
 //! Other modules: `kind.rs` has the types of values, `tls.rs` the TLS settings, `auth_token.rs` the options of
 //! `--auth-token`, `gates.rs` the feature gates, `old_flags.rs` the flags of earlier versions, `help.rs` the text of

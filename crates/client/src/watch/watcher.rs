@@ -40,7 +40,7 @@ impl Watcher {
         self.reader.request_progress();
     }
 
-    /// Removes `length` bytes from the start of each key.
+    /// Makes the watcher remove `length` more bytes from the start of each key that it returns.
     pub(crate) fn strip_prefix(mut self, length: usize) -> Watcher {
         self.prefix_len += length;
         self

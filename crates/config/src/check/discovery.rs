@@ -12,20 +12,21 @@ pub(super) fn discovery(raw: &RawSettings) -> Result<Option<Discovery>, ConfigEr
     let text = |flag| raw.get(flag).to_owned();
     let endpoints = list(raw.get(Flag::DiscoveryEndpoints));
     let (domain, token) = (text(Flag::DiscoverySrv), text(Flag::DiscoveryToken));
-    let is_listed = raw.has(Flag::InitialCluster) && !raw.get(Flag::InitialCluster).is_empty();
-    let sources = [is_listed, !domain.is_empty(), !endpoints.is_empty()];
+    let has_initial_cluster =
+        raw.has(Flag::InitialCluster) && !raw.get(Flag::InitialCluster).is_empty();
+    let sources = [has_initial_cluster, !domain.is_empty(), !endpoints.is_empty()];
     if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
-        let text = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
-                    \"discovery-endpoints\" or \"discovery-srv\"";
-        return Err(verification_error(Flag::DiscoverySrv, text));
+        let message = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
+                       \"discovery-endpoints\" or \"discovery-srv\"";
+        return Err(verification_error(Flag::DiscoverySrv, message));
     }
     if token.is_empty() != endpoints.is_empty() {
-        let text = "both --discovery-token and --discovery-endpoints must be set";
-        return Err(verification_error(Flag::DiscoveryToken, text));
+        let message = "both --discovery-token and --discovery-endpoints must be set";
+        return Err(verification_error(Flag::DiscoveryToken, message));
     }
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
-        let text = "--discovery-endpoints must not contain empty endpoints";
-        return Err(verification_error(Flag::DiscoveryEndpoints, text));
+        let message = "--discovery-endpoints must not contain empty endpoints";
+        return Err(verification_error(Flag::DiscoveryEndpoints, message));
     }
     if !domain.is_empty() {
         let state = raw.get(Flag::InitialClusterState);
@@ -54,6 +55,7 @@ pub(super) fn discovery(raw: &RawSettings) -> Result<Option<Discovery>, ConfigEr
     }))))
 }
 
+/// Splits a comma-separated list. Keeps empty items, so that the caller can reject them.
 fn list(text: &str) -> Vec<String> {
     if text.is_empty() { Vec::new() } else { text.split(',').map(str::to_owned).collect() }
 }

@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The default quota (etcd `storage/quota.go`).
-const QUOTA_BYTES: u64 = 2 << 30;
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The longest election timeout, in milliseconds (etcd `maxElectionMs`). A longer timeout would delay elections too
 /// much.
@@ -28,8 +28,8 @@ const PROGRESS_MIN: Duration = Duration::from_millis(100);
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 
 /// The default cost of password hashes, and the default lifetime of a login in seconds.
-const BCRYPT_COST: u32 = 10;
-const AUTH_TOKEN_TTL: u64 = 300;
+const DEFAULT_BCRYPT_COST: u32 = 10;
+const DEFAULT_AUTH_TOKEN_TTL: u64 = 300;
 
 /// The highest effective values of `--max-request-bytes` (1 TiB) and `--auth-token-ttl` (100 years). Higher values have
 /// the same effect in practice, but sums and products with them could overflow.
@@ -41,7 +41,7 @@ const AUTH_TOKEN_TTL_MAX: u64 = 100 * 365 * 24 * 60 * 60;
 const RETENTION_HOURS_MAX: i64 = 183 * 24;
 
 /// etcd's default for `--initial-cluster`. It stands for a cluster of this member alone, whatever its name.
-const INITIAL_CLUSTER: &str = "default=http://localhost:2380";
+const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Returns the settings of the member, and the feature gates.
 pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), ConfigError> {
@@ -55,7 +55,7 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
     let local_address =
         sets_local_address.then(|| find_local_address(&advertise_peer_urls)).flatten();
     let auth_token = auth_token(raw)?;
-    let compaction_check_period = compaction_check(raw)?;
+    let compaction_check_period = compaction_check_period(raw)?;
     let config = Config {
         name: raw.get(Flag::Name).to_owned(),
         data_dir: data_dir(raw).into(),
@@ -68,11 +68,11 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         advertise_peer_urls,
         local_address,
         lease_checkpoints: gates.is_on("LeaseCheckpoint"),
-        // `crates/serve` sets these options after it has opened the ports, because it may have to
+        // `crates/serve` sets `peer_tls` after it has opened the ports, because it may have to
         // generate a certificate first.
         peer_tls: TlsOptions::default(),
-        raft_read_timeout: at_least_default(raw, Flag::RaftReadTimeout),
-        raft_write_timeout: at_least_default(raw, Flag::RaftWriteTimeout),
+        raft_read_timeout: peer_timeout(raw, Flag::RaftReadTimeout),
+        raft_write_timeout: peer_timeout(raw, Flag::RaftWriteTimeout),
         advertise_client_urls,
         heartbeat_interval,
         election_ticks,
@@ -112,7 +112,7 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         bcrypt_cost: bcrypt_cost(raw)?,
         // Compat: a lifetime of 0 selects the default (etcd `server/auth/simple_token.go`).
         auth_token_ttl: Duration::from_secs(
-            number_or(raw, Flag::AuthTokenTtl, AUTH_TOKEN_TTL)?.min(AUTH_TOKEN_TTL_MAX),
+            number_or(raw, Flag::AuthTokenTtl, DEFAULT_AUTH_TOKEN_TTL)?.min(AUTH_TOKEN_TTL_MAX),
         ),
         watch_progress_interval: progress_interval(raw)?,
         warning_apply: duration(raw, Flag::WarningApplyDuration)?,
@@ -121,7 +121,7 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
     Ok((config, gates))
 }
 
-/// Returns the URLs for other members and for clients.
+/// Returns the advertised peer URLs and the advertised client URLs.
 fn advertised_urls(raw: &RawSettings) -> Result<(Vec<String>, Vec<String>), ConfigError> {
     let peer_urls = urls(raw, Flag::InitialAdvertisePeerUrls)?;
     let client_urls = urls(raw, Flag::AdvertiseClientUrls)?;
@@ -159,6 +159,7 @@ fn check_client_urls(raw: &RawSettings) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// Parses the feature gates, and checks the dependencies between them.
 fn gates(raw: &RawSettings) -> Result<Gates, ConfigError> {
     let gates = Gates::parse(raw.get(Flag::FeatureGates)).and_then(|gates| {
         gates.check()?;
@@ -168,6 +169,7 @@ fn gates(raw: &RawSettings) -> Result<Gates, ConfigError> {
 }
 
 /// Returns the first IP address in `urls` that is neither a loopback address nor unspecified (etcd `InferLocalAddr`).
+/// Other machines cannot reach those two kinds of addresses. URLs with host names are skipped.
 fn find_local_address(urls: &[String]) -> Option<IpAddr> {
     let address = |url: &String| {
         let host = Address::parse(url).ok()?.host().to_owned();
@@ -185,7 +187,6 @@ fn find_local_address(urls: &[String]) -> Option<IpAddr> {
     found
 }
 
-/// Returns the data directory.
 fn data_dir(raw: &RawSettings) -> String {
     match raw.get(Flag::DataDir) {
         "" => format!("{}.etcd", raw.get(Flag::Name)),
@@ -197,10 +198,10 @@ fn data_dir(raw: &RawSettings) -> String {
 fn raft_intervals(raw: &RawSettings) -> Result<(Duration, u32), ConfigError> {
     let heartbeat = number(raw, Flag::HeartbeatInterval)?;
     let election = number(raw, Flag::ElectionTimeout)?;
-    for (name, millis) in [(Flag::HeartbeatInterval, heartbeat), (Flag::ElectionTimeout, election)]
+    for (flag, millis) in [(Flag::HeartbeatInterval, heartbeat), (Flag::ElectionTimeout, election)]
     {
         if millis == 0 {
-            return Err(verification_error(name, &format!("--{name} must be >0 (set to 0ms)")));
+            return Err(verification_error(flag, &format!("--{flag} must be >0 (set to 0ms)")));
         }
     }
     if election < heartbeat.saturating_mul(5) {
@@ -220,42 +221,43 @@ fn raft_intervals(raw: &RawSettings) -> Result<(Duration, u32), ConfigError> {
     Ok((Duration::from_millis(heartbeat), convert(Flag::ElectionTimeout, election / heartbeat)?))
 }
 
+/// Returns the members with which the cluster starts. `advertised` are the peer URLs of this member.
 fn initial_cluster(
     raw: &RawSettings,
     advertised: &[String],
 ) -> Result<InitialCluster, ConfigError> {
     let name = raw.get(Flag::Name);
     let text = match raw.get(Flag::InitialCluster) {
-        "" => INITIAL_CLUSTER,
+        "" => DEFAULT_INITIAL_CLUSTER,
         text => text,
     };
     // Compat: the URL in etcd's default list only applies to a member with the name `default`. With
     // any other name, the list consists of the member's own URLs.
-    if name != "default" && text == INITIAL_CLUSTER {
+    if name != "default" && text == DEFAULT_INITIAL_CLUSTER {
         return Ok(InitialCluster { urls: [(name.to_owned(), advertised.to_vec())].into() });
     }
-    let item = |item: &str| match item.split_once('=') {
+    let normalize_item = |item: &str| match item.split_once('=') {
         Some((name, url)) => format!("{}={}", name.trim(), normalize::url(url.trim())),
         None => item.to_owned(),
     };
-    let text = normalize::items(text).map(item).collect::<Vec<_>>().join(",");
+    let text = normalize::items(text).map(normalize_item).collect::<Vec<_>>().join(",");
     InitialCluster::parse(&text).map_err(|wrong| {
         start_error(Flag::InitialCluster, &format!("error setting up initial cluster: {wrong}"))
     })
 }
 
 fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigError> {
-    let (mode, retention) = (Flag::AutoCompactionMode, Flag::AutoCompactionRetention);
-    let by_revision = match &*raw.get(mode).to_ascii_lowercase() {
+    let (mode_flag, retention_flag) = (Flag::AutoCompactionMode, Flag::AutoCompactionRetention);
+    let by_revision = match &*raw.get(mode_flag).to_ascii_lowercase() {
         "periodic" => false,
         "revision" => true,
-        "" => return Err(verification_error(mode, "undefined auto-compaction-mode")),
+        "" => return Err(verification_error(mode_flag, "undefined auto-compaction-mode")),
         _ => {
-            let text = format!("unknown auto-compaction-mode {}", go::quote(raw.get(mode)));
-            return Err(verification_error(mode, &text));
+            let text = format!("unknown auto-compaction-mode {}", go::quote(raw.get(mode_flag)));
+            return Err(verification_error(mode_flag, &text));
         }
     };
-    let text = raw.get(retention);
+    let text = raw.get(retention_flag);
     let text = if text.is_empty() { "0" } else { text };
     // A number without a unit is a number of hours or of revisions, depending on the mode. `kept` is in nanoseconds or
     // in revisions; 0 turns automatic compaction off.
@@ -269,11 +271,12 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
                      --auto-compaction-mode=revision"
                 );
             }
+            // Convert hours to nanoseconds.
             number.saturating_mul(3_600_000_000_000)
         }
         _ => {
             let nanos = go::parse_duration(text).map_err(|error| {
-                start_error(retention, &format!("error parsing CompactionRetention: {error}"))
+                start_error(retention_flag, &format!("error parsing CompactionRetention: {error}"))
             })?;
             // Compat: in revision mode, a duration is converted to nanoseconds, and that number is used as a number of
             // revisions.
@@ -292,13 +295,13 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
         Ok(0) => Ok(None),
         Ok(_) if by_revision => Ok(Some(AutoCompaction::Revision(kept))),
         Ok(nanos) => Ok(Some(AutoCompaction::Periodic(Duration::from_nanos(nanos)))),
-        Err(_) => Err(value_error(retention, "must not be negative")),
+        Err(_) => Err(value_error(retention_flag, "must not be negative")),
     }
 }
 
 /// Returns the interval at which the members' hashes of compactions are compared. Compat: an invalid value is rejected
 /// even if the feature gate `CompactHashCheck` is off.
-fn compaction_check(raw: &RawSettings) -> Result<Duration, ConfigError> {
+fn compaction_check_period(raw: &RawSettings) -> Result<Duration, ConfigError> {
     let flag = Flag::CompactHashCheckTime;
     match u64::try_from(nanos(raw, flag)) {
         Ok(nanos) if nanos > 0 => Ok(Duration::from_nanos(nanos)),
@@ -311,11 +314,11 @@ fn compaction_check(raw: &RawSettings) -> Result<Duration, ConfigError> {
 
 /// Rejects `http` and `https` URLs without a host. `forms` describes the valid URLs in the error.
 fn check_hosts(flag: Flag, urls: &[String], forms: &str) -> Result<(), ConfigError> {
-    let without = |url: &&String| {
+    let lacks_host = |url: &&String| {
         let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
         rest.is_some_and(|rest| rest.starts_with(':'))
     };
-    match urls.iter().find(without) {
+    match urls.iter().find(lacks_host) {
         None => Ok(()),
         Some(url) => {
             let all = urls.join(",");
@@ -325,7 +328,7 @@ fn check_hosts(flag: Flag, urls: &[String], forms: &str) -> Result<(), ConfigErr
     }
 }
 
-/// Returns a number of log entries. 0 selects the default, with a line in the log.
+/// Returns the value of a flag that counts raft entries. The value 0 selects `default`, with a line in the log.
 fn entry_count(raw: &RawSettings, flag: Flag, default: u64) -> Result<u64, ConfigError> {
     match number(raw, flag)? {
         0 => {
@@ -347,12 +350,13 @@ fn quota(raw: &RawSettings) -> Option<u64> {
     let bytes: i64 =
         raw.get(Flag::QuotaBackendBytes).parse().expect("the flag accepts only integers");
     match u64::try_from(bytes) {
-        Ok(0) => Some(QUOTA_BYTES),
+        Ok(0) => Some(DEFAULT_QUOTA_BYTES),
         Ok(bytes) => Some(bytes),
         Err(_) => None,
     }
 }
 
+/// Returns the time between two progress notifications of a watch. The value 0 selects the default of 10 minutes.
 fn progress_interval(raw: &RawSettings) -> Result<Duration, ConfigError> {
     let interval = duration(raw, Flag::WatchProgressNotifyInterval)?;
     if interval.is_zero() || interval >= PROGRESS_MIN {
@@ -373,7 +377,7 @@ fn or_default_millis(duration: Duration, millis: u64) -> Duration {
 
 /// Returns the read or write timeout for connections between members. Compat: a value below the default
 /// (`peer::TIMEOUT_MIN`) is increased to the default, with a line in the log.
-fn at_least_default(raw: &RawSettings, flag: Flag) -> Duration {
+fn peer_timeout(raw: &RawSettings, flag: Flag) -> Duration {
     let timeout = Duration::from_nanos(u64::try_from(nanos(raw, flag)).unwrap_or(0));
     if timeout < peer::TIMEOUT_MIN {
         tracing::info!("{flag} increased to minimum value: {:?}", peer::TIMEOUT_MIN);
@@ -397,15 +401,15 @@ fn bcrypt_cost(raw: &RawSettings) -> Result<u32, ConfigError> {
         tracing::warn!(
             min_cost = BCRYPT_COSTS.start(),
             max_cost = BCRYPT_COSTS.end(),
-            default_cost = BCRYPT_COST,
+            default_cost = DEFAULT_BCRYPT_COST,
             given_cost = given,
             "use default bcrypt cost instead of the invalid given cost"
         );
-        BCRYPT_COST
+        DEFAULT_BCRYPT_COST
     }))
 }
 
-/// Returns a number, or `default` instead of 0.
+/// Returns the value of the flag, or `default` if the value is 0.
 fn number_or(raw: &RawSettings, flag: Flag, default: u64) -> Result<u64, ConfigError> {
     let number = number(raw, flag)?;
     Ok(if number == 0 { default } else { number })

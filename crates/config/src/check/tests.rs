@@ -35,24 +35,24 @@ fn defaults_configure_a_single_member() {
 
 #[test]
 fn stream_limits_and_keepalive_times_are_applied_with_their_defaults() {
-    // Returns the limit of streams, and the three keepalive times in milliseconds.
-    let of = |line: &str| {
+    // Returns the limit of streams, and the keepalive minimum time, interval and timeout in milliseconds.
+    let limits_of = |line: &str| {
         let limits = checked(line).unwrap_or_else(|error| panic!("{line}: {error}")).http2;
         let times =
             [limits.keepalive_min_time, limits.keepalive_interval, limits.keepalive_timeout];
         (limits.max_concurrent_streams, times.map(|time| time.as_millis()))
     };
-    assert_eq!(of(""), (u32::MAX, [5_000, 7_200_000, 20_000]));
+    assert_eq!(limits_of(""), (u32::MAX, [5_000, 7_200_000, 20_000]));
     let line = "--max-concurrent-streams=7 --grpc-keepalive-min-time=1ms \
                 --grpc-keepalive-interval=3s --grpc-keepalive-timeout=4ms";
-    assert_eq!(of(line), (7, [1, 3_000, 4]));
+    assert_eq!(limits_of(line), (7, [1, 3_000, 4]));
     // 0 streams means no limit. A time that is not positive selects grpc-go's default. The interval and the timeout
     // are replaced together, so the interval of 3 s is ignored.
-    let none = "--max-concurrent-streams=0 --grpc-keepalive-min-time=0 \
-                --grpc-keepalive-interval=3s --grpc-keepalive-timeout=-1s";
-    assert_eq!(of(none), (u32::MAX, [300_000, 7_200_000, 20_000]));
+    let not_positive = "--max-concurrent-streams=0 --grpc-keepalive-min-time=0 \
+                        --grpc-keepalive-interval=3s --grpc-keepalive-timeout=-1s";
+    assert_eq!(limits_of(not_positive), (u32::MAX, [300_000, 7_200_000, 20_000]));
     // The interval is at least one second.
-    assert_eq!(of("--grpc-keepalive-interval=1ms").1[1], 1_000);
+    assert_eq!(limits_of("--grpc-keepalive-interval=1ms").1[1], 1_000);
 }
 
 #[test]
@@ -128,6 +128,7 @@ fn invalid_values_are_rejected() {
     check("--election-timeout=50001", "election-timeout");
     check("--heartbeat-interval=0", "heartbeat-interval");
     check("--listen-client-urls=http://127.0.0.1:1", "advertise-client-urls");
+    // The host of a URL to listen on must be an IP address or `localhost`.
     check("--listen-peer-urls=https://example.com:1", "listen-peer-urls");
     check("--listen-peer-urls=http://example.com:1", "listen-peer-urls");
     check("--initial-cluster=a=b", "initial-cluster");
@@ -139,19 +140,23 @@ fn invalid_values_are_rejected() {
     check("--auto-compaction-mode=x", "auto-compaction-mode");
     check("--auto-compaction-retention=x", "auto-compaction-retention");
     check("--auto-compaction-retention=-1h", "auto-compaction-retention");
+    // This gate requires the gate `LeaseCheckpoint`.
     check("--feature-gates=LeaseCheckpointPersist=true", "feature-gates");
     check("--corrupt-check-time=-1s", "corrupt-check-time");
     check("--compact-hash-check-time=0", "compact-hash-check-time");
     check("--metrics=some", "metrics");
     check("--listen-metrics-urls=http://example.com:1", "listen-metrics-urls");
+    // The default of `--listen-client-urls` has the same address.
     check("--listen-client-http-urls=http://localhost:2379", "listen-client-http-urls");
     check("--listen-console-urls=http://example.com:1", "listen-console-urls");
     check("--console-hosts=https://a.example", "console-hosts");
+    // `--audit-log` is missing.
     check("--audit-log-on-error=reject", "audit-log-on-error");
     check("--audit-log=a --log-rotation-config-json=x", "log-rotation-config-json");
     check("--cors=a.example", "cors");
     check("--initial-cluster=a", "initial-cluster");
     check("--listen-peer-urls=http://127.0.0.1:1?a", "listen-peer-urls");
+    // The number does not fit into 32 bits.
     check("--self-signed-cert-validity=4294967296", "self-signed-cert-validity");
     check("--discovery-srv=a.example --initial-cluster=a=http://a:1", "discovery-srv");
     check("--discovery-token=t", "discovery-token");
@@ -179,6 +184,7 @@ fn all_flags_are_applied() {
     check("--wal-dir=w", &|c| c.wal_dir = Some("w".into()));
     check("--snapshot-count=7", &|c| c.snapshot_count = 7);
     check("--snapshot-catchup-entries=7", &|c| c.snapshot_catch_up_entries = 7);
+    // `election_ticks` is the election timeout (default: 1000 ms) divided by the heartbeat interval (default: 100 ms).
     check("--heartbeat-interval=50", &|c| {
         (c.heartbeat_interval, c.election_ticks) = (millis(50), 20);
     });
@@ -233,10 +239,12 @@ fn all_flags_are_applied() {
     check("--bcrypt-cost=12 --auth-token-ttl=600", &|c| {
         (c.bcrypt_cost, c.auth_token_ttl) = (12, millis(600_000));
     });
+    // An unsupported cost and a lifetime of 0 select the defaults.
     check("--bcrypt-cost=3 --auth-token-ttl=0", &|_| {});
     check("--client-cert-auth", &|c| c.client_cert_auth = true);
     check("--downgrade-check-time=10s", &|_| {});
     check("--auto-compaction-retention=", &|_| {});
+    // The peer URLs are sorted. The local address is their first IP address that is not a loopback address.
     let peer_urls =
         "--initial-advertise-peer-urls=http://localhost:1,http://127.0.0.1:1,http://10.0.0.1:1";
     check(&format!("--feature-gates=SetMemberLocalAddr=true {peer_urls}"), &|c| {
@@ -259,7 +267,8 @@ fn all_flags_are_applied() {
 #[test]
 fn probable_mistakes_in_the_retention_are_logged() {
     let logs = Logs::record("quorate_config");
-    // In the default mode, a number without a unit counts hours.
+    // In the default mode, a number without a unit counts hours. 4392 hours (183 days) is the highest value without a
+    // warning.
     config("--auto-compaction-retention=4392");
     assert_eq!(logs.take(Level::WARN), [""; 0], "half a year is plausible");
     let hours = config("--auto-compaction-retention=5000").auto_compaction;
@@ -269,7 +278,7 @@ fn probable_mistakes_in_the_retention_are_logged() {
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=0s";
     assert_eq!(config(line).auto_compaction, None);
     assert_eq!(logs.take(Level::WARN), [""; 0], "a retention of zero causes no warning");
-    // In this mode, the nanoseconds of a duration are used as the number of revisions.
+    // In revision mode, the nanoseconds of a duration are used as the number of revisions.
     let line = "--auto-compaction-mode=revision --auto-compaction-retention=1us";
     assert_eq!(config(line).auto_compaction, Some(AutoCompaction::Revision(1000)));
     let lines = logs.take(Level::WARN);
@@ -353,15 +362,15 @@ fn spaces_after_commas_in_lists_are_ignored() {
 #[test]
 fn the_default_initial_cluster_is_derived_from_a_custom_name_and_the_peer_urls() {
     let urls = |line: &str| config(line).initial_cluster.urls;
-    let of = |name: &str, url: &str| [(name.to_owned(), vec![url.to_owned()])].into();
-    assert_eq!(urls(""), of("default", "http://localhost:2380"));
+    let one_member = |name: &str, url: &str| [(name.to_owned(), vec![url.to_owned()])].into();
+    assert_eq!(urls(""), one_member("default", "http://localhost:2380"));
     let line = "--name=m --initial-advertise-peer-urls=http://a:1";
-    assert_eq!(urls(line), of("m", "http://a:1"));
+    assert_eq!(urls(line), one_member("m", "http://a:1"));
     // Compat: as in etcd, a member with the default name keeps the default `--initial-cluster`, even if it advertises
     // another peer URL.
     let line = "--initial-advertise-peer-urls=http://a:1";
-    assert_eq!(urls(line), of("default", "http://localhost:2380"));
-    assert_eq!(urls("--name=m --initial-cluster=x=http://b:2"), of("x", "http://b:2"));
+    assert_eq!(urls(line), one_member("default", "http://localhost:2380"));
+    assert_eq!(urls("--name=m --initial-cluster=x=http://b:2"), one_member("x", "http://b:2"));
 }
 
 #[test]

@@ -43,8 +43,8 @@ impl Discovery {
     /// this member. DNS can lack the records of this member for some time after the start of a machine or a pod.
     ///
     /// # Errors
-    /// Only with a discovery service: if its settings are invalid, or the cluster is full. Failed requests to the
-    /// service are repeated.
+    /// Only with a discovery service: if the connection settings, the cluster size or a registered URL are invalid, or
+    /// if the cluster is full. Failed requests to the service are repeated.
     pub fn wait_for_cluster<'a>(
         &'a self,
         name: &'a str,
@@ -74,7 +74,7 @@ impl Discovery {
     ) -> Result<(InitialCluster, Option<String>), String> {
         match self {
             Discovery::Srv(srv) => {
-                let lookup = |name: String| async move { services(&name, &srv.domain).await };
+                let lookup = |service: String| async move { services(&service, &srv.domain).await };
                 Ok((srv.cluster(lookup, name, advertised).await?, None))
             }
             Discovery::Service(service) => {
@@ -89,8 +89,8 @@ impl Discovery {
 mod tests {
     use super::*;
 
-    /// The error names both services that were looked up. The domain is too long for DNS, so the lookups fail without
-    /// querying a name server.
+    /// The error names both SRV services, for https and for http. The domain is too long for DNS, so the lookups fail
+    /// without querying a name server.
     #[tokio::test]
     async fn a_domain_without_members_is_an_error() {
         let domain = "a.".repeat(130) + "test";

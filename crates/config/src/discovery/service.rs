@@ -1,7 +1,7 @@
 //! `--discovery-endpoints`: the members of a new cluster register in another etcd cluster, under a common token.
 //!
 //! ```text
-//! /_etcd/registry/<token>/_config/size          the number of members
+//! /_etcd/registry/<token>/_config/size          the expected number of members
 //! /_etcd/registry/<token>/members/<member id>   the URLs of a member, as in one=http://10.0.0.1:2380
 //! ```
 //! The first members to register form the cluster. A member that registers later is rejected.
@@ -109,8 +109,8 @@ impl Service {
             match self.wait_for_members(&client, &key, &urls.join(",")).await {
                 Ok(Some(members)) => return parse_members(&members),
                 Ok(None) => return Err("discovery: cluster is full".to_owned()),
-                Err(JoinError::Settings(text)) => return Err(text),
-                Err(JoinError::Store(error)) => {
+                Err(JoinError::InvalidSize(text)) => return Err(text),
+                Err(JoinError::Request(error)) => {
                     tracing::warn!(%error, "the discovery service does not answer");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(DISCOVERY_RETRY_DELAY_MAX.get());
@@ -131,45 +131,46 @@ impl Service {
         let size = size.kvs.first().ok_or("discovery: size key not found")?;
         let size = std::str::from_utf8(&size.value).ok().and_then(|size| size.trim().parse().ok());
         let size = size.filter(|size| *size > 0).ok_or("discovery: size key is bad")?;
-        let all = self.key("members/");
+        let members_prefix = self.key("members/");
         let mut is_registered = false;
         loop {
-            let found = client.get(&*all).prefix().sort(SortTarget::Create, SortOrder::Ascend);
-            let found = found.await?;
+            let request =
+                client.get(&*members_prefix).prefix().sort(SortTarget::Create, SortOrder::Ascend);
+            let response = request.await?;
             let is_own = |kv: &KeyValue| kv.key == key.as_bytes();
-            let members = &found.kvs[..found.kvs.len().min(size)];
+            let members = &response.kvs[..response.kvs.len().min(size)];
             if members.len() == size {
                 return Ok(members.iter().any(is_own).then(|| members.to_vec()));
             }
-            if !is_registered && !found.kvs.iter().any(is_own) {
+            if !is_registered && !response.kvs.iter().any(is_own) {
                 client.put(key, urls).await?;
                 is_registered = true;
                 continue;
             }
-            let (found, revision) = (members.len(), found.header.unwrap_or_default().revision);
+            let (found, revision) = (members.len(), response.header.unwrap_or_default().revision);
             tracing::info!(size, found, "waiting for peers from discovery service");
-            client.watch(&*all).prefix().revision(revision + 1).await?.next().await?;
+            client.watch(&*members_prefix).prefix().revision(revision + 1).await?.next().await?;
         }
     }
 }
 
 /// An error during registration.
 enum JoinError {
-    /// The service has invalid settings for this token, so a retry would not help.
-    Settings(String),
+    /// The key `_config/size` of this token is missing or not a positive number, so a retry would not help.
+    InvalidSize(String),
     /// A request has failed, and can be retried.
-    Store(client::Error),
+    Request(client::Error),
 }
 
 impl From<&str> for JoinError {
     fn from(text: &str) -> JoinError {
-        JoinError::Settings(text.to_owned())
+        JoinError::InvalidSize(text.to_owned())
     }
 }
 
 impl From<client::Error> for JoinError {
     fn from(error: client::Error) -> JoinError {
-        JoinError::Store(error)
+        JoinError::Request(error)
     }
 }
 

@@ -6,7 +6,7 @@
 //! Source: etcd `client/pkg/srv/srv.go`, `server/embed/config.go`.
 
 use member::InitialCluster;
-use net::Service;
+use net::Service as SrvRecord;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
@@ -20,12 +20,13 @@ pub struct Srv {
     /// A suffix of the service name, which distinguishes clusters in one domain (`--discovery-srv-name`). Empty for
     /// none.
     pub suffix: String,
-    /// Whether records whose host name cannot be resolved are kept instead of ignored. It is set with
-    /// `--initial-cluster-state=auto`, because such a member may have the data of an existing cluster.
+    /// Whether records whose host name cannot be resolved are kept instead of ignored. True with
+    /// `--initial-cluster-state=auto`: the member on such a host may have the data of an existing cluster, so this
+    /// member must wait for it before it creates a new cluster.
     pub includes_unresolved_hosts: bool,
 }
 
-/// The URL schemes of peers, with the service names in the records.
+/// Each scheme of peer URLs, and the name of the SRV service whose records list the members with that scheme.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
 impl Srv {
@@ -37,13 +38,13 @@ impl Srv {
     ///
     /// # Errors
     /// If there are no records, or none for this member.
-    pub(super) async fn cluster<F: Future<Output = io::Result<Vec<Service>>>>(
+    pub(super) async fn cluster<F: Future<Output = io::Result<Vec<SrvRecord>>>>(
         &self,
         lookup: impl Fn(String) -> F,
         name: &str,
         advertised: &[String],
     ) -> Result<InitialCluster, String> {
-        let mut services_by_scheme = Vec::new();
+        let mut records_by_scheme = Vec::new();
         let mut failed = Vec::new();
         for (scheme, service) in SERVICES {
             let service = match &*self.suffix {
@@ -51,22 +52,22 @@ impl Srv {
                 suffix => format!("{service}-{suffix}"),
             };
             match lookup(service.clone()).await {
-                Ok(services) => {
+                Ok(records) => {
                     tracing::info!(
                         service,
                         domain = self.domain,
-                        members = services.len(),
+                        members = records.len(),
                         "got SRV records"
                     );
-                    services_by_scheme.push((scheme, services));
+                    records_by_scheme.push((scheme, records));
                 }
                 Err(error) => failed.push(format!("_{service}: {error}")),
             }
         }
-        if services_by_scheme.is_empty() {
+        if records_by_scheme.is_empty() {
             return Err(format!("error querying DNS SRV records for {}", failed.join("; ")));
         }
-        members(&services_by_scheme, name, advertised, self.includes_unresolved_hosts).await
+        members(&records_by_scheme, name, advertised, self.includes_unresolved_hosts).await
     }
 }
 
@@ -75,29 +76,31 @@ async fn addresses(host: &str) -> BTreeSet<SocketAddr> {
     lookup_host(host).await.map_or_else(|_| BTreeSet::new(), Iterator::collect)
 }
 
+/// Converts the records to members, and names the members as described at `Srv::cluster`.
 async fn members(
-    services_by_scheme: &[(&str, Vec<Service>)],
+    records_by_scheme: &[(&str, Vec<SrvRecord>)],
     name: &str,
     advertised: &[String],
     includes_unresolved_hosts: bool,
 ) -> Result<InitialCluster, String> {
-    let mut local = BTreeSet::new();
+    let mut own_addresses = BTreeSet::new();
     for url in advertised {
         let host = url.split_once("://").map_or(&**url, |(_, host)| host);
-        local.extend(addresses(host).await);
+        own_addresses.extend(addresses(host).await);
     }
     let mut cluster = InitialCluster::default();
-    for (scheme, services) in services_by_scheme {
-        // Compat: the members of each service are numbered from 0.
+    for (scheme, records) in records_by_scheme {
+        // Compat: the numbering restarts at 0 for each scheme. An https record and an http record with the same number
+        // become two URLs of one member.
         let mut number = 0;
-        for Service { host, port, .. } in services {
+        for SrvRecord { host, port, .. } in records {
             let host = host.trim_end_matches('.');
-            let found = addresses(&format!("{host}:{port}")).await;
-            if found.is_empty() && !includes_unresolved_hosts {
+            let resolved = addresses(&format!("{host}:{port}")).await;
+            if resolved.is_empty() && !includes_unresolved_hosts {
                 tracing::warn!(host, port, "ignored an SRV record: its host has no address");
                 continue;
             }
-            let is_own = !local.is_disjoint(&found);
+            let is_own = !own_addresses.is_disjoint(&resolved);
             let url = format!("{scheme}://{host}:{port}");
             if is_own && !advertised.iter().any(|url| url.starts_with(&format!("{scheme}://"))) {
                 tracing::warn!(
@@ -123,12 +126,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_local_member_is_found_by_its_address() {
-        let service =
-            |host: &str, port| Service { host: host.to_owned(), port, priority: 0, weight: 0 };
-        let services_by_scheme =
-            [("http", vec![service("127.0.0.1", 1), service("127.0.0.2.", 2)])];
-        let local = ["http://127.0.0.2:2".to_owned()];
-        let cluster = members(&services_by_scheme, "m", &local, false)
+        let record =
+            |host: &str, port| SrvRecord { host: host.to_owned(), port, priority: 0, weight: 0 };
+        let records_by_scheme = [("http", vec![record("127.0.0.1", 1), record("127.0.0.2.", 2)])];
+        let advertised = ["http://127.0.0.2:2".to_owned()];
+        let cluster = members(&records_by_scheme, "m", &advertised, false)
             .await
             .expect("the records contain the local member");
         assert_eq!(
@@ -137,31 +139,35 @@ mod tests {
         );
         // Two records are ignored: `a\0`, which cannot be resolved, and this member's record for https, because it
         // advertises only http.
-        let missing = vec![service("a\0", 1), service("127.0.0.3", 3)];
-        let services_by_scheme = [
-            ("https", vec![service("127.0.0.2", 2)]),
-            ("http", vec![service("127.0.0.2", 2)]),
-            ("http", missing),
+        let others = vec![record("a\0", 1), record("127.0.0.3", 3)];
+        let records_by_scheme = [
+            ("https", vec![record("127.0.0.2", 2)]),
+            ("http", vec![record("127.0.0.2", 2)]),
+            ("http", others),
         ];
-        let cluster = members(&services_by_scheme, "m", &local, false)
+        let cluster = members(&records_by_scheme, "m", &advertised, false)
             .await
             .expect("the records contain the local member");
         assert_eq!(
             cluster,
             InitialCluster::parse("m=http://127.0.0.2:2,0=http://127.0.0.3:3").unwrap()
         );
-        let all = members(&services_by_scheme, "m", &local, true)
+        // With `includes_unresolved_hosts`, the record of `a\0` is kept.
+        let all = members(&records_by_scheme, "m", &advertised, true)
             .await
             .expect("the records contain the local member");
         assert_eq!(all.urls["0"], ["http://a\0:1"]);
-        let strange =
-            members(&services_by_scheme, "m", &["http://127.0.0.9:2".to_owned()], false).await;
-        assert_eq!(strange, Err("cannot find local etcd member \"m\" in SRV records".to_owned()));
+        let not_listed =
+            members(&records_by_scheme, "m", &["http://127.0.0.9:2".to_owned()], false).await;
+        assert_eq!(
+            not_listed,
+            Err("cannot find local etcd member \"m\" in SRV records".to_owned())
+        );
     }
 
     #[tokio::test]
     async fn records_of_one_scheme_are_enough() {
-        let local = ["http://127.0.0.2:2".to_owned()];
+        let advertised = ["http://127.0.0.2:2".to_owned()];
         for (suffix, expected) in [("", "etcd-server"), ("two", "etcd-server-two")] {
             let srv = Srv {
                 domain: "test".to_owned(),
@@ -170,12 +176,12 @@ mod tests {
             };
             let lookup = |service: String| async move {
                 let found = service == expected;
-                let service =
-                    Service { host: "127.0.0.2".to_owned(), port: 2, priority: 0, weight: 0 };
-                if found { Ok(vec![service]) } else { Err(io::ErrorKind::NotFound.into()) }
+                let record =
+                    SrvRecord { host: "127.0.0.2".to_owned(), port: 2, priority: 0, weight: 0 };
+                if found { Ok(vec![record]) } else { Err(io::ErrorKind::NotFound.into()) }
             };
             let cluster = srv
-                .cluster(lookup, "m", &local)
+                .cluster(lookup, "m", &advertised)
                 .await
                 .expect("the records contain the local member");
             assert_eq!(cluster, InitialCluster::parse("m=http://127.0.0.2:2").unwrap());
@@ -184,12 +190,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_has_the_same_generated_name_for_http_and_https() {
-        let service =
-            |last: u8| Service { host: format!("127.0.0.{last}"), port: 1, priority: 0, weight: 0 };
-        let services_by_scheme =
-            ["https", "http"].map(|scheme| (scheme, [1, 2, 3].map(service).into()));
-        let local = ["https://127.0.0.2:1".to_owned(), "http://127.0.0.2:1".to_owned()];
-        let cluster = members(&services_by_scheme, "m", &local, false)
+        let record = |last: u8| SrvRecord {
+            host: format!("127.0.0.{last}"),
+            port: 1,
+            priority: 0,
+            weight: 0,
+        };
+        let records_by_scheme =
+            ["https", "http"].map(|scheme| (scheme, [1, 2, 3].map(record).into()));
+        let advertised = ["https://127.0.0.2:1".to_owned(), "http://127.0.0.2:1".to_owned()];
+        let cluster = members(&records_by_scheme, "m", &advertised, false)
             .await
             .expect("the records contain the local member");
         let urls =

@@ -7,7 +7,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// The `tracing` subscriber. It writes events to a log, and ignores spans.
+/// The `tracing` subscriber. It writes events to a log, and ignores spans, because nothing reads them.
 struct Events(&'static RwLock<State>);
 
 /// Installs the subscriber, unless the program that embeds the server has installed another one.
@@ -45,8 +45,8 @@ impl Subscriber for Events {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        // The target `HEADER_FIELDS` starts with `quorate`, and header logging only makes it more detailed. So no
-        // other target has a more detailed level.
+        // The hint must be the most detailed level of any target. `HEADER_FIELDS` has that level: it starts with
+        // `quorate`, so it has at least the configured level.
         Some(self.max_level(http2::HEADER_FIELDS))
     }
 
@@ -101,6 +101,7 @@ mod tests {
         let state = State { level: Severity::Info, outputs: Vec::new() };
         let log: &'static RwLock<State> = Box::leak(Box::new(RwLock::new(state)));
         let dispatch = Dispatch::new(Events(log));
+        // Calls `write` with the log set to `level`, and returns the logged lines.
         let lines = |level: Severity, write: fn()| -> Vec<Value> {
             let settings =
                 Settings { outputs: vec![Output::File(path.clone())], ..Settings::default() };
@@ -141,7 +142,7 @@ mod tests {
         let values =
             [json!("warn"), json!("entity not found"), json!(["a", "b"]), json!("Some(1)")];
         assert_eq!(fields(&written[1], &["level", "error", "urls", "text"]), values);
-        // The message of an event without a text is the file and line that created the event.
+        // If an event has no message, `msg` contains the file and line that created the event.
         assert!(written[1]["msg"].as_str().is_some_and(|text| text.contains("events.rs:")));
 
         // Third-party crates such as `h2` are logged one level less detailed. Each message is a digit, so a result

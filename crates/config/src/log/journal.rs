@@ -67,6 +67,7 @@ mod tests {
         let entry = entry(Severity::Warn, "server/tasks.rs:9", "a\nb");
         let text = String::from_utf8_lossy(&entry);
         assert!(text.starts_with("PRIORITY=4\nPACKAGE=server\nSYSLOG_IDENTIFIER="), "{text}");
+        // The message has a line break, so its length, 3, precedes it as a little-endian `u64`.
         assert!(entry.ends_with(b"\nMESSAGE\n\x03\0\0\0\0\0\0\0a\nb\n"), "{text}");
         let levels = [Severity::Debug, Severity::Info, Severity::Error, Severity::Fatal];
         assert_eq!(levels.map(priority), ["7", "6", "3", "2"]);

@@ -23,17 +23,18 @@ pub(super) struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// Returns true if a terminal shows the line even if no log level was requested.
+    /// Returns true for the lines that a terminal shows by default: warnings and above, except those about default
+    /// settings.
     pub(super) fn is_notable(&self) -> bool {
         self.level >= Severity::Warn && self.target != super::DEFAULTS
     }
 
-    /// Returns the formatted line with its timestamp and a final line break. Names and passwords in URLs are hidden.
+    /// Returns the formatted line with its timestamp and a final line break. Hides user names and passwords in URLs.
     pub(super) fn text(&self, format: Format, time: &DateTime<FixedOffset>) -> String {
-        self.text_at(format, &timestamp(time))
+        self.text_with_timestamp(format, &timestamp(time))
     }
 
-    fn text_at(&self, format: Format, ts: &str) -> String {
+    fn text_with_timestamp(&self, format: Format, ts: &str) -> String {
         let Self { level, caller, message, fields, .. } = self;
         let message = without_user_info(message);
         match format {
@@ -66,8 +67,8 @@ impl Line<'_> {
     }
 }
 
-/// Returns the value of a field with the names and passwords in its URLs hidden. Each string is processed separately,
-/// because the end of a URL is not known in a formatted line.
+/// Returns the value of a field with the user names and passwords in its URLs hidden. Each string is processed
+/// separately: in a formatted line, a URL could not be distinguished from the fields after it.
 pub(super) fn redacted(value: &Value) -> Value {
     match value {
         Value::String(text) => Value::String(without_user_info(text).into_owned()),
@@ -93,6 +94,7 @@ fn write_spaced(text: &mut String, value: &Value) {
     text.push(']');
 }
 
+/// Returns a value that is displayed as a JSON string, with quotes and escapes.
 fn quoted(text: &str) -> Value {
     text.into()
 }
@@ -108,13 +110,13 @@ pub(super) fn caller(file: &str, line: u32) -> String {
     }
 }
 
-/// Formats a time as etcd does. Returns the present time if `time` is outside the calendar's range.
+/// Formats a time as etcd does. Formats the current time instead if `time` is outside the range of `chrono`.
 pub fn timestamp_of(time: SystemTime) -> String {
-    let moment = moment(time).unwrap_or_else(Utc::now);
-    timestamp(&moment.with_timezone(&Local).fixed_offset())
+    let utc = to_utc(time).unwrap_or_else(Utc::now);
+    timestamp(&utc.with_timezone(&Local).fixed_offset())
 }
 
-fn moment(time: SystemTime) -> Option<DateTime<Utc>> {
+fn to_utc(time: SystemTime) -> Option<DateTime<Utc>> {
     let epoch = DateTime::UNIX_EPOCH;
     match time.duration_since(UNIX_EPOCH) {
         Ok(since) => epoch.checked_add_signed(TimeDelta::from_std(since).ok()?),
@@ -148,7 +150,7 @@ impl Visit for Fields {
             self.message = text;
             return;
         }
-        // `tracing` does not support lists as values, so callers log them in their debug format.
+        // `tracing` does not support lists as values, so callers log them in their debug format (`?list`).
         // For lists of numbers and strings, this format is also valid JSON.
         let list = text.starts_with('[').then(|| serde_json::from_str::<Vec<Value>>(&text).ok());
         let value = list.flatten().map_or_else(|| text.into(), Value::Array);
@@ -192,8 +194,8 @@ mod tests {
 
     #[test]
     fn an_error_text_contains_the_os_error_only_once() {
-        let gone = std::io::Error::from(std::io::ErrorKind::NotFound);
-        let disk = vfs::Error::new(vfs::Operation::Open, "/f".as_ref(), gone);
+        let not_found = std::io::Error::from(std::io::ErrorKind::NotFound);
+        let disk = vfs::Error::new(vfs::Operation::Open, "/f".as_ref(), not_found);
         let error = server::Fatal::Disk { path: "/f".into(), source: disk };
         assert_eq!(error_text(&error), "data directory: cannot open /f: entity not found");
     }
@@ -207,17 +209,17 @@ mod tests {
         ];
         let ts = "2026-01-02T15:04:05.000000Z";
         assert_eq!(
-            line(fields.clone()).text_at(Format::Json, ts),
+            line(fields.clone()).text_with_timestamp(Format::Json, ts),
             "{\"level\":\"info\",\"ts\":\"2026-01-02T15:04:05.000000Z\",\
              \"caller\":\"server/start.rs:9\",\"msg\":\"a \\\"b\\\"\\n\",\
              \"zone\":[\"http://a\",\"b\"],\"count\":3,\"empty\":[]}\n"
         );
         assert_eq!(
-            line(fields).text_at(Format::Console, ts),
+            line(fields).text_with_timestamp(Format::Console, ts),
             "2026-01-02T15:04:05.000000Z\tinfo\tserver/start.rs:9\ta \"b\"\n\t\
              {\"zone\": [\"http://a\", \"b\"], \"count\": 3, \"empty\": []}\n"
         );
-        assert!(line(Vec::new()).text_at(Format::Console, ts).ends_with("a \"b\"\n\n"));
+        assert!(line(Vec::new()).text_with_timestamp(Format::Console, ts).ends_with("a \"b\"\n\n"));
     }
 
     #[test]
@@ -228,8 +230,8 @@ mod tests {
         ];
         let line = Line { message: "dial http://u:secret secret@h:3", ..line(fields) };
         for text in [
-            line.text_at(Format::Json, ""),
-            line.text_at(Format::Console, ""),
+            line.text_with_timestamp(Format::Json, ""),
+            line.text_with_timestamp(Format::Console, ""),
             crate::log::readable::format(&line, ""),
         ] {
             assert!(!text.contains("secret"), "{text}");
@@ -264,7 +266,7 @@ mod tests {
         let day = std::time::Duration::from_secs(24 * 60 * 60);
         for (time, want) in [(UNIX_EPOCH + day, "1970-01-02"), (UNIX_EPOCH - day, "1969-12-31")] {
             assert_eq!(
-                moment(time).expect("the time can be converted to a date").date_naive().to_string(),
+                to_utc(time).expect("the time can be converted to a date").date_naive().to_string(),
                 want
             );
         }

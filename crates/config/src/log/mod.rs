@@ -15,7 +15,8 @@
 //! - The keys `level`, `ts`, `caller` and `msg` come first, and are never empty.
 //! - Field names are in kebab-case.
 //! - No line contains user information from URLs.
-//! - A panic in any thread is logged in a line of its own, and ends the process.
+//! - After `abort_on_panic`, a panic in any thread ends the process. The panic is logged in a line of its own, unless
+//!   the log level is `fatal`.
 
 mod events;
 mod headers;
@@ -118,6 +119,7 @@ impl Severity {
         Self::ALL.iter().find(|(level, _)| *level == self).map_or("info", |(_, name)| name)
     }
 
+    /// Returns the filter for `tracing` events. No such event has a level above error.
     fn filter(self) -> LevelFilter {
         match self {
             Self::Debug => LevelFilter::DEBUG,
@@ -154,11 +156,11 @@ static LOG: OnceLock<RwLock<State>> = OnceLock::new();
 /// Starts logging to stderr at level info, as etcd does before it parses its flags. Does nothing if logging has already
 /// been started.
 pub fn start() {
-    started();
+    get_or_start();
 }
 
 /// Starts logging, if necessary, and returns its state.
-fn started() -> &'static RwLock<State> {
+fn get_or_start() -> &'static RwLock<State> {
     let mut is_first_start = false;
     let log = LOG.get_or_init(|| {
         is_first_start = true;
@@ -187,7 +189,7 @@ pub(crate) fn use_json() {
 pub fn configure(settings: &Settings) -> Result<(), String> {
     let outputs = output::open(settings)?;
     let state = State { level: settings.level, outputs };
-    *started().write().unwrap_or_else(PoisonError::into_inner) = state;
+    *get_or_start().write().unwrap_or_else(PoisonError::into_inner) = state;
     events::refresh_levels();
     Ok(())
 }
@@ -206,8 +208,8 @@ pub fn write<'a>(
     emit(&Line { level, caller, message, fields, target: "" });
 }
 
-/// Writes a notice: plain text for the user, which appears only on terminals with [`Format::Auto`]. The caller reports
-/// the same event to the other outputs with ordinary log lines.
+/// Writes a notice: plain text for the user, which appears only on terminals with [`Format::Auto`], and only if the log
+/// level is info or debug. The caller reports the same event to the other outputs with ordinary log lines.
 pub fn notice(text: &str) {
     if let Some(log) = LOG.get() {
         log.read().unwrap_or_else(PoisonError::into_inner).write_notice(text);
@@ -241,8 +243,8 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
 }
 
 fn emit(line: &Line<'_>) {
-    // Do not wait for the lock, as the panicking thread may hold it. If the lock is not available, or if logging was
-    // never started, write to stderr.
+    // Do not wait for the lock: the panic hook calls this function, and the panicking thread may hold the lock. If the
+    // lock is not available, or if logging was never started, write to stderr.
     let state = LOG.get().and_then(|log| log.try_read().ok());
     match state {
         Some(state) => state.write(line),

@@ -45,6 +45,7 @@ pub(super) struct OpenOutput {
 /// with [`Style::Readable`] can omit the line.
 pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     static ORDER: Mutex<()> = Mutex::new(());
+    // All outputs get the same timestamp. The texts are formatted before the lock is taken.
     let now = Local::now().fixed_offset();
     let texts: Vec<Option<String>> = outputs.iter().map(|output| output.text(line, &now)).collect();
     // Nothing must panic while this lock is held: the panic handler also writes a line, and would wait for it.
@@ -52,6 +53,7 @@ pub(super) fn log(outputs: &[OpenOutput], line: &Line<'_>) {
     for (output, text) in outputs.iter().zip(texts) {
         match (&output.sink, text) {
             (_, None) => {}
+            // The condition of this arm sends the line. If that fails, the next arm writes the line to stderr.
             (Sink::Journal(socket), Some(text))
                 if journal::send(socket, line.level, &line.caller, &text).is_ok() => {}
             (sink, Some(text)) => sink.write(text.as_bytes()),
@@ -74,8 +76,8 @@ impl OpenOutput {
         })
     }
 
-    /// Writes a notice if this output has [`Style::Readable`]. A notice describes an event that other outputs receive
-    /// as log lines.
+    /// Writes a notice, with control characters escaped, if this output has [`Style::Readable`]. A notice describes an
+    /// event that other outputs receive as log lines.
     pub(super) fn write_notice(&self, notice: &str) {
         if matches!(self.style, Style::Readable { .. }) {
             self.sink.write((readable::plain(notice) + "\n").as_bytes());
@@ -187,9 +189,10 @@ mod tests {
             fields: Vec::new(),
             target: "",
         };
-        let sinks = open(&of(vec![Output::Journal])).unwrap_or_else(|error| panic!("{error}"));
+        let outputs =
+            open(&settings_with(vec![Output::Journal])).unwrap_or_else(|error| panic!("{error}"));
         assert!(
-            matches!(&sinks[0].sink, Sink::Journal(path) if path == Path::new(journal::SOCKET))
+            matches!(&outputs[0].sink, Sink::Journal(path) if path == Path::new(journal::SOCKET))
         );
         log(&[OpenOutput { sink: Sink::Journal(path), style: Style::Plain(Format::Json) }], &line);
         let mut entry = [0; 1000];
@@ -225,7 +228,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("the temporary folder is created");
         let paths = ["a", "b"].map(|name| folder.path().join(name));
         let outputs = paths.iter().cloned().map(Output::File).collect();
-        let outputs = open(&of(outputs)).unwrap_or_else(|error| panic!("{error}"));
+        let outputs = open(&settings_with(outputs)).unwrap_or_else(|error| panic!("{error}"));
         std::thread::scope(|threads| {
             for caller in ["server/a.rs:1", "server/b.rs:1"] {
                 let (caller, level) = (caller.to_owned(), Severity::Info);
@@ -239,7 +242,7 @@ mod tests {
         assert_eq!((a.lines().count(), a == b), (2000, true));
     }
 
-    fn of(outputs: Vec<Output>) -> Settings {
+    fn settings_with(outputs: Vec<Output>) -> Settings {
         Settings { outputs, ..Settings::default() }
     }
 
@@ -249,12 +252,12 @@ mod tests {
         let path = folder.path().join("log");
         for line in ["one\n", "two\n"] {
             let outputs = vec![Output::File(path.clone()), Output::File(path.clone())];
-            let outputs = open(&of(outputs)).unwrap_or_else(|error| panic!("{error}"));
+            let outputs = open(&settings_with(outputs)).unwrap_or_else(|error| panic!("{error}"));
             outputs.iter().for_each(|output| output.sink.write(line.as_bytes()));
         }
         assert_eq!(std::fs::read_to_string(&path).expect("the log file is readable"), "one\ntwo\n");
         let outputs = vec![Output::Stderr, Output::File("/dev/null".into())];
-        assert_eq!(open(&of(outputs)).map(|outputs| outputs.len()), Ok(1));
+        assert_eq!(open(&settings_with(outputs)).map(|outputs| outputs.len()), Ok(1));
         let rotation = Rotation::parse("{}").expect("the empty rotation config is valid");
         let settings = Settings {
             outputs: vec![Output::File("/dev/null/a/log".into())],
@@ -265,7 +268,7 @@ mod tests {
         assert_eq!(open(&settings).err().as_deref(), Some(error));
         let missing = Output::File("no-such-folder/x".into());
         assert_eq!(
-            open(&of(vec![missing])).err().as_deref(),
+            open(&settings_with(vec![missing])).err().as_deref(),
             Some(
                 "open sink \"no-such-folder/x\": open no-such-folder/x: no such file or directory"
             )

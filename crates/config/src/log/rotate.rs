@@ -1,8 +1,8 @@
-//! Rotates log files by size, like lumberjack does for etcd.
+//! Rotates log files by size, like lumberjack, the library that etcd uses for this.
 //!
-//! A full file is renamed to contain the time (`etcd-2026-01-02T15-04-05.000.log`), and stays in the same folder. A
-//! separate thread compresses full files and removes surplus ones, so that logging does not wait for it. Lines are not
-//! synced to disk.
+//! A full file is rotated: it gets a name with the time (`etcd-2026-01-02T15-04-05.000.log`), and stays in the same
+//! folder. A separate thread compresses rotated files and removes surplus ones, so that logging does not wait for this
+//! work. Lines are not synced to disk.
 //!
 //! Source: `gopkg.in/natefinch/lumberjack.v2`, by its documentation and by experiment.
 
@@ -20,25 +20,25 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use vfs::{Fs as _, OsFs};
 
-/// The size limit of a log file, and the rules for full files.
+/// The size limit of a log file, and the rules for rotated files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotation {
-    /// The size in bytes up to which a file is filled. A single line that is longer still gets a file of its own.
+    /// The size in bytes up to which a file is filled. A longer line is not split, and gets a file of its own.
     pub max_bytes: u64,
-    /// The days after which a full file is removed; 0 for never.
+    /// The days after which a rotated file is removed; 0 for never.
     pub max_age_days: u32,
-    /// The number of full files to keep; 0 for all.
+    /// The number of rotated files to keep; 0 for all.
     pub max_backups: u32,
-    /// Whether the names of full files have the local time instead of UTC.
+    /// Whether the names of rotated files have the local time instead of UTC.
     pub local_time: bool,
-    /// Whether full files are compressed.
+    /// Whether rotated files are compressed.
     pub compress: bool,
 }
 
 /// The default size of a file, in megabytes.
 const DEFAULT_MEGABYTES: u32 = 100;
 
-/// The format of the time in the names of full files.
+/// The format of the time in the names of rotated files.
 const NAME_TIME: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
 impl Rotation {
@@ -83,7 +83,7 @@ pub struct RotatingFile {
     bytes: u64,
     /// Whether the file is empty or ends with a line break. `append` keeps this up to date, and `write` does not.
     ends_with_line: bool,
-    /// Wakes the thread that compresses and removes full files. The thread exits when this is dropped.
+    /// Wakes the thread that compresses and removes rotated files. The thread exits when this is dropped.
     cleaner: SyncSender<()>,
 }
 
@@ -109,7 +109,7 @@ impl RotatingFile {
         std::thread::Builder::new().name("log-files".to_owned()).spawn(clean)?;
         let path = path.to_owned();
         let rotating = Self { path, rotation, file, bytes, ends_with_line, cleaner };
-        rotating.wake();
+        rotating.wake_cleaner();
         Ok(rotating)
     }
 
@@ -124,19 +124,19 @@ impl RotatingFile {
     }
 
     fn rotate(&mut self, now: &DateTime<FixedOffset>) -> io::Result<()> {
-        let full = free_name(&self.path, *now, self.rotation.local_time);
-        match OsFs.rename(&self.path, &full) {
+        let rotated = unused_rotated_name(&self.path, *now, self.rotation.local_time);
+        match OsFs.rename(&self.path, &rotated) {
             // The file was removed or renamed by another process, so there is nothing to rename.
             Err(error) if error.is_not_found() => {}
             renamed => renamed.map_err(io::Error::other)?,
         }
         self.file = open_file(&self.path)?;
         self.bytes = 0;
-        self.wake();
+        self.wake_cleaner();
         Ok(())
     }
 
-    fn wake(&self) {
+    fn wake_cleaner(&self) {
         // If the channel is full, the thread will run anyway.
         let _ = self.cleaner.try_send(());
     }
@@ -144,13 +144,13 @@ impl RotatingFile {
 
 /// Opens the file and appends to it, or creates it with its folder.
 fn open_file(path: &Path) -> io::Result<File> {
-    fs::create_dir_all(parts(path).0)?;
+    fs::create_dir_all(folder_prefix_suffix(path).0)?;
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-/// Returns the folder of a log file, and the texts before and after the time in the names of its full files. For
+/// Returns the folder of a log file, and the texts before and after the time in the names of its rotated files. For
 /// `logs/etcd.log`, these are `logs`, `etcd-` and `.log`.
-fn parts(path: &Path) -> (PathBuf, String, String) {
+fn folder_prefix_suffix(path: &Path) -> (PathBuf, String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
     };
@@ -161,9 +161,9 @@ fn parts(path: &Path) -> (PathBuf, String, String) {
     (folder, format!("{}-", text(path.file_stem())), ending)
 }
 
-/// Returns the name for a full file. If another file was full in the same millisecond, the name has a later time, so
-/// that no file is replaced.
-fn free_name(path: &Path, mut now: DateTime<FixedOffset>, local: bool) -> PathBuf {
+/// Returns the new path for a file that is rotated at `now`. If another file was rotated in the same millisecond, the
+/// name has a later time, so that no file is replaced.
+fn unused_rotated_name(path: &Path, mut now: DateTime<FixedOffset>, local: bool) -> PathBuf {
     loop {
         let name = rotated_name(path, &now, local);
         if !name.exists() && !compressed_name(&name).exists() {
@@ -174,7 +174,7 @@ fn free_name(path: &Path, mut now: DateTime<FixedOffset>, local: bool) -> PathBu
 }
 
 fn rotated_name(path: &Path, now: &DateTime<FixedOffset>, local: bool) -> PathBuf {
-    let (folder, prefix, suffix) = parts(path);
+    let (folder, prefix, suffix) = folder_prefix_suffix(path);
     let time = if local { now.naive_local() } else { now.naive_utc() };
     folder.join(format!("{prefix}{}{suffix}", time.format(NAME_TIME)))
 }
@@ -185,7 +185,7 @@ fn compressed_name(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// A full file.
+/// A rotated file, with the time from its name.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct RotatedFile {
     time: NaiveDateTime,
@@ -193,15 +193,15 @@ struct RotatedFile {
     is_compressed: bool,
 }
 
-/// Returns the full files, oldest first.
+/// Returns the rotated files, oldest first.
 fn rotated_files(path: &Path) -> io::Result<BTreeSet<RotatedFile>> {
-    let (folder, prefix, suffix) = parts(path);
+    let (folder, prefix, suffix) = folder_prefix_suffix(path);
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(folder)? {
         let Ok(name) = entry?.file_name().into_string() else { continue };
-        let plain = name.strip_suffix(".gz");
-        let is_compressed = plain.is_some();
-        let time = plain.unwrap_or(&name).strip_prefix(&prefix);
+        let without_gz = name.strip_suffix(".gz");
+        let is_compressed = without_gz.is_some();
+        let time = without_gz.unwrap_or(&name).strip_prefix(&prefix);
         let time = time.and_then(|time| time.strip_suffix(&suffix));
         let Some(Ok(time)) = time.map(|time| NaiveDateTime::parse_from_str(time, NAME_TIME)) else {
             continue;
@@ -211,25 +211,25 @@ fn rotated_files(path: &Path) -> io::Result<BTreeSet<RotatedFile>> {
     Ok(found)
 }
 
-/// Removes the full files that exceed `max_backups` or `max_age_days`. Compresses the remaining ones if `rules` require
-/// it.
+/// Removes the rotated files that exceed `max_backups` or `max_age_days`. Compresses the remaining ones if `rules`
+/// require it.
 fn clean_up(path: &Path, rules: &Rotation, now: DateTime<Utc>) -> io::Result<()> {
-    let folder = parts(path).0;
-    // Compat: times in names count as UTC, even if they are local.
+    let folder = folder_prefix_suffix(path).0;
+    // Compat: the time in a name is compared with UTC, even if `local_time` is set.
     let age = TimeDelta::days(rules.max_age_days.into());
-    let oldest = now.naive_utc().checked_sub_signed(age).unwrap_or(NaiveDateTime::MIN);
+    let cutoff = now.naive_utc().checked_sub_signed(age).unwrap_or(NaiveDateTime::MIN);
     let (mut surplus, mut uncompressed) = (Vec::new(), Vec::new());
     let mut times = BTreeSet::new();
-    for full in rotated_files(path)?.into_iter().rev() {
+    for rotated in rotated_files(path)?.into_iter().rev() {
         // If the process ended during a compression, the plain and the compressed file both exist. They have the same
         // time, so they count as one.
-        times.insert(full.time);
+        times.insert(rotated.time);
         let too_many = rules.max_backups > 0 && times.len() > rules.max_backups as usize;
-        let too_old = rules.max_age_days > 0 && full.time < oldest;
-        let file = folder.join(&full.name);
+        let too_old = rules.max_age_days > 0 && rotated.time < cutoff;
+        let file = folder.join(&rotated.name);
         if too_many || too_old {
             surplus.push(file);
-        } else if rules.compress && !full.is_compressed {
+        } else if rules.compress && !rotated.is_compressed {
             uncompressed.push(file);
         }
     }
@@ -281,8 +281,8 @@ mod tests {
     }
 
     fn names(path: &Path) -> Vec<String> {
-        let full = rotated_files(path).expect("the folder is readable");
-        full.into_iter().map(|full| full.name).collect()
+        let rotated = rotated_files(path).expect("the folder is readable");
+        rotated.into_iter().map(|file| file.name).collect()
     }
 
     #[test]
@@ -330,6 +330,7 @@ mod tests {
         let path = logs.join("etcd.log");
         let mut file = RotatingFile::open(&path, rules()).expect("the file can be opened");
         file.write(b"12345678\n").expect("the line is written");
+        // A regular file replaces the folder, so the rotation fails. The hard link keeps the open file readable.
         let kept = folder.path().join("kept");
         fs::hard_link(&path, &kept).expect("the hard link is created");
         fs::remove_dir_all(&logs).expect("the path exists");
@@ -423,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn surplus_and_old_files_are_removed() {
+    fn surplus_and_old_files_are_removed_and_the_others_are_compressed() {
         let folder = tempfile::tempdir().expect("the temporary folder is created");
         let path = folder.path().join("e.log");
         let now: DateTime<Utc> = "2026-01-10T00:00:00Z".parse().expect("the timestamp is valid");
@@ -433,6 +434,7 @@ mod tests {
                 fs::write(folder.path().join(name), format!("day {day}"))
                     .expect("the file is written");
             }
+            // Neither of these names is that of a rotated file. The second one is not UTF-8.
             fs::write(folder.path().join("e-other.log"), "another's").expect("the file is written");
             fs::write(folder.path().join(OsStr::from_bytes(b"e-\xff.log")), "")
                 .expect("the file is written");
@@ -442,21 +444,21 @@ mod tests {
             .expect("the cleanup succeeds");
         assert_eq!(names(&path), [3, 4, 5].map(|day| format!("e-2026-01-0{day}T00-00-00.000.log")));
         fill();
-        let two = Rotation { max_backups: 2, compress: true, ..rules() };
+        let keep_two = Rotation { max_backups: 2, compress: true, ..rules() };
         // A directory prevents the compression of the latest file.
-        let directory = folder.path().join("e-2026-01-05T00-00-00.000.log.gz");
-        fs::create_dir(&directory).expect("the directory is created");
-        clean_up(&path, &two, now).expect_err("a file cannot replace a directory");
+        let latest_gz = folder.path().join("e-2026-01-05T00-00-00.000.log.gz");
+        fs::create_dir(&latest_gz).expect("the directory is created");
+        clean_up(&path, &keep_two, now).expect_err("a file cannot replace a directory");
         let kept = [
             "e-2026-01-04T00-00-00.000.log.gz",
             "e-2026-01-05T00-00-00.000.log",
             "e-2026-01-05T00-00-00.000.log.gz",
         ];
         assert_eq!(names(&path), kept);
-        fs::remove_dir(&directory).expect("the directory is empty");
+        fs::remove_dir(&latest_gz).expect("the directory is empty");
         // The compression of the latest file was interrupted.
-        fs::write(&directory, "half").expect("the file is written");
-        clean_up(&path, &two, now).expect("the cleanup succeeds");
+        fs::write(&latest_gz, "half").expect("the file is written");
+        clean_up(&path, &keep_two, now).expect("the cleanup succeeds");
         let kept = ["e-2026-01-04T00-00-00.000.log.gz", "e-2026-01-05T00-00-00.000.log.gz"];
         assert_eq!(names(&path), kept);
         let mut text = String::new();

@@ -1,7 +1,7 @@
 //! Appends many lines at once to a rotating file, for the audit log. Unlike [`RotatingFile::write`], `append` lets the
 //! caller continue without a loss after the disk was full, and notices that another program has renamed the file.
 
-use super::{RotatingFile, compressed_name, open_file, parts, rotated_files};
+use super::{RotatingFile, compressed_name, folder_prefix_suffix, open_file, rotated_files};
 use chrono::Local;
 use flate2::read::GzDecoder;
 use std::fs::{File, Metadata};
@@ -29,16 +29,16 @@ impl RotatingFile {
                 return (written, Err(error));
             }
             let rest = &lines[written..];
-            let part = match self.fitting_len(rest) {
-                // The file is full. If the rotation fails, the remaining lines are written to the full file.
+            let len = match self.fitting_len(rest) {
+                // The file is full. If the rotation fails, the remaining lines are written to it anyway.
                 0 if can_rotate => {
                     can_rotate = self.rotate(&Local::now().fixed_offset()).is_ok();
                     continue;
                 }
                 0 => rest.len(),
-                part => part,
+                len => len,
             };
-            match self.file.write(&rest[..part]) {
+            match self.file.write(&rest[..len]) {
                 Ok(0) => return (written, Err(ErrorKind::WriteZero.into())),
                 Ok(bytes) => {
                     written += bytes;
@@ -66,8 +66,8 @@ impl RotatingFile {
     }
 
     /// Returns the last `count` bytes of this file or, if it is empty, of the newest rotated file. A compressed file is
-    /// decompressed. Returns `None` if this file is empty and there is no rotated file. Returns no bytes if the
-    /// compressed file is damaged.
+    /// decompressed. Returns `None` if this file is empty and there is no rotated file. Returns an empty vector if
+    /// the compressed file is damaged.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -78,7 +78,7 @@ impl RotatingFile {
         let Some(newest) = rotated_files(&self.path)?.pop_last() else { return Ok(None) };
         // The compressed file can be incomplete while the original exists, so the original is read first.
         let name = newest.name.strip_suffix(".gz").unwrap_or(&newest.name);
-        let original = parts(&self.path).0.join(name);
+        let original = folder_prefix_suffix(&self.path).0.join(name);
         match last_bytes(&original, count) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let file = File::open(compressed_name(&original))?;
@@ -90,7 +90,8 @@ impl RotatingFile {
     }
 
     /// Returns the number of bytes at the start of `lines` that belong in the current file: the whole lines that fit,
-    /// or 0 if a new file is needed. A line is never split between files, even if it exceeds the size limit.
+    /// or 0 if a new file is needed. A line is never split between files. So the rest of an incomplete line, and the
+    /// first line of an empty file, belong in the current file even if they exceed the size limit.
     fn fitting_len(&self, lines: &[u8]) -> usize {
         let space = usize::try_from(self.rotation.max_bytes.saturating_sub(self.bytes));
         let space = space.unwrap_or(usize::MAX);
@@ -111,7 +112,7 @@ impl RotatingFile {
     fn is_moved(&self) -> bool {
         let id = |metadata: Metadata| (metadata.dev(), metadata.ino());
         match (self.path.metadata(), self.file.metadata()) {
-            (Ok(present), Ok(open)) => id(present) != id(open),
+            (Ok(at_path), Ok(open)) => id(at_path) != id(open),
             (Err(error), _) => error.kind() == ErrorKind::NotFound,
             (_, Err(_)) => false,
         }
@@ -158,8 +159,8 @@ mod tests {
     /// Returns the text of all files, oldest first.
     fn texts(path: &Path) -> Vec<String> {
         let folder = path.parent().expect("the path has a parent");
-        let full = rotated_files(path).expect("the folder is readable").into_iter();
-        let paths = full.map(|full| folder.join(full.name)).chain([path.to_owned()]);
+        let rotated = rotated_files(path).expect("the folder is readable").into_iter();
+        let paths = rotated.map(|file| folder.join(file.name)).chain([path.to_owned()]);
         paths
             .map(|path: PathBuf| fs::read_to_string(path).expect("the log file is readable"))
             .collect()
@@ -230,11 +231,12 @@ mod tests {
         let path = folder.path().join("a.log");
         let mut file = RotatingFile::open(&path, rotation(1000)).expect("the file can be opened");
         file.append(b"1\n2").1.expect("the write succeeds");
-        // All writes fail, as on a full disk.
+        // The file is opened read-only, so all writes fail, as on a full disk.
         file.file = File::open(&path).expect("the log file exists");
         assert!(file.append(b"2\n3\n").1.is_err());
         assert!(file.append(b"2\n3\n").1.is_err(), "the file is still there");
         fs::remove_file(&path).expect("the log file exists");
+        // This call fails too, but it closes the removed file and creates a new one.
         assert_eq!(file.append(b"2\n3\n").0, 0);
         file.append(b"2\n3\n").1.expect("the write succeeds");
         assert_eq!(texts(&path), ["2\n3\n"]);
@@ -276,6 +278,7 @@ mod tests {
         let open = || RotatingFile::open(&path, rotation(4)).expect("the file can be opened");
         let end = || open().last_bytes(2).expect("the log is readable");
         assert_eq!(end(), None);
+        // The first line fills a file, so `def` is written to a new one.
         open().append(b"abc\ndef").1.expect("the write succeeds");
         assert_eq!(end().as_deref(), Some(&b"ef"[..]));
         assert!(!open().ends_with_line(), "the last line is incomplete");
@@ -290,13 +293,13 @@ mod tests {
         let file = RotatingFile::open(&folder.path().join("a.log"), rotation(4))
             .expect("the file can be opened");
         let end = || file.last_bytes(5).expect("the log is readable").expect("a rotated file");
-        let full = folder.path().join("a-2026-01-01T00-00-00.000.log");
-        fs::write(&full, "line\n".repeat(30_000) + "stop\n").expect("the file is written");
-        fs::write(compressed_name(&full), "half").expect("the file is written");
-        assert_eq!(end(), b"stop\n", "the compression is incomplete");
-        compress(&full).expect("the write succeeds");
+        let rotated = folder.path().join("a-2026-01-01T00-00-00.000.log");
+        fs::write(&rotated, "line\n".repeat(30_000) + "stop\n").expect("the file is written");
+        fs::write(compressed_name(&rotated), "half").expect("the file is written");
+        assert_eq!(end(), b"stop\n", "the original is read while the compression is incomplete");
+        compress(&rotated).expect("the compression succeeds");
         assert_eq!(end(), b"stop\n");
-        fs::write(compressed_name(&full), "damaged").expect("the file is written");
+        fs::write(compressed_name(&rotated), "damaged").expect("the file is written");
         assert_eq!(end(), b"");
     }
 }
