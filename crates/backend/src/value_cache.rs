@@ -4,8 +4,8 @@
 //! work of a read.
 //!
 //! The cache is set-associative: the location of a record selects a [`Set`], which has a few slots, called ways. A
-//! value is cached when it is read for the second time, unless another value of the same set was missed in between. So
-//! reading many records once does not evict frequently used values.
+//! value is only cached if it causes two consecutive misses of its set. So reading many records once does not evict
+//! frequently used values.
 //!
 //! A location refers to the same record as long as the store is open, so cached values are never outdated. A record
 //! that the rewrite of a segment has removed from the files stays in the cache until another record replaces it.
@@ -30,7 +30,7 @@ const GROUPS: usize = 16;
 /// Number of sets in a group. One byte of a hash selects the set, so this must be 256.
 const SETS: usize = 256;
 
-/// Number of values in a set.
+/// Maximum number of values in a set.
 const WAYS: usize = 4;
 
 #[derive(Debug, Default)]
@@ -54,8 +54,8 @@ struct Set {
 
 #[derive(Debug, Default)]
 struct Values {
-    /// Index of the value that is replaced next.
-    next: usize,
+    /// The way in which the next value is stored (round robin).
+    next_way: usize,
     values: [Bytes; WAYS],
 }
 
@@ -75,11 +75,11 @@ impl ValueCache {
             return Lookup::Miss;
         }
         let tag = tag(location);
-        let set = self.set(tag);
-        if set.way(tag).is_some() {
+        let set = self.select_set(tag);
+        if set.find_way(tag).is_some() {
             let cached = set.lock();
             // The value may have been replaced before the lock was acquired.
-            if let Some(way) = set.way(tag) {
+            if let Some(way) = set.find_way(tag) {
                 return Lookup::Hit(cached.values[way].clone());
             }
         }
@@ -90,18 +90,18 @@ impl ValueCache {
         Lookup::Miss
     }
 
-    /// Adds a value in place of the oldest value of its set. If the total size would then exceed the limit, the oldest
-    /// value is still removed, but the new one is not added.
+    /// Stores a value in the next way of its set, and evicts the value in that way, which is the oldest of the set. If
+    /// the new value would exceed the limit of the total size, it is not stored, and the way stays empty.
     pub(crate) fn keep(&self, location: Location, value: &Bytes) {
         let tag = tag(location);
-        let set = self.set(tag);
+        let set = self.select_set(tag);
         let mut cached = set.lock();
         // Another thread may have read and added it at the same time.
-        if set.way(tag).is_some() {
+        if set.find_way(tag).is_some() {
             return;
         }
-        let way = cached.next;
-        cached.next = (way + 1) % WAYS;
+        let way = cached.next_way;
+        cached.next_way = (way + 1) % WAYS;
         set.tags[way].store(0, Ordering::Relaxed);
         let old = std::mem::take(&mut cached.values[way]);
         self.bytes.fetch_sub(old.len(), Ordering::Relaxed);
@@ -115,7 +115,7 @@ impl ValueCache {
         set.tags[way].store(tag, Ordering::Relaxed);
     }
 
-    fn set(&self, tag: u64) -> &Set {
+    fn select_set(&self, tag: u64) -> &Set {
         // The upper bits of the product depend on all bits of the tag (Fibonacci hashing).
         let [group, set, ..] = tag.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
         let sets = self.groups[usize::from(group) % GROUPS]
@@ -125,9 +125,9 @@ impl ValueCache {
 }
 
 impl Set {
-    /// Returns the index of the value with this tag.
-    fn way(&self, tag: u64) -> Option<usize> {
-        self.tags.iter().position(|known| known.load(Ordering::Relaxed) == tag)
+    /// Returns the way that has the value with this tag.
+    fn find_way(&self, tag: u64) -> Option<usize> {
+        self.tags.iter().position(|stored| stored.load(Ordering::Relaxed) == tag)
     }
 
     fn lock(&self) -> MutexGuard<'_, Values> {
@@ -172,8 +172,9 @@ mod tests {
     #[test]
     fn frequently_read_values_are_cached() {
         let value_cache = ValueCache::default();
-        let count_misses = |offsets: std::ops::Range<u32>| {
-            offsets.filter(|offset| read(&value_cache, at(64 + offset * 300, 300))).count()
+        // Reads the records with these numbers. They have 300 bytes each, and the first one has the offset 64.
+        let count_misses = |numbers: std::ops::Range<u32>| {
+            numbers.filter(|number| read(&value_cache, at(64 + number * 300, 300))).count()
         };
         assert_eq!(count_misses(0..1000), 1000);
         // Values that share a set overwrite each other's `last_miss`, so caching all of them can take several rounds.
@@ -183,8 +184,8 @@ mod tests {
         assert_eq!(count_misses(0..1000), 0);
     }
 
-    /// Reads a value twice. Returns true if it is cached then.
-    fn is_cached(value_cache: &ValueCache, location: Location) -> bool {
+    /// Reads a value three times. Returns true if the third read is a hit.
+    fn third_read_hits(value_cache: &ValueCache, location: Location) -> bool {
         read(value_cache, location);
         read(value_cache, location);
         !read(value_cache, location)
@@ -194,19 +195,22 @@ mod tests {
     fn values_are_cached_up_to_the_record_limit_and_the_total_limit() {
         let _limits = (CACHED_RECORD_BYTES_MAX.set(70), CACHED_BYTES_MAX.set(100));
         let value_cache = ValueCache::default();
-        assert!(!is_cached(&value_cache, at(64, 71)));
-        assert!(is_cached(&value_cache, at(200, 70)));
+        assert!(!third_read_hits(&value_cache, at(64, 71)));
+        assert!(third_read_hits(&value_cache, at(200, 70)));
         assert!(
-            is_cached(&value_cache, at(300, 30)),
+            third_read_hits(&value_cache, at(300, 30)),
             "the two values exactly reach the total limit"
         );
-        assert!(!is_cached(&value_cache, at(400, 1)));
-        assert!(is_cached(&value_cache, at(200, 70)) && is_cached(&value_cache, at(300, 30)));
+        assert!(!third_read_hits(&value_cache, at(400, 1)));
+        assert!(
+            third_read_hits(&value_cache, at(200, 70))
+                && third_read_hits(&value_cache, at(300, 30))
+        );
     }
 
-    /// Returns records of these sizes that are cached in the same set.
+    /// Returns locations of records with these sizes, which all belong to the same set.
     fn in_one_set(value_cache: &ValueCache, sizes: &[usize]) -> Vec<Location> {
-        let set = |offset: u32| std::ptr::from_ref(value_cache.set(tag(at(offset, 0))));
+        let set = |offset: u32| std::ptr::from_ref(value_cache.select_set(tag(at(offset, 0))));
         let offsets = (64..).filter(|offset| set(*offset) == set(64));
         offsets.zip(sizes).map(|(offset, size)| at(offset, *size)).collect()
     }
@@ -216,22 +220,22 @@ mod tests {
         let _limit = CACHED_BYTES_MAX.set(150);
         let value_cache = ValueCache::default();
         let all = in_one_set(&value_cache, &[10, 20, 30, 40, 50, 100, 7]);
-        let cached = || {
+        let cached_sizes = || {
             let is_cached = |at: &&Location| matches!(value_cache.get(**at), Lookup::Hit(_));
             all.iter().filter(is_cached).map(|at| at.len).collect::<Vec<_>>()
         };
         let keep = |index: usize| value_cache.keep(all[index], &value(all[index]));
         (0..4).for_each(keep);
-        assert_eq!(cached(), [10, 20, 30, 40]);
+        assert_eq!(cached_sizes(), [10, 20, 30, 40]);
         // Adding a cached value again, as two concurrent readers may do, must not evict another value.
         keep(3);
         keep(4);
-        assert_eq!(cached(), [20, 30, 40, 50]);
+        assert_eq!(cached_sizes(), [20, 30, 40, 50]);
         // The value of 100 bytes exceeds the total limit and is not added, but the oldest value is still removed.
         keep(5);
-        assert_eq!(cached(), [30, 40, 50]);
+        assert_eq!(cached_sizes(), [30, 40, 50]);
         keep(6);
-        assert_eq!(cached(), [40, 50, 7]);
+        assert_eq!(cached_sizes(), [40, 50, 7]);
         assert_eq!(value_cache.bytes.load(Ordering::Relaxed), 97);
     }
 
@@ -267,7 +271,7 @@ mod tests {
         let value_cache = ValueCache::default();
         let all = in_one_set(&value_cache, &[10; 5]);
         (0..4).for_each(|way| value_cache.keep(all[way], &value(all[way])));
-        let set = value_cache.set(tag(all[0]));
+        let set = value_cache.select_set(tag(all[0]));
         let (started_tx, started) = crossbeam_channel::bounded(1);
         std::thread::scope(|scope| {
             let mut cached = set.lock();
@@ -301,7 +305,7 @@ mod tests {
             let all = in_one_set(&value_cache, &sizes);
             for _ in 0..200 {
                 read(&value_cache, random.pick(&all));
-                let set = value_cache.set(tag(all[0]));
+                let set = value_cache.select_set(tag(all[0]));
                 let kept: usize = set.lock().values.iter().map(Bytes::len).sum();
                 assert_eq!(kept, value_cache.bytes.load(Ordering::Relaxed));
                 assert!(kept <= 700, "{kept}");
@@ -312,6 +316,7 @@ mod tests {
     #[test]
     fn the_cache_stays_within_its_memory_limit() {
         let value_cache = ValueCache::default();
+        // 10,000 records of the maximum size exceed the total limit. Each is read twice in a row, to be cached.
         for _ in 0..3 {
             for number in 0..10_000 {
                 read(&value_cache, at(64 + number * 5000, CACHED_RECORD_BYTES_MAX.get()));
@@ -319,9 +324,9 @@ mod tests {
                 assert!(value_cache.bytes.load(Ordering::Relaxed) <= CACHED_BYTES_MAX.get());
             }
         }
-        let kept = |set: &Set| -> usize { set.lock().values.iter().map(Bytes::len).sum() };
+        let set_bytes = |set: &Set| -> usize { set.lock().values.iter().map(Bytes::len).sum() };
         let sets = value_cache.groups.iter().filter_map(OnceLock::get).flatten();
-        let kept: usize = sets.map(kept).sum();
+        let kept: usize = sets.map(set_bytes).sum();
         assert_eq!(kept, value_cache.bytes.load(Ordering::Relaxed));
         assert!(kept > CACHED_BYTES_MAX.get() / 2, "{kept}");
         assert!(

@@ -1,7 +1,8 @@
-//! The command line: etcd's sub-commands with their flags and defaults, and additional ones.
+//! The command line: the sub-commands, flags and defaults of etcd's `benchmark` tool, and additional ones.
 //!
-//! Not supported are the flags of etcd's `benchmark` tool for TLS and users, its flag `--auto-sync-interval`, and its
-//! sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces. They are rejected like any unknown argument.
+//! These parts of etcd's tool are rejected like any unknown argument: the flags for TLS and users, the flag
+//! `--auto-sync-interval`, and the sub-command `mvcc`, which `cargo bench -p quorate-mvcc` replaces.
+//!
 //! The doc comments below are the text of `--help`.
 
 use crate::values::{at_least_one, duration, rate};
@@ -273,6 +274,7 @@ pub(crate) struct LeaseKeepalive {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) leases: Option<u64>,
     /// Time to live of the leases in seconds, which must exceed the time to grant and renew them (not in etcd)
+    // The default is the fixed value of etcd's tool, and is long enough for a usual run.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(i64).range(1..))]
     pub(crate) ttl: i64,
     /// Renew on one open stream per client, as the keep-alive loops of clients do (not in etcd)
@@ -294,7 +296,7 @@ pub(crate) struct K8s {
     /// Size of an object
     #[arg(long, default_value_t = 1024)]
     pub(crate) val_size: usize,
-    /// Percentage of operations that list a resource type in pages of 500; the others are updates
+    /// Percentage of operations that list a resource type in pages of 500; those not in --lists or --leases are updates
     #[arg(long, default_value_t = 1.0)]
     pub(crate) lists: f64,
     /// Percentage of operations that put an event with its own lease

@@ -1,7 +1,7 @@
 //! The parts that all sub-commands share: connections, resource measurements, and the output of results.
 //!
-//! A `Load` produces requests, a `Group` is a number of clients that send the same load, and a `Recorder` collects the
-//! results of operations.
+//! A `Load` produces requests, a `Group` is a set of clients that send the same load, and a `Recorder` collects the
+//! latencies and errors of operations. An operation is one request, or a sequence of requests with a single latency.
 
 use crate::args::Common;
 use crate::engine::{self, Group, Length, Load, Outcome, RunLength};
@@ -26,14 +26,15 @@ pub(crate) struct Bench {
     connection_error: Option<String>,
 }
 
-/// The default timeout for connecting.
+/// The timeout for connecting if `--dial-timeout` is 0, which is its default.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Bench {
     /// Connects to the servers. `name` identifies the sub-command in the JSON output.
     pub(crate) fn start(name: &str, common: &Common) -> Result<Self> {
-        let dial = if common.dial_timeout.is_zero() { DIAL_TIMEOUT } else { common.dial_timeout };
-        let pool = Pool::connect(&common.endpoints, common.conns, dial)?;
+        let timeout =
+            if common.dial_timeout.is_zero() { DIAL_TIMEOUT } else { common.dial_timeout };
+        let pool = Pool::connect(&common.endpoints, common.conns, timeout)?;
         let meter = Meter::new(&common.server_pid)?;
         let style = Style { precise: common.precise, sample: common.sample };
         let mut json = Map::new();
@@ -54,7 +55,7 @@ impl Bench {
     }
 
     /// Returns a group with the number of clients from the flags. `total` is the number of operations, and is ignored
-    /// if `--seconds` is set. `rate` is in requests per second; 0 means no fixed rate.
+    /// if `--seconds` is set. `rate` is in operations per second; 0 means no fixed rate.
     pub(crate) fn group<'a>(&self, load: &'a mut dyn Load, total: u64, rate: f64) -> Group<'a> {
         Group {
             load,
@@ -65,7 +66,7 @@ impl Bench {
         }
     }
 
-    /// Runs the groups. The resource costs per operation are based on the operations of all recorders.
+    /// Runs the groups. The resource costs are divided by the number of successful operations of all recorders.
     pub(crate) fn run(
         &mut self,
         groups: &mut [Group<'_>],
@@ -73,10 +74,10 @@ impl Bench {
         recorders: &mut [Recorder],
     ) -> Result<Outcome> {
         let count = |recorders: &[Recorder]| recorders.iter().map(Recorder::count).sum();
-        self.run_counting(groups, run_length, recorders, count)
+        self.run_and_divide_cost(groups, run_length, recorders, count)
     }
 
-    /// Runs the groups. The resource costs per operation are based only on the operations of `recorders[recorder]`.
+    /// Runs the groups. The resource costs are divided by the number of successful operations of `recorders[recorder]`.
     pub(crate) fn run_with_cost_per(
         &mut self,
         groups: &mut [Group<'_>],
@@ -84,10 +85,13 @@ impl Bench {
         recorders: &mut [Recorder],
         recorder: usize,
     ) -> Result<Outcome> {
-        self.run_counting(groups, run_length, recorders, |recorders| recorders[recorder].count())
+        self.run_and_divide_cost(groups, run_length, recorders, |recorders| {
+            recorders[recorder].count()
+        })
     }
 
-    fn run_counting(
+    /// Runs the groups. `count` returns the number of operations by which the resource costs are divided.
+    fn run_and_divide_cost(
         &mut self,
         groups: &mut [Group<'_>],
         run_length: RunLength,
@@ -113,9 +117,10 @@ impl Bench {
         let group =
             Group { load, clients, rate: None, total: Some(total), starts_after_warmup: false };
         let run_length = RunLength { warmup: Duration::ZERO, length: Length::Totals };
+        // A meter without server processes.
         let mut meter = Meter::new(&[])?;
-        let all = |recorders: &[Recorder]| recorders[0].count();
-        engine::run(&mut self.pool, &mut [group], run_length, &mut recorders, &mut meter, all)?;
+        let count = |recorders: &[Recorder]| recorders[0].count();
+        engine::run(&mut self.pool, &mut [group], run_length, &mut recorders, &mut meter, count)?;
         // Only the count and the errors are used, so the duration of one second is arbitrary.
         let figures = recorders[0].figures(1.0);
         let error = figures.errors.keys().next().map_or("the run ended early", String::as_str);
@@ -137,7 +142,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Adds the resource costs of a run to the JSON output, and prints them if a server was measured.
+    /// Adds the resource costs of a run to the JSON output, and prints them if `--server-pid` is set.
     pub(crate) fn show_cost(&mut self, outcome: &Outcome) -> Result<()> {
         print_cost(&outcome.cost);
         self.json.insert("seconds".into(), outcome.seconds.into());
@@ -161,7 +166,7 @@ impl Bench {
     }
 }
 
-/// Prints the resource costs of a run, if a server was measured.
+/// Prints the resource costs of a run. Prints nothing if `cost` has no figures of a server process.
 pub(crate) fn print_cost(cost: &Cost) {
     let (Some(cpu), Some(cores)) = (cost.server_cpu_us, cost.server_cores) else { return };
     println!("\nResources per operation, and memory of the server:");
@@ -170,6 +175,7 @@ pub(crate) fn print_cost(cost: &Cost) {
     if let Some(written) = cost.server_written {
         println!("  Written:\t{written:.0} bytes");
     }
+    // `anon` is the anonymous memory, such as the heap. `peak` also includes mapped files.
     if let (Some(anon), Some(peak)) = (cost.server_anon, cost.server_peak) {
         let [before, highest, after] = anon.map(mib);
         print!(

@@ -1,7 +1,8 @@
-//! `empty-server`: responds to puts, ranges, transactions and lease renewals without storing anything.
+//! `empty-server`: responds to all calls of the KV and Lease services without storing anything.
 //!
 //! The server uses tonic with default settings, and one thread per core. It is a baseline: under the same load as a
-//! real server, its resource usage shows the cost of gRPC alone, with a general-purpose library.
+//! real server, its resource usage shows the cost of gRPC alone, with a general-purpose library. A real server can only
+//! cost less if it avoids the overhead of such a library.
 
 use crate::args::EmptyServer;
 use anyhow::{Context as _, Result};
@@ -54,12 +55,13 @@ pub(crate) fn start() -> String {
     address
 }
 
+/// The KV and Lease services, with fixed responses.
 #[derive(Clone, Copy, Debug)]
 struct Empty;
 
 type GrpcResult<T> = Result<Response<T>, Status>;
 
-/// Returns a header with numbers as large as those of a real server, so that the encoded header has a realistic size.
+/// Returns a header with numbers as large as those of a recently created cluster, so that its size is realistic.
 #[allow(clippy::unnecessary_wraps, reason = "the type of the field in messages")]
 fn header() -> Option<ResponseHeader> {
     Some(ResponseHeader {
@@ -70,7 +72,7 @@ fn header() -> Option<ResponseHeader> {
     })
 }
 
-/// The size of the value in the response to a range request.
+/// The size of the value of the single key in each range response.
 const VALUE_BYTES: usize = 256;
 
 fn range_response(key: Bytes) -> RangeResponse {
@@ -152,6 +154,7 @@ impl Lease for Empty {
     ) -> GrpcResult<Self::LeaseKeepAliveStream> {
         let responses = renewals.into_inner().map(|renewal| {
             let id = renewal?.id;
+            // `lease-keepalive` counts a time to live below its `--ttl` as a failure. The default of that flag is 100.
             Ok(LeaseKeepAliveResponse { header: header(), id, ttl: 100 })
         });
         Ok(Response::new(responses.boxed()))

@@ -1,13 +1,13 @@
 //! Runs loads: sends requests at the right times, and records latencies and resource costs. `bench.rs` calls [`run`].
 //!
-//! The clients of a [`Group`] send the requests of its [`Load`]. Each client is a [`Slot`], with one operation at a
-//! time. Without a rate, the group is **closed**: each client sends its next request when it receives a response. This
-//! measures the throughput. With a rate, the group is **open**: requests are due at fixed times, whether or not earlier
-//! ones are complete, and the latency of a request counts from the time when it was due. So a server that stalls for a
-//! second delays all requests of that second, and the results show it (they avoid coordinated omission).
+//! The clients of a [`Group`] run the operations of its [`Load`]. An operation is a sequence of one or more requests.
+//! Each client is a [`Slot`], with one operation at a time. Without a rate, the group is **closed**: each client starts
+//! its next operation when the previous one ends. This measures the throughput. With a rate, the group is **open**:
+//! operations are due at fixed times, whether or not earlier ones are complete, and a latency counts from the due time.
+//! So if the server stalls for a second, all operations of that second show the delay (no coordinated omission).
 //!
-//! Invariants: each operation of the measurement ([`Window`]) is recorded once, with its result; after the measurement,
-//! the run waits up to `IDLE_TIMEOUT` for pending operations, and records those that remain as failed.
+//! Invariants: an operation is recorded once, if it ends (closed group) or is due (open group) during the measurement
+//! ([`Window`]). After that, the run waits up to `IDLE_TIMEOUT` for pending operations, and records the rest as failed.
 
 use crate::meter::{Cost, Meter};
 use crate::recorder::Recorder;
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// The requests that the clients of a group send.
 pub(crate) trait Load {
-    /// Writes a request to `message`.
+    /// Writes the first request of an operation to `message`, and returns how to send and record it.
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call;
 
     /// Processes a response for `slot`. If the operation needs another request, it is written to `message`.
@@ -54,7 +54,7 @@ pub(crate) trait Load {
 pub(crate) struct RequestContext {
     /// The number of the client's slot within the group. The slot has no other request in flight.
     pub(crate) slot: usize,
-    /// The number of the request within the group.
+    /// The number of the operation within the group, from 0. Those of the warmup are included.
     pub(crate) number: u64,
     pub(crate) due: Instant,
 }
@@ -62,7 +62,7 @@ pub(crate) struct RequestContext {
 /// A message on a stream that the load has opened itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamMessage<'a> {
-    /// The token of the stream, minus [`FIRST_STREAM_TOKEN`].
+    /// The index of the stream among the load's streams: its token minus [`FIRST_STREAM_TOKEN`].
     pub(crate) stream: usize,
     pub(crate) message: &'a [u8],
     pub(crate) at: Instant,
@@ -96,7 +96,7 @@ pub(crate) struct Call {
 pub(crate) enum CallKind {
     /// A call with one request message. The load processes each response message.
     Call,
-    /// Like `Call`, but the response messages are only counted and not kept.
+    /// Like `Call`, but the load only receives the length of each response message.
     Counted,
     /// A stream for this request only. The client cancels the stream after the first response.
     Once,
@@ -124,7 +124,7 @@ pub(crate) struct Group<'a> {
     pub(crate) load: &'a mut dyn Load,
     /// The number of clients of a closed group. An open group adds a client whenever all its clients are busy.
     pub(crate) clients: usize,
-    /// Requests per second. If set, the group is open.
+    /// Operations per second. If set, the group is open.
     pub(crate) rate: Option<f64>,
     /// The total number of operations, without those of the warmup. `None` means no limit.
     pub(crate) total: Option<u64>,
@@ -143,9 +143,9 @@ pub(crate) struct RunLength {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Length {
     Time(Duration),
-    /// Until every group that has a total has completed it.
+    /// Until all groups have completed their totals, if any, and their loads expect no more stream messages.
     Totals,
-    /// Until the total of the group with this index is complete. The other groups stop then.
+    /// Like `Totals`, but only the group with this index counts. The other groups stop when it is complete.
     Group(usize),
 }
 
@@ -175,7 +175,7 @@ limits::limit! {
 /// The interval at which the server's memory usage is read.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs the groups. The resource costs are reported per operation; `count` returns the number of operations for this.
+/// Runs the groups. `count` returns the number of operations by which the resource costs are divided.
 pub(crate) fn run(
     pool: &mut Pool,
     groups: &mut [Group<'_>],
@@ -189,7 +189,7 @@ pub(crate) fn run(
     let begin = run.window.begin;
     let mut events = Events::default();
     // The resource usage at the start and at the end of the measurement.
-    let (mut first_reading, mut last_reading, mut next_sample, mut last_received) =
+    let (mut first_reading, mut last_reading, mut next_sample, mut silent_since) =
         (None, None, now + MEMORY_SAMPLE_INTERVAL, now);
     loop {
         let now = Instant::now();
@@ -197,12 +197,12 @@ pub(crate) fn run(
             first_reading = Some(meter.read()?);
         }
         if run.in_flight == 0 && run.next_due(false).is_some() {
-            // An open group waits until its next request is due. No response is expected, so the server is not stuck.
-            last_received = now;
+            // No response is expected until the next request of an open group is due, so this silence does not count.
+            silent_since = now;
         }
         // A server that never responds must not block the run forever.
-        let is_stuck = now.saturating_duration_since(last_received) >= IDLE_TIMEOUT.get();
-        if run.window.end.is_none() && (is_stuck || run.is_reached(run_length.length)) {
+        let is_stuck = now.saturating_duration_since(silent_since) >= IDLE_TIMEOUT.get();
+        if run.window.end.is_none() && (is_stuck || run.should_end(run_length.length)) {
             run.window.end = Some(now);
         }
         let ended = run.window.end.is_some_and(|end| now >= end);
@@ -210,7 +210,8 @@ pub(crate) fn run(
             last_reading = Some((meter.read()?, count(run.recorders)));
         }
         if ended
-            && (run.is_idle() || run.window.end.is_some_and(|end| now >= end + IDLE_TIMEOUT.get()))
+            && (run.is_drained()
+                || run.window.end.is_some_and(|end| now >= end + IDLE_TIMEOUT.get()))
         {
             break;
         }
@@ -222,13 +223,13 @@ pub(crate) fn run(
             next_sample = now + MEMORY_SAMPLE_INTERVAL;
             meter.sample()?;
         }
-        let start = first_reading.is_none().then_some(begin);
-        let end = run.window.end.filter(|_| !ended);
-        let wake_times = [run.next_due(ended), start, end].into_iter().flatten();
+        let future_begin = first_reading.is_none().then_some(begin);
+        let future_end = run.window.end.filter(|_| !ended);
+        let wake_times = [run.next_due(ended), future_begin, future_end].into_iter().flatten();
         let wake = wake_times.fold(next_sample, Instant::min);
         let ready = run.pool.wait(Some(wake.saturating_duration_since(Instant::now())))?;
         if ready > 0 {
-            last_received = Instant::now();
+            silent_since = Instant::now();
         }
         for nth in 0..ready {
             run.pool.receive(nth, &mut events);
@@ -246,7 +247,7 @@ pub(crate) fn run(
     };
     let cost = meter.cost(first_reading, last_reading, operations)?;
     let connection_error = run.pool.connection_error().cloned();
-    Ok(Outcome { seconds, cost, in_time: run.in_time, connection_error })
+    Ok(Outcome { seconds, cost, in_time: run.succeeded_in_window, connection_error })
 }
 
 /// The state of a run.
@@ -262,21 +263,21 @@ struct Run<'a, 'b> {
     /// The encoded request that `send` sends next.
     message: Vec<u8>,
     window: Window,
-    in_time: u64,
+    succeeded_in_window: u64,
 }
 
 /// The progress of a group.
 struct GroupState {
     /// The time of the next request in an open group. `None` in a closed group, and after the last request.
-    next: Option<Instant>,
+    next_due: Option<Instant>,
     period: Duration,
     /// Whether the clients of a closed group have sent their first requests.
     has_started: bool,
     starts_at: Instant,
     sent: u64,
-    /// The number of requests of the warmup, which do not count towards the total.
-    warmup: u64,
-    completed: u64,
+    /// The number of operations in `sent` that belong to the warmup, and do not count towards the total.
+    sent_in_warmup: u64,
+    recorded: u64,
     /// The tokens of the group's slots, by the number of the slot.
     tokens: Vec<u32>,
     /// The tokens of the slots of an open group that have no request in flight.
@@ -301,13 +302,13 @@ impl GroupState {
     fn new(group: &Group<'_>, starts_at: Instant) -> Self {
         let period = group.rate.map(|rate| Duration::from_secs_f64(1.0 / rate));
         Self {
-            next: period.map(|_| starts_at),
+            next_due: period.map(|_| starts_at),
             period: period.unwrap_or_default(),
             has_started: false,
             starts_at,
             sent: 0,
-            warmup: 0,
-            completed: 0,
+            sent_in_warmup: 0,
+            recorded: 0,
             tokens: Vec::new(),
             idle: Vec::new(),
         }
@@ -338,15 +339,15 @@ impl<'a, 'b> Run<'a, 'b> {
             in_flight: 0,
             message: Vec::new(),
             window: Window { begin, end },
-            in_time: 0,
+            succeeded_in_window: 0,
         }
     }
 
     /// Returns true if the totals that `length` requires are complete, or if no connection accepts calls any more.
-    fn is_reached(&self, length: Length) -> bool {
+    fn should_end(&self, length: Length) -> bool {
         let completed = |index: usize| {
             let (group, state) = (&self.groups[index], &self.states[index]);
-            group.total.is_none_or(|total| state.completed >= total) && group.load.is_done()
+            group.total.is_none_or(|total| state.recorded >= total) && group.load.is_done()
         };
         let is_complete = match length {
             Length::Time(_) => false,
@@ -357,7 +358,7 @@ impl<'a, 'b> Run<'a, 'b> {
         is_complete || (0..self.pool.len()).all(|conn| !self.pool.accepts_calls(conn))
     }
 
-    fn is_idle(&self) -> bool {
+    fn is_drained(&self) -> bool {
         self.in_flight == 0 && self.groups.iter().all(|group| group.load.is_done())
     }
 
@@ -376,19 +377,19 @@ impl<'a, 'b> Run<'a, 'b> {
                 }
                 continue;
             }
-            while let Some(due) = self.states[group].next.filter(|due| *due <= now) {
+            while let Some(due) = self.states[group].next_due.filter(|due| *due <= now) {
                 if self.is_all_sent(group) || self.window.end.is_some_and(|end| due >= end) {
-                    self.states[group].next = None;
+                    self.states[group].next_due = None;
                     break;
                 }
                 let token = self.states[group].idle.pop();
                 let token = token.unwrap_or_else(|| self.create_slot(group));
                 let state = &mut self.states[group];
-                state.next = Some(due + state.period);
-                let number = usize::try_from(state.sent).unwrap_or_default();
+                state.next_due = Some(due + state.period);
+                let sent = usize::try_from(state.sent).unwrap_or_default();
                 let slot = &mut self.slots[token as usize];
                 if slot.stream.is_none() {
-                    slot.conn = number % self.pool.len();
+                    slot.conn = sent % self.pool.len(); // Round robin. A stream keeps its connection.
                 }
                 self.send_next(token, due);
             }
@@ -397,19 +398,19 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Returns the earliest time at which a request of an open group is due. `None` if there is none or if `ended`.
     fn next_due(&self, ended: bool) -> Option<Instant> {
-        self.states.iter().filter_map(|state| state.next).min().filter(|_| !ended)
+        self.states.iter().filter_map(|state| state.next_due).min().filter(|_| !ended)
     }
 
     fn is_all_sent(&self, group: usize) -> bool {
         let state = &self.states[group];
-        self.groups[group].total.is_some_and(|total| state.sent - state.warmup >= total)
+        self.groups[group].total.is_some_and(|total| state.sent - state.sent_in_warmup >= total)
     }
 
     /// Creates a slot in a group, and returns its token.
     fn create_slot(&mut self, group: usize) -> u32 {
         let state = &mut self.states[group];
         let token = u32::try_from(self.slots.len()).expect("there are fewer than 2^31 slots");
-        assert!(token < FIRST_STREAM_TOKEN, "there are 2^31 slots");
+        assert!(token < FIRST_STREAM_TOKEN, "the tokens for slots are used up");
         let number = state.tokens.len();
         state.tokens.push(token);
         let call = Call::new(Method::Status, 0); // A placeholder until `send_next` sets the call.
@@ -437,7 +438,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let number = state.sent;
         state.sent += 1;
         if self.groups[group].rate.is_some() && due < self.window.begin {
-            state.warmup += 1;
+            state.sent_in_warmup += 1;
         }
         self.message.clear();
         let slot = &mut self.slots[token as usize];
@@ -506,9 +507,9 @@ impl<'a, 'b> Run<'a, 'b> {
                 if let Some(stream) = slot.stream.take() {
                     self.pool.cancel(stream);
                 }
-                self.step(token, at, step);
+                self.take_step(token, at, step);
             }
-            CallKind::Stream => self.step(token, at, step),
+            CallKind::Stream => self.take_step(token, at, step),
         }
     }
 
@@ -527,14 +528,14 @@ impl<'a, 'b> Run<'a, 'b> {
                 if matches!(step, Step::Continue(_)) {
                     self.message = message;
                 }
-                self.step(token, at, step);
+                self.take_step(token, at, step);
             }
-            None => self.step(token, at, Step::Failed("the call ended without a response")),
+            None => self.take_step(token, at, Step::Failed("the call ended without a response")),
         }
     }
 
     /// Takes the next step of an operation. [`Step::Continue`] sends the request in `message`.
-    fn step(&mut self, token: u32, at: Instant, step: Step) {
+    fn take_step(&mut self, token: u32, at: Instant, step: Step) {
         match step {
             Step::Done => self.end_operation(token, at, Ok(())),
             Step::Continue(call) => {
@@ -556,10 +557,10 @@ impl<'a, 'b> Run<'a, 'b> {
         let recorder = &mut self.recorders[slot.call.recorder];
         let is_open = self.groups[group].rate.is_some();
         // The time that decides whether the operation belongs to the measurement.
-        let recorded_at = if is_open { due } else { at };
-        self.in_time += u64::from(outcome.is_ok() && self.window.contains(at));
-        if self.window.contains(recorded_at) {
-            self.states[group].completed += 1;
+        let deciding_time = if is_open { due } else { at };
+        self.succeeded_in_window += u64::from(outcome.is_ok() && self.window.contains(at));
+        if self.window.contains(deciding_time) {
+            self.states[group].recorded += 1;
             match outcome {
                 Ok(()) => recorder.succeeded(due, at),
                 Err(error) => recorder.failed(error),
@@ -573,7 +574,7 @@ impl<'a, 'b> Run<'a, 'b> {
             return;
         }
         if at < self.window.begin {
-            self.states[group].warmup += 1;
+            self.states[group].sent_in_warmup += 1;
         }
         if self.pool.accepts_calls(conn) && self.window.end.is_none_or(|end| at < end) {
             self.send_next(token, at);

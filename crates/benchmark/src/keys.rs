@@ -25,8 +25,9 @@ impl Rng {
         self.next() % bound.max(1)
     }
 
-    /// Returns a number of at least 0 and below 1.
+    /// Returns a number in `0.0..1.0`.
     pub(crate) fn share(&mut self) -> f64 {
+        // An `f64` has a precision of 53 bits, so the other 11 bits are dropped.
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
@@ -44,7 +45,7 @@ impl Rng {
 pub(crate) fn key(prefix: &str, size: usize, number: u64) -> Bytes {
     let mut key = Vec::with_capacity(prefix.len() + size);
     key.extend_from_slice(prefix.as_bytes());
-    // Go's signed varints store the sign in the lowest bit.
+    // Go's signed varints store the sign in the lowest bit, which is 0 here.
     let mut rest = number << 1;
     while rest >= 0x80 {
         key.push((rest & 0x7f) as u8 | 0x80);
@@ -61,7 +62,7 @@ pub(crate) fn key_bytes(count: u64) -> usize {
 }
 
 /// Returns the end of the range of keys with a prefix: the first possible key after them. If there is none, because the
-/// prefix is empty or consists of bytes 0xff, returns `\0`, which stands for a range without an end.
+/// prefix is empty or has only 0xff bytes, returns `\0`, which stands for a range without an end.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -83,6 +84,7 @@ mod tests {
         assert_eq!(key("", 4, 1), [2, 0, 0, 0][..]);
         assert_eq!(key("p", 4, 100), [b'p', 0xc8, 1, 0, 0][..]);
         assert_eq!(key("", 1, 100_000), [0xc0, 0x9a, 0x0c][..]);
+        // One byte has space for the numbers 0 to 63, besides the sign bit and the continuation bit.
         assert_eq!((key_bytes(1), key_bytes(64), key_bytes(65)), (1, 1, 2));
     }
 
@@ -97,8 +99,8 @@ mod tests {
     #[test]
     fn the_rng_is_deterministic_for_a_seed() {
         let mut rng = Rng::new(1);
-        let mut equal = Rng::new(1);
-        assert_eq!(rng.bytes(13), equal.bytes(13));
+        let mut same_seed = Rng::new(1);
+        assert_eq!(rng.bytes(13), same_seed.bytes(13));
         assert!(rng.share() < 1.0 && rng.below(3) < 3);
     }
 }

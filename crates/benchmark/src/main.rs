@@ -1,9 +1,11 @@
 //! The load generator. It has the sub-commands, flags and summaries of etcd's `benchmark`, and additional loads.
 //!
 //! The program often shares a machine with the servers, so it uses little CPU time: one thread, its own HTTP/2 client
-//! (`wire`), and responses that are only scanned for the needed fields (`scan`). `engine.rs` runs the loads in `loads`.
-//! It measures the throughput or, if requests are sent at a fixed rate, the latency. `cargo xtask bench --beside etcd`
-//! starts two servers, runs this program against both, and compares the results.
+//! (`wire`), and responses that are only scanned for the needed fields (`scan`).
+//!
+//! Read `engine.rs` first. It runs the workloads of the module `loads`, and measures the throughput or, if requests are
+//! sent at a fixed rate, the latency. To compare Quorate with etcd, `cargo xtask bench --beside etcd` starts both
+//! servers, and runs this program against each.
 
 mod args;
 mod bench;

@@ -1,4 +1,4 @@
-//! Records the latencies and errors of one type of operation, and formats them as etcd's summary or as JSON.
+//! Records the latencies and errors of one type of operation, and formats them as text or as JSON.
 //!
 //! Latencies are counted in a histogram with three significant digits, whose size does not depend on the length of the
 //! run. A failed operation has no latency, and is counted by its error.
@@ -20,7 +20,7 @@ pub(crate) struct Recorder {
     /// In nanoseconds.
     latencies: Histogram<u64>,
     /// The sum of all latencies, in nanoseconds.
-    sum: u128,
+    latency_sum: u128,
     errors: BTreeMap<Failure, u64>,
     /// `None` without `--sample`.
     samples: Option<Samples>,
@@ -31,7 +31,7 @@ pub(crate) struct Recorder {
 struct Samples {
     /// The same moment on both clocks, to convert an `Instant` to Unix time.
     started_at: (Instant, SystemTime),
-    seconds: BTreeMap<u64, Sample>,
+    by_second: BTreeMap<u64, Sample>,
 }
 
 /// The sum and number of latencies, and the lowest and highest one, in nanoseconds.
@@ -82,7 +82,7 @@ const LATENCY_MAX_NANOS: u64 = 3_600_000_000_000;
 const PERCENTILES: [f64; 8] = [10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9];
 
 /// Number of intervals between the lowest and the highest latency in the printed histogram.
-const BARS: u32 = 10;
+const BAR_INTERVALS: u32 = 10;
 /// Length of the longest printed bar, in characters.
 const BAR_WIDTH: u64 = 40;
 
@@ -93,9 +93,9 @@ impl Recorder {
         Self {
             name: name.to_owned(),
             latencies: histogram.expect("the bounds and digits are valid"),
-            sum: 0,
+            latency_sum: 0,
             errors: BTreeMap::new(),
-            samples: style.sample.then_some(Samples { started_at, seconds: BTreeMap::new() }),
+            samples: style.sample.then_some(Samples { started_at, by_second: BTreeMap::new() }),
         }
     }
 
@@ -104,7 +104,7 @@ impl Recorder {
     pub(crate) fn succeeded(&mut self, due: Instant, at: Instant) {
         let nanos = nanos(at.saturating_duration_since(due));
         self.latencies.saturating_record(nanos);
-        self.sum += u128::from(nanos);
+        self.latency_sum += u128::from(nanos);
         if let Some(samples) = &mut self.samples {
             samples.add(due, nanos);
         }
@@ -131,15 +131,15 @@ impl Recorder {
     /// Returns the figures of a run that took `seconds`.
     pub(crate) fn figures(&self, seconds: f64) -> Figures {
         let micros = |nanos: u64| nanos as f64 / 1e3;
-        let latency = |quantile: f64| micros(self.latencies.value_at_quantile(quantile));
+        let quantile_micros = |quantile: f64| micros(self.latencies.value_at_quantile(quantile));
         let empty = self.latencies.is_empty();
         let latency_us = Latency {
             min: if empty { 0.0 } else { micros(self.latencies.min()) },
             mean: self.mean_seconds() * 1e6,
-            p50: latency(0.5),
-            p90: latency(0.9),
-            p99: latency(0.99),
-            p999: latency(0.999),
+            p50: quantile_micros(0.5),
+            p90: quantile_micros(0.9),
+            p99: quantile_micros(0.99),
+            p999: quantile_micros(0.999),
             max: micros(self.latencies.max()),
         };
         Figures {
@@ -151,23 +151,23 @@ impl Recorder {
         }
     }
 
-    /// Returns etcd's summary of operations that took `seconds` in total.
+    /// Returns the summary in the format of etcd's `benchmark`. `seconds` is the duration of the measurement.
     pub(crate) fn summary(&self, seconds: f64, style: Style) -> String {
         let mut text = String::new();
-        self.write(seconds, style, &mut text).expect("writing to a string succeeds");
+        self.write_summary(seconds, style, &mut text).expect("writing to a string succeeds");
         text
     }
 
-    fn write(&self, seconds: f64, style: Style, text: &mut String) -> std::fmt::Result {
+    fn write_summary(&self, seconds: f64, style: Style, text: &mut String) -> std::fmt::Result {
         let number = |value: f64| {
             if style.precise { format!("{value}") } else { format!("{value:4.4}") }
         };
-        let time = |nanos: u64| number(nanos as f64 / 1e9);
+        let as_seconds = |nanos: u64| number(nanos as f64 / 1e9);
         if !self.latencies.is_empty() {
             writeln!(text, "\nSummary:")?;
             writeln!(text, "  Total:\t{} secs.", number(seconds))?;
-            writeln!(text, "  Slowest:\t{} secs.", time(self.latencies.max()))?;
-            writeln!(text, "  Fastest:\t{} secs.", time(self.latencies.min()))?;
+            writeln!(text, "  Slowest:\t{} secs.", as_seconds(self.latencies.max()))?;
+            writeln!(text, "  Fastest:\t{} secs.", as_seconds(self.latencies.min()))?;
             writeln!(text, "  Average:\t{} secs.", number(self.mean_seconds()))?;
             writeln!(text, "  Stddev:\t{} secs.", number(self.latencies.stdev() / 1e9))?;
             writeln!(text, "  Requests/sec:\t{}", number(self.count() as f64 / seconds))?;
@@ -176,12 +176,12 @@ impl Recorder {
             let highest_count = bars.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
             for (bound, count) in bars {
                 let width = usize::try_from(count * BAR_WIDTH / highest_count).unwrap_or_default();
-                writeln!(text, "  {} [{count}]\t|{}", time(bound), "\u{220e}".repeat(width))?;
+                writeln!(text, "  {} [{count}]\t|{}", as_seconds(bound), "\u{220e}".repeat(width))?;
             }
             writeln!(text, "\nLatency distribution:")?;
             for percentile in PERCENTILES {
                 let nanos = self.latencies.value_at_percentile(percentile);
-                writeln!(text, "  {percentile}% in {} secs.", time(nanos))?;
+                writeln!(text, "  {percentile}% in {} secs.", as_seconds(nanos))?;
             }
             if let Some(samples) = &self.samples {
                 samples.write(text)?;
@@ -196,13 +196,14 @@ impl Recorder {
         Ok(())
     }
 
-    /// Returns the bars of the printed histogram: `BARS + 1` evenly spaced bounds in nanoseconds, from the lowest to
-    /// the highest latency. Each bound comes with the number of latencies that are above the previous bound and at most
-    /// this one.
+    /// Returns the bars of the printed histogram: `BAR_INTERVALS + 1` pairs of an upper bound and a count. The bounds
+    /// are in nanoseconds, and evenly spaced from the lowest to the highest latency. A bar counts the latencies that
+    /// are above the previous bound, up to and including its own.
     fn bars(&self) -> Vec<(u64, u64)> {
         let (lowest, highest) = (self.latencies.min(), self.latencies.max());
-        let bound = |bar: u32| lowest + (highest - lowest) * u64::from(bar) / u64::from(BARS);
-        let mut bars: Vec<(u64, u64)> = (0..=BARS).map(|bar| (bound(bar), 0)).collect();
+        let bound =
+            |bar: u32| lowest + (highest - lowest) * u64::from(bar) / u64::from(BAR_INTERVALS);
+        let mut bars: Vec<(u64, u64)> = (0..=BAR_INTERVALS).map(|bar| (bound(bar), 0)).collect();
         for value in self.latencies.iter_recorded() {
             let latency = value.value_iterated_to().min(highest);
             let bar =
@@ -214,7 +215,7 @@ impl Recorder {
 
     /// Returns the mean latency in seconds.
     fn mean_seconds(&self) -> f64 {
-        if self.count() == 0 { 0.0 } else { self.sum as f64 / self.count() as f64 / 1e9 }
+        if self.count() == 0 { 0.0 } else { self.latency_sum as f64 / self.count() as f64 / 1e9 }
     }
 
     /// Writes a report in the format of perfdash, a dashboard of Kubernetes, and returns its path.
@@ -245,11 +246,11 @@ impl Recorder {
 
 impl Samples {
     fn add(&mut self, due: Instant, nanos: u64) {
-        let (instant, time) = self.started_at;
-        let time = time + due.saturating_duration_since(instant);
-        let second = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let (start_instant, start_time) = self.started_at;
+        let due_time = start_time + due.saturating_duration_since(start_instant);
+        let second = due_time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let sample =
-            self.seconds.entry(second).or_insert(Sample { min: nanos, ..Sample::default() });
+            self.by_second.entry(second).or_insert(Sample { min: nanos, ..Sample::default() });
         sample.min = sample.min.min(nanos);
         sample.max = sample.max.max(nanos);
         sample.sum += nanos;
@@ -259,10 +260,10 @@ impl Samples {
     fn write(&self, text: &mut String) -> std::fmt::Result {
         writeln!(text, "\nSample in one second (unix latency throughput):")?;
         writeln!(text, "UNIX-SECOND,MIN-LATENCY-MS,AVG-LATENCY-MS,MAX-LATENCY-MS,AVG-THROUGHPUT")?;
-        let (first, last) = (self.seconds.keys().next(), self.seconds.keys().next_back());
+        let (first, last) = (self.by_second.keys().next(), self.by_second.keys().next_back());
         let (Some(first), Some(last)) = (first, last) else { return Ok(()) };
         for second in *first..=*last {
-            let sample = self.seconds.get(&second).copied().unwrap_or_default();
+            let sample = self.by_second.get(&second).copied().unwrap_or_default();
             let [min, mean, max] = [sample.min, sample.sum / sample.count.max(1), sample.max]
                 .map(|nanos| nanos as f64 / 1e6);
             writeln!(text, "{second},{min}ms,{mean:.6}ms,{max}ms,{}", sample.count)?;
@@ -280,6 +281,7 @@ mod tests {
     use super::*;
     use api::Code;
 
+    /// Returns a recorder with 100 operations that were due at the same time. Their latencies are 1 to 100 ms.
     fn recorder(style: Style) -> Recorder {
         let mut recorder = Recorder::new("put", style);
         let due = Instant::now();
@@ -321,6 +323,7 @@ mod tests {
     fn operations_due_in_the_same_second_share_a_sample_line() {
         let style = Style { sample: true, precise: true };
         let text = recorder(style).summary(1.0, style);
+        // The columns are the second, three latencies, and the number of operations.
         let last = text.lines().rev().find(|line| !line.is_empty()).unwrap();
         assert_eq!(last.split(',').count(), 5, "{text}");
         assert!(last.ends_with(",100"), "{text}");

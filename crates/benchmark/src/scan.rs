@@ -26,12 +26,13 @@ impl<'a> Iterator for Fields<'a> {
     type Item = (u64, Value<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let tag = varint(&mut self.0)?;
-        // The lowest three bits are the wire type: 0 is a varint, 2 has a length, and 1 and 5 have 64 and 32 bits.
+        let tag = take_varint(&mut self.0)?;
+        // The lowest three bits are the wire type: 0 is a varint, 2 is a length followed by that many bytes, 1 is a
+        // number of 64 bits, and 5 is a number of 32 bits. The other bits are the field number.
         let value = match tag & 7 {
-            0 => Value::Number(varint(&mut self.0)?),
+            0 => Value::Number(take_varint(&mut self.0)?),
             2 => {
-                let length = usize::try_from(varint(&mut self.0)?).ok()?;
+                let length = usize::try_from(take_varint(&mut self.0)?).ok()?;
                 Value::Bytes(take(&mut self.0, length)?)
             }
             1 => take(&mut self.0, 8).map(|_| Value::Other)?,
@@ -42,7 +43,8 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Returns the value of the first varint with the field number `field`, or 0 if there is none.
+/// Returns the value of the first varint with the field number `field`. Returns 0 if there is none, because
+/// protobuf omits a field whose value is 0.
 pub(crate) fn number(message: &[u8], field: u64) -> i64 {
     let value = Fields::new(message).find_map(|(number, value)| match value {
         Value::Number(value) if number == field => Some(value),
@@ -69,12 +71,12 @@ pub(crate) fn revision(response: &[u8]) -> i64 {
     bytes(response, HEADER).map_or(0, |header| number(header, HEADER_REVISION))
 }
 
-/// The field number of `header` in a response.
+/// The field number of `header`, which is the same in all responses that have one.
 const HEADER: u64 = 1;
 /// The field number of `revision` in `ResponseHeader`.
 const HEADER_REVISION: u64 = 3;
 
-fn varint(rest: &mut &[u8]) -> Option<u64> {
+fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (byte, after) = rest.split_first()?;
@@ -114,9 +116,10 @@ mod tests {
         assert_eq!(revision(&message), 300);
         // The fields of `RangeResponse`: 2 is `kvs`, 3 is `more`, 4 is `count`, and 9 does not exist.
         assert_eq!((number(&message, 3), number(&message, 4), number(&message, 9)), (1, -1, 0));
+        // Field 1 of `KeyValue` is `key`.
         let keys: Vec<_> = all_bytes(&message, 2).filter_map(|kv| bytes(kv, 1)).collect();
         assert_eq!(keys, [b"a", b"b"]);
-        // A truncated message ends the iteration without a panic.
+        // A truncated message ends the iteration without a panic. The whole message has 5 fields (`kvs` twice).
         for end in 0..message.len() {
             assert!(Fields::new(&message[..end]).count() <= 5);
         }

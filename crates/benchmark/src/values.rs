@@ -17,8 +17,8 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     nanos.map(Duration::from_nanos).map_err(|_| "a duration cannot be negative".to_owned())
 }
 
-/// Parses a number of requests per second; 0 stands for no fixed rate. The limits keep the interval between two requests
-/// above zero, and within the range of a `Duration`.
+/// Parses a number of requests per second; 0 stands for no fixed rate. The limits keep the interval between two
+/// requests above zero, and within the range of a `Duration`.
 pub(crate) fn rate(text: &str) -> Result<f64, String> {
     let is_valid = |rate: &f64| *rate == 0.0 || (0.001..=1e7).contains(rate);
     let rate = text.parse::<f64>().ok().filter(is_valid);

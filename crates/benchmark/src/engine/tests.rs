@@ -10,6 +10,7 @@ use api::etcdserverpb::PutRequest;
 use prost::Message as _;
 use std::time::Duration;
 
+/// A load of empty puts, which are recorded by recorder 0.
 struct Puts;
 
 impl Load for Puts {
@@ -23,8 +24,8 @@ impl Load for Puts {
     }
 }
 
-/// Sends `total` puts after the warmup, and returns the number of recorded puts. `rate` is in puts per second. With
-/// `None`, each of two clients sends its next put as soon as it receives a response.
+/// Sends `total` puts after the warmup, and returns the number of recorded puts. `rate` is in puts per second.
+/// Without a rate, each of two clients sends its next put as soon as it receives a response.
 fn run_puts(total: u64, rate: Option<f64>, warmup: Duration) -> u64 {
     let mut pool = Pool::connect(&[empty_server::start()], 2, Duration::from_secs(10)).unwrap();
     let mut recorders = [Recorder::new("put", Style::default())];

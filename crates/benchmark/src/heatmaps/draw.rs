@@ -6,18 +6,18 @@ use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// Dimensions in pixels. `GAP` is the space between two rows of charts, and `HEADING` the width of a chart's heading.
+/// Dimensions in pixels. `SQUARE` is the side of a square, and `ROW_GAP` the space between two rows of charts.
 const SQUARE: f64 = 46.0;
 const LEFT_MARGIN: f64 = 70.0;
 const TOP_MARGIN: f64 = 70.0;
-const GAP: f64 = 60.0;
-const HEADING: f64 = 230.0;
+const ROW_GAP: f64 = 60.0;
+const HEADING_WIDTH: f64 = 230.0;
 
 /// The number of charts in a row, if no tables are compared.
 const CHARTS_PER_ROW: usize = 4;
 
-/// Colours as red, green and blue: of the lowest and highest rate, and of a lower, equal and higher rate in
-/// comparisons. They are distinguishable with colour blindness.
+/// Colours as `[red, green, blue]`. The first two are for charts of rates, and the others for charts of changes. People
+/// with colour blindness can distinguish them.
 const LOW_RATE: [f64; 3] = [237.0, 246.0, 251.0];
 const HIGH_RATE: [f64; 3] = [8.0, 64.0, 129.0];
 const DECREASE: [f64; 3] = [179.0, 88.0, 6.0];
@@ -35,8 +35,8 @@ struct Chart {
 
 /// Draws the operations per second as an SVG image. `operation` is 0 for reads and 1 for writes.
 ///
-/// With two tables, also draws the change from the first to the second. If `zero_centered` is set, a change of zero is
-/// white. Otherwise, the colours range from the lowest to the highest change in the chart.
+/// `tables` has one or two tables. With two, also draws the change from the first to the second. If `zero_centered` is
+/// set, a change of zero is white. Otherwise, the colours range from the lowest to the highest change in the chart.
 pub(super) fn draw(
     tables: &[Table],
     title: &str,
@@ -93,13 +93,14 @@ fn draw_charts(
 ) -> String {
     let squares = || charts.iter().flat_map(|chart| &chart.squares);
     let sizes: BTreeSet<u64> = squares().map(|(size, _, _)| *size).collect();
-    let connections: BTreeSet<u64> = squares().map(|(_, count, _)| *count).collect();
-    let chart_width = LEFT_MARGIN + (sizes.len() as f64 * SQUARE).max(HEADING);
-    let chart_height = connections.len() as f64 * SQUARE;
+    let connection_counts: BTreeSet<u64> = squares().map(|(_, count, _)| *count).collect();
+    let chart_width = LEFT_MARGIN + (sizes.len() as f64 * SQUARE).max(HEADING_WIDTH);
+    let chart_height = connection_counts.len() as f64 * SQUARE;
     let charts_per_row = charts_per_row.min(charts.len());
     let rows = charts.len().div_ceil(charts_per_row);
     let width = charts_per_row as f64 * chart_width + LEFT_MARGIN;
-    let height = TOP_MARGIN + rows as f64 * (chart_height + GAP) + 20.0 * tables.len() as f64;
+    // Below the charts, each table has a caption of 20 pixels.
+    let height = TOP_MARGIN + rows as f64 * (chart_height + ROW_GAP) + 20.0 * tables.len() as f64;
     let mut image = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
          font-size=\"11\"><rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\
@@ -109,7 +110,7 @@ fn draw_charts(
     );
     for (index, chart) in charts.iter().enumerate() {
         let left = LEFT_MARGIN + (index % charts_per_row) as f64 * chart_width;
-        let top = TOP_MARGIN + (index / charts_per_row) as f64 * (chart_height + GAP) + 20.0;
+        let top = TOP_MARGIN + (index / charts_per_row) as f64 * (chart_height + ROW_GAP) + 20.0;
         // Writing to a string cannot fail.
         let _ = write!(
             image,
@@ -117,7 +118,7 @@ fn draw_charts(
             top - 10.0,
             escape(&chart.heading)
         );
-        for (row, count) in connections.iter().enumerate() {
+        for (row, count) in connection_counts.iter().enumerate() {
             let y = top + (row as f64 + 0.6) * SQUARE;
             let _ = write!(
                 image,
@@ -135,7 +136,7 @@ fn draw_charts(
         }
         for (size, count, value) in &chart.squares {
             let column = sizes.range(..size).count() as f64;
-            let row = connections.range(..count).count() as f64;
+            let row = connection_counts.range(..count).count() as f64;
             let corner = (left + column * SQUARE, top + row * SQUARE);
             image += &draw_square(corner, chart, *value, zero_centered);
         }
@@ -152,6 +153,7 @@ fn draw_charts(
 fn draw_square((x, y): (f64, f64), chart: &Chart, value: f64, zero_centered: bool) -> String {
     let (colour, is_dark) = colour(chart, value, zero_centered);
     let value = if chart.is_change {
+        // A change that is rounded to zero has no sign.
         format!("{value:+.0}%").replace("+0%", "0%").replace("-0%", "0%")
     } else {
         format_rate(value)
@@ -170,7 +172,8 @@ fn draw_square((x, y): (f64, f64), chart: &Chart, value: f64, zero_centered: boo
 fn colour(chart: &Chart, value: f64, zero_centered: bool) -> (String, bool) {
     let values = || chart.squares.iter().map(|(_, _, value)| *value);
     let (lowest, highest) = (values().fold(f64::MAX, f64::min), values().fold(f64::MIN, f64::max));
-    let (from, to, share) = if chart.is_change && zero_centered {
+    // The result lies between two colours: it is `from` if `weight` is 0, and `to` if it is 1.
+    let (from, to, weight) = if chart.is_change && zero_centered {
         let largest_change = lowest.abs().max(highest.abs()).max(f64::EPSILON);
         let extreme = if value < 0.0 { DECREASE } else { INCREASE };
         (UNCHANGED, extreme, value.abs() / largest_change)
@@ -179,12 +182,13 @@ fn colour(chart: &Chart, value: f64, zero_centered: bool) -> (String, bool) {
         (from, to, (value - lowest) / (highest - lowest).max(f64::EPSILON))
     };
     let mixed: Vec<f64> =
-        from.iter().zip(to).map(|(from, to)| from + (to - from) * share).collect();
+        from.iter().zip(to).map(|(from, to)| from + (to - from) * weight).collect();
+    // Dark means that the average of red, green and blue is below 120 of 255.
     let is_dark = mixed.iter().sum::<f64>() < 360.0;
     (format!("rgb({:.0},{:.0},{:.0})", mixed[0], mixed[1], mixed[2]), is_dark)
 }
 
-/// Formats a rate with few characters.
+/// Formats a rate so that it fits into a square, such as `1.4k`.
 fn format_rate(rate: f64) -> String {
     match rate {
         rate if rate >= 100_000.0 => format!("{:.0}k", rate / 1e3),
@@ -217,6 +221,7 @@ mod tests {
 
     #[test]
     fn images_show_rates_and_escaped_titles() {
+        // Draw the writes (operation 1), whose rates are 1,400 and 4,200 per second.
         let image = draw(&[table("a", 700.0, 256)], "<b>", 1, true).unwrap();
         for text in ["&lt;b&gt; [WRITES", ">1.4k<", ">4.2k<"] {
             assert!(image.contains(text), "{text}: {image}");
@@ -227,7 +232,8 @@ mod tests {
     fn two_tables_are_compared_if_they_have_common_parameters() {
         let old = table("a", 700.0, 256);
         let image = draw(&[old.clone(), table("b", 770.0, 256)], "t", 0, true).unwrap();
-        assert_eq!(image.matches(">+10%<").count(), 2);
+        assert_eq!(image.matches(">+10%<").count(), 2, "one square for each number of connections");
+        // The value sizes differ, so the tables have nothing to compare.
         let error = draw(&[old, table("b", 770.0, 1024)], "t", 0, true).unwrap_err();
         assert!(error.to_string().contains("no combination of ratio"), "{error}");
     }

@@ -19,7 +19,7 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
         ),
         cells: Vec::new(),
     };
-    let measurements = flags.val_sizes.len() * ratios.len() * flags.conn_sizes.len();
+    let combinations = flags.val_sizes.len() * ratios.len() * flags.conn_sizes.len();
     for value_size in &flags.val_sizes {
         fill(common, flags, *value_size)?;
         for ratio in &ratios {
@@ -41,12 +41,13 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
                         consistency: Consistency::L,
                         rw_ratio: *ratio,
                     };
+                    // Runs the load of `txn-mixed` on new connections, and adds `[reads, writes]` per second.
                     rates.push(txn::rates(Bench::start("rw-heatmaps", &common)?, &mixed)?);
                 }
                 let (connections, value_size) = (*connections as u64, *value_size as u64);
                 let cell = Cell { ratio: *ratio, connections, value_size, rates };
                 println!(
-                    "{} of {measurements}: {ratio:.4} reads per write, {connections} connections, values of \
+                    "{} of {combinations}: {ratio:.4} reads per write, {connections} connections, values of \
                      {value_size} bytes: {:.0} reads and {:.0} writes per second",
                     table.cells.len() + 1,
                     cell.mean(0),
@@ -71,7 +72,7 @@ async fn compact(client: &Client) -> Result<(), client::Error> {
     }
 }
 
-/// Puts all keys, with values of `val_size` bytes.
+/// Puts each of the `--key-space-size` keys once, with a value of `val_size` bytes.
 fn fill(common: &Common, flags: &RwHeatmaps, val_size: usize) -> Result<()> {
     let puts = TxnPut {
         key_size: flags.key_size,

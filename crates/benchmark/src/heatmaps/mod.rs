@@ -1,6 +1,8 @@
-//! `rw-heatmaps`: measures the reads and writes per second of a server for combinations of the ratio of reads to
-//! writes, the value size and the number of connections. Writes the results to a CSV file, and draws them as two SVG
-//! heat maps. With CSV files as arguments, measures nothing: it draws one file, or compares two.
+//! `rw-heatmaps`: measures the reads and writes per second of a server for each combination of three parameters: the
+//! ratio of reads to writes, the value size and the number of connections.
+//!
+//! The command writes the results to a CSV file, and draws two SVG images: one for reads and one for writes. With CSV
+//! files as arguments, it measures nothing, and draws one file or compares two.
 
 mod draw;
 mod measure;
@@ -13,7 +15,7 @@ use table::Table;
 
 /// Runs the sub-command.
 pub(crate) fn run(common: &Common, flags: &RwHeatmaps) -> Result<()> {
-    let output = &flags.output_image_file;
+    let path_prefix = &flags.output_image_file;
     match &*flags.output_format {
         "svg" => {}
         other => {
@@ -24,15 +26,15 @@ pub(crate) fn run(common: &Common, flags: &RwHeatmaps) -> Result<()> {
     }
     let tables = if flags.files.is_empty() {
         let table = measure::run(common, flags)?;
-        let path = append(output, ".csv");
+        let path = with_suffix(path_prefix, ".csv");
         std::fs::write(&path, table.to_csv()).with_context(|| path.display().to_string())?;
         println!("{}", path.display());
         vec![table]
     } else {
-        flags.files.iter().map(|path| read(path)).collect::<Result<_>>()?
+        flags.files.iter().map(|path| read_table(path)).collect::<Result<_>>()?
     };
     for (kind, operation) in [("read", 0), ("write", 1)] {
-        let path = append(output, &format!("_{kind}.svg"));
+        let path = with_suffix(path_prefix, &format!("_{kind}.svg"));
         let image = draw::draw(&tables, &flags.title, operation, flags.zero_centered)?;
         std::fs::write(&path, image).with_context(|| path.display().to_string())?;
         println!("{}", path.display());
@@ -40,7 +42,7 @@ pub(crate) fn run(common: &Common, flags: &RwHeatmaps) -> Result<()> {
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Table> {
+fn read_table(path: &Path) -> Result<Table> {
     let name = path.display().to_string();
     let bytes = std::fs::read(path).with_context(|| name.clone())?;
     let text = net::decode_text(&bytes).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
@@ -50,7 +52,7 @@ fn read(path: &Path) -> Result<Table> {
 }
 
 /// Appends `suffix` to a file name. Unlike `Path::with_extension`, this keeps an existing extension.
-fn append(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(suffix);
     path.into()

@@ -14,12 +14,13 @@ const RECORDER: usize = 0;
 
 /// Runs the sub-command.
 pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
-    let mut granting = Grants { ttl: flags.ttl, ids: Vec::new() };
+    let mut grants = Grants { ttl: flags.ttl, ids: Vec::new() };
     let clients = bench.common.clients;
-    let grants = flags.leases.unwrap_or(clients as u64);
-    bench.prepare(&mut granting, clients, grants).context("granting leases")?;
+    let lease_count = flags.leases.unwrap_or(clients as u64);
+    bench.prepare(&mut grants, clients, lease_count).context("granting leases")?;
+    // Without `--stream`, each renewal opens its own stream.
     let kind = if flags.stream { CallKind::Stream } else { CallKind::Once };
-    let mut load = KeepAlives { ttl: flags.ttl, ids: granting.ids, next: 0, kind };
+    let mut load = KeepAlives { ttl: flags.ttl, ids: grants.ids, next: 0, kind };
     let mut recorders = [bench.recorder("lease-keepalive")];
     let group = bench.group(&mut load, flags.total, flags.rate);
     let run_length = bench.run_length();
@@ -29,6 +30,7 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseKeepalive) -> Result<()> {
     bench.finish()
 }
 
+/// Grants leases, and collects their ids.
 struct Grants {
     ttl: i64,
     ids: Vec<i64>,
@@ -41,13 +43,15 @@ impl Load for Grants {
         Call::new(Method::LeaseGrant, RECORDER)
     }
 
-    fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
-        self.ids.push(scan::number(response, ID));
+    fn response(&mut self, _slot: usize, response: &[u8], _message: &mut Vec<u8>) -> Step {
+        self.ids.push(scan::number(response, ID_FIELD));
         Step::Done
     }
 }
 
+/// Renews the leases in turn.
 struct KeepAlives {
+    /// The time to live that the grants have requested, in seconds.
     ttl: i64,
     ids: Vec<i64>,
     /// The index of the lease that is renewed next.
@@ -56,9 +60,9 @@ struct KeepAlives {
 }
 
 /// The protobuf field number of `id` in `LeaseGrantResponse`.
-const ID: u64 = 2;
+const ID_FIELD: u64 = 2;
 /// The protobuf field number of `ttl` in `LeaseKeepAliveResponse`.
-const TTL: u64 = 3;
+const TTL_FIELD: u64 = 3;
 
 impl Load for KeepAlives {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
@@ -68,10 +72,10 @@ impl Load for KeepAlives {
         Call { method: Method::LeaseKeepAlive, recorder: RECORDER, kind: self.kind }
     }
 
-    fn response(&mut self, _slot: usize, response: &[u8], _next: &mut Vec<u8>) -> Step {
+    fn response(&mut self, _slot: usize, response: &[u8], _message: &mut Vec<u8>) -> Step {
         // For an unknown lease, the response has a time to live of 0, and `self.ttl` is at least 1. The time to live
         // of a renewed lease can exceed `self.ttl`, because the server raises a short one to its minimum.
-        let is_renewed = scan::number(response, TTL) >= self.ttl;
+        let is_renewed = scan::number(response, TTL_FIELD) >= self.ttl;
         if is_renewed { Step::Done } else { Step::Failed("a lease was not renewed") }
     }
 }

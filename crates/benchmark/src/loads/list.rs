@@ -28,10 +28,13 @@ pub(crate) fn run(mut bench: Bench, flags: &List) -> Result<()> {
         ..prefix_range(&flags.prefix)
     };
     let request = range.encode_to_vec();
-    // One request on connection 0, before the measurement starts.
-    let first = bench.pool.call(0, Method::Range, &request)?;
+    // Send one request on connection 0, and wait for its response. It is not measured.
+    let first_response = bench.pool.call(0, Method::Range, &request)?;
     // The number of keys in the response, and the number of keys with the prefix.
-    let (kvs, count) = (scan::all_bytes(&first, KVS).count() as u64, scan::number(&first, COUNT));
+    let (kvs, count) = (
+        scan::all_bytes(&first_response, KVS).count() as u64,
+        scan::number(&first_response, COUNT_FIELD),
+    );
     let expected_kvs =
         if flags.limit > 0 { flags.keys.min(flags.limit.unsigned_abs()) } else { flags.keys };
     ensure!(
@@ -39,17 +42,18 @@ pub(crate) fn run(mut bench: Bench, flags: &List) -> Result<()> {
         "the list has {kvs} of {count} keys, expected {expected_kvs} of {} keys",
         flags.keys
     );
-    let is_large = first.len() > LARGE_BYTES;
-    let mut load = Lists { request, keys: flags.keys, bytes: first.len() as u64, is_large };
+    let is_large = first_response.len() > LARGE_RESPONSE_BYTES;
+    let mut load =
+        Lists { request, keys: flags.keys, bytes: first_response.len() as u64, is_large };
     let mut recorders = [bench.recorder("list")];
     let group = bench.group(&mut load, flags.total, flags.rate);
     let run_length = bench.run_length();
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
     bench.show(&recorders[0], outcome.seconds)?;
-    let rate = (recorders[0].count() * load.bytes) as f64 / outcome.seconds / 1e6;
-    println!("\nList:\t{} bytes, {rate:.1} MB/s", load.bytes);
+    let mb_per_second = (recorders[0].count() * load.bytes) as f64 / outcome.seconds / 1e6;
+    println!("\nList:\t{} bytes, {mb_per_second:.1} MB/s", load.bytes);
     bench.json.insert("list_bytes".into(), load.bytes.into());
-    bench.json.insert("mb_per_second".into(), rate.into());
+    bench.json.insert("mb_per_second".into(), mb_per_second.into());
     bench.show_cost(&outcome)?;
     bench.finish()
 }
@@ -85,22 +89,21 @@ fn fill(bench: &mut Bench, flags: &List) -> Result<()> {
     };
     let requests = flags.keys.div_ceil(put.batch);
     let mut puts = Puts::new(&put);
-    bench.prepare(&mut puts, FILLERS, requests)
+    bench.prepare(&mut puts, FILL_CLIENTS, requests)
 }
 
 /// The number of clients that put the keys.
-const FILLERS: usize = 16;
+const FILL_CLIENTS: usize = 16;
 
-/// The length of the first response above which the content of later responses is discarded, and only their length is
-/// checked.
-const LARGE_BYTES: usize = 64 << 10;
+/// If the first response is longer than this, later responses are not parsed. Only their length is checked.
+const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The tolerated difference between the lengths of two responses. Their headers can differ in length, because the
 /// member id, the revision and the term are varints. A missing key is still noticed: it takes at least 11 bytes.
 const HEADER_DIFFERENCE_BYTES: u64 = 5;
 
 /// The protobuf field number of `RangeResponse::count`.
-const COUNT: u64 = 4;
+const COUNT_FIELD: u64 = 4;
 
 /// The load that repeats one encoded range request.
 struct Lists {
@@ -109,19 +112,21 @@ struct Lists {
     keys: u64,
     /// The length of the first response.
     bytes: u64,
+    /// Whether the first response is longer than `LARGE_RESPONSE_BYTES`.
     is_large: bool,
 }
 
 impl Load for Lists {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
         message.extend_from_slice(&self.request);
+        // For a `Counted` call, the engine passes only the length of the response, to `counted_response`.
         let kind = if self.is_large { CallKind::Counted } else { CallKind::Call };
         Call { method: Method::Range, recorder: 0, kind }
     }
 
     fn response(&mut self, _: usize, response: &[u8], _: &mut Vec<u8>) -> Step {
-        let is_complete = scan::number(response, COUNT).unsigned_abs() == self.keys;
-        if is_complete {
+        let has_expected_count = scan::number(response, COUNT_FIELD).unsigned_abs() == self.keys;
+        if has_expected_count {
             Step::Done
         } else {
             Step::Failed("a list does not have the expected count")
@@ -129,8 +134,8 @@ impl Load for Lists {
     }
 
     fn counted_response(&mut self, _: usize, bytes: u64) -> Step {
-        let has_same_length = bytes.abs_diff(self.bytes) <= HEADER_DIFFERENCE_BYTES;
-        if has_same_length {
+        let has_similar_length = bytes.abs_diff(self.bytes) <= HEADER_DIFFERENCE_BYTES;
+        if has_similar_length {
             Step::Done
         } else {
             Step::Failed("the size of a list differs from the size of the first list")

@@ -26,8 +26,8 @@ pub(crate) fn run(mut bench: Bench, flags: &Put) -> Result<()> {
     // The second argument of `Call::new` is an index into this array.
     let mut recorders = [bench.recorder("put"), bench.recorder("compact")];
     let mut groups = vec![bench.group(&mut puts, requests, flags.rate)];
-    let compacts = !flags.compact_interval.is_zero();
-    if compacts {
+    let has_compactions = !flags.compact_interval.is_zero();
+    if has_compactions {
         groups.push(Group {
             load: &mut compactions,
             // A group with a rate adds clients as it needs them.
@@ -44,13 +44,13 @@ pub(crate) fn run(mut bench: Bench, flags: &Put) -> Result<()> {
         length => length,
     };
     let outcome = bench.run(&mut groups, RunLength { length, ..run_length }, &mut recorders)?;
-    for recorder in &recorders[..if compacts { 2 } else { 1 }] {
+    for recorder in &recorders[..if has_compactions { 2 } else { 1 }] {
         bench.show(recorder, outcome.seconds)?;
     }
     println!();
     bench.show_cost(&outcome)?;
     if flags.check_hashkv {
-        hash_kv(&mut bench)?;
+        print_hash_kv(&mut bench)?;
     }
     bench.finish()
 }
@@ -74,7 +74,7 @@ impl Puts {
         Self { flags: flags.clone(), rng: Rng::new(KEY_SEED), value, count: 0 }
     }
 
-    fn next(&mut self) -> PutRequest {
+    fn next_put(&mut self) -> PutRequest {
         let space = self.flags.key_space_size;
         let number =
             if self.flags.sequential_keys { self.count % space } else { self.rng.below(space) };
@@ -87,16 +87,16 @@ impl Puts {
 impl Load for Puts {
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call {
         if self.flags.batch == 1 {
-            self.next().encode(message).expect("writing to a vector succeeds");
+            self.next_put().encode(message).expect("writing to a vector succeeds");
             return Call::new(Method::Put, 0);
         }
         // Each transaction has `batch` puts, except that the last one has the remainder of `total`. A run with a warmup
         // or a duration sends more transactions than `total` needs. These repeat the same sequence of sizes.
-        let requests = self.flags.total.div_ceil(self.flags.batch).max(1);
-        let sent = context.number % requests * self.flags.batch;
-        let left = self.flags.total.saturating_sub(sent);
-        let success = (0..self.flags.batch.min(left.max(1)))
-            .map(|_| RequestOp { request: Some(Request::RequestPut(self.next())) })
+        let txns_in_sequence = self.flags.total.div_ceil(self.flags.batch).max(1);
+        let earlier_puts = context.number % txns_in_sequence * self.flags.batch;
+        let remaining_puts = self.flags.total.saturating_sub(earlier_puts);
+        let success = (0..self.flags.batch.min(remaining_puts.max(1)))
+            .map(|_| RequestOp { request: Some(Request::RequestPut(self.next_put())) })
             .collect();
         let txn = TxnRequest { success, ..TxnRequest::default() };
         txn.encode(message).expect("writing to a vector succeeds");
@@ -108,7 +108,7 @@ impl Load for Puts {
     }
 }
 
-/// Checks the response to a write, which must contain a revision.
+/// Checks that the response to a put or a transaction has a revision in its header.
 pub(crate) fn check_revision(response: &[u8]) -> Step {
     if scan::revision(response) > 0 {
         Step::Done
@@ -118,7 +118,8 @@ pub(crate) fn check_revision(response: &[u8]) -> Step {
 }
 
 /// Periodic compactions as in etcd's benchmark. Each operation has two requests: a read of any key, whose response has
-/// the latest revision, and a compaction at `delta` revisions before that one.
+/// the latest revision, and a compaction at that revision minus `delta`. The compaction is skipped if the result is
+/// not positive.
 struct Compactions {
     delta: i64,
     /// The clients (slots) that have completed their read, and wait for the response to their compaction.
@@ -149,13 +150,14 @@ impl Load for Compactions {
 }
 
 /// Prints the hash of the first endpoint's keys at the latest revision, as in etcd's benchmark.
-fn hash_kv(bench: &mut Bench) -> Result<()> {
+fn print_hash_kv(bench: &mut Bench) -> Result<()> {
     let started_at = Instant::now();
-    let hash = HashKvRequest { revision: 0 }.encode_to_vec();
-    let hash = bench.pool.call(0, Method::HashKv, &hash)?;
+    let request = HashKvRequest { revision: 0 }.encode_to_vec();
+    // Connection 0 belongs to the first endpoint.
+    let response = bench.pool.call(0, Method::HashKv, &request)?;
     let status = bench.pool.call(0, Method::Status, &StatusRequest {}.encode_to_vec())?;
-    // Field 2 of HashKVResponse is the hash.
-    let hash = scan::number(&hash, 2);
+    // Field 2 of `HashKVResponse` is the hash.
+    let hash = scan::number(&response, 2);
     println!("HashKV Summary:");
     println!("\tHashKV: {hash}");
     println!("\tEndpoint: {}", bench.common.endpoints[0]);
@@ -175,11 +177,11 @@ fn format_size(bytes: i64) -> String {
     if size < 10.0 {
         return format!("{bytes} B");
     }
-    for larger in units {
+    for larger_unit in units {
         if size < 1000.0 {
             break;
         }
-        (size, unit) = (size / 1000.0, larger);
+        (size, unit) = (size / 1000.0, larger_unit);
     }
     let size = (size * 10.0 + 0.5).floor() / 10.0;
     if size < 10.0 { format!("{size:.1} {unit}") } else { format!("{size:.0} {unit}") }

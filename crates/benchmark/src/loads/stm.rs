@@ -1,8 +1,8 @@
 //! `stm` (software transactional memory): transactions of several keys, which are retried after a conflict, or
 //! protected by a lock.
 //!
-//! Unlike the other loads, this one uses the client library, because the library is what it measures. The measured CPU
-//! time of this program therefore includes the time of the library.
+//! Unlike the other loads, this one uses the client library instead of `engine.rs`, because the library is what it
+//! measures. The measured CPU time of this program therefore includes the time of the library. `--warmup` is ignored.
 
 use crate::args::{Locker, Stm};
 use crate::bench::Bench;
@@ -23,7 +23,7 @@ use tokio::task::LocalSet;
 use tonic::transport::{Channel, Endpoint};
 
 /// The name of the lock.
-const LOCK: &str = "stm";
+const LOCK_NAME: &str = "stm";
 
 /// The time to live, in seconds, of the lease that holds the lock. If a client fails, its lock is released after this
 /// time.
@@ -43,16 +43,16 @@ pub(crate) fn run(mut bench: Bench, flags: &Stm) -> Result<()> {
     let before = bench.meter.read()?;
     let result = runtime.block_on(LocalSet::new().run_until(async {
         let connect = |_| Config::new(common.endpoints.clone()).connect().context("--endpoints");
-        let clients = (0..common.conns).map(connect).collect::<Result<Vec<_>>>()?;
-        let next_number = Rc::new(Cell::new(0));
+        let connections = (0..common.conns).map(connect).collect::<Result<Vec<_>>>()?;
+        let next_txn_number = Rc::new(Cell::new(0));
         let ends_at = common.seconds.map(|duration| Instant::now() + duration);
         let tasks = (0..common.clients).map(|number| {
             let stm_client = StmClient {
-                client: clients[number % clients.len()].clone(),
+                client: connections[number % connections.len()].clone(),
                 flags: flags.clone(),
                 value: Rng::new(number as u64).bytes(flags.val_size),
                 rng: Rng::new(number as u64 + 1),
-                next_number: Rc::clone(&next_number),
+                next_txn_number: Rc::clone(&next_txn_number),
                 ends_at,
                 recorders: Rc::clone(&recorders),
             };
@@ -89,7 +89,7 @@ struct StmClient {
     value: Bytes,
     rng: Rng,
     /// The number of the next transaction, shared by all clients.
-    next_number: Rc<Cell<u64>>,
+    next_txn_number: Rc<Cell<u64>>,
     /// The end of a run with a time limit. With `None`, the run ends after `--total` transactions.
     ends_at: Option<Instant>,
     recorders: Rc<RefCell<[Recorder; 1]>>,
@@ -115,12 +115,12 @@ impl StmClient {
         };
         let started_at = Instant::now();
         loop {
-            let number = self.next_number.replace(self.next_number.get() + 1);
-            let is_complete = match self.ends_at {
+            let number = self.next_txn_number.replace(self.next_txn_number.get() + 1);
+            let is_run_over = match self.ends_at {
                 Some(ends_at) => Instant::now() >= ends_at,
                 None => number >= self.flags.total,
             };
-            if is_complete {
+            if is_run_over {
                 break;
             }
             // With `--rate`, each transaction is due at a fixed time. Its latency counts from that time, even if it
@@ -131,17 +131,17 @@ impl StmClient {
                 tokio::time::sleep_until(due.into()).await;
             }
             // The keys, and whether each is written instead of read.
-            let steps: Vec<(Bytes, bool)> = (0..self.flags.keys_per_txn)
+            let accesses: Vec<(Bytes, bool)> = (0..self.flags.keys_per_txn)
                 .map(|_| {
                     let key = key("", KEY_BYTES, self.rng.below(self.flags.keys));
                     (key, self.rng.below(100) < self.flags.txn_wr_percent)
                 })
                 .collect();
             let result = match &mut lock {
-                Lock::None => self.run_txn(&steps).await,
-                Lock::Client(session) => self.run_txn_with_client_lock(session, &steps).await,
-                Lock::Server(session, locks) => {
-                    self.run_txn_with_server_lock(session, locks, &steps).await
+                Lock::None => self.run_txn(&accesses).await,
+                Lock::Client(session) => self.run_txn_with_client_lock(session, &accesses).await,
+                Lock::Server(session, service) => {
+                    self.run_txn_with_server_lock(session, service, &accesses).await
                 }
             };
             let recorder = &mut self.recorders.borrow_mut()[0];
@@ -156,13 +156,13 @@ impl StmClient {
     async fn run_txn_with_client_lock(
         &self,
         session: &Session,
-        steps: &[(Bytes, bool)],
+        accesses: &[(Bytes, bool)],
     ) -> Result<(), Failure> {
         let failure = |error: client::concurrency::Error| {
             Failure::new(Code::Unknown, format!("acquiring the lock failed: {error}"))
         };
-        let lock = session.lock(LOCK).await.map_err(failure)?;
-        let result = self.run_txn(steps).await;
+        let lock = session.lock(LOCK_NAME).await.map_err(failure)?;
+        let result = self.run_txn(accesses).await;
         lock.unlock().await.map_err(failure)?;
         result
     }
@@ -170,28 +170,29 @@ impl StmClient {
     async fn run_txn_with_server_lock(
         &self,
         session: &Session,
-        locks: &mut LockClient<Channel>,
-        steps: &[(Bytes, bool)],
+        service: &mut LockClient<Channel>,
+        accesses: &[(Bytes, bool)],
     ) -> Result<(), Failure> {
         let failure = |status: tonic::Status| {
             Failure::new(Code::Unknown, format!("acquiring the lock failed: {}", status.message()))
         };
-        let request = LockRequest { name: LOCK.into(), lease: session.lease() };
-        let key = locks.lock(request).await.map_err(failure)?.into_inner().key;
-        let result = self.run_txn(steps).await;
-        locks.unlock(UnlockRequest { key }).await.map_err(failure)?;
+        let request = LockRequest { name: LOCK_NAME.into(), lease: session.lease() };
+        let key = service.lock(request).await.map_err(failure)?.into_inner().key;
+        let result = self.run_txn(accesses).await;
+        service.unlock(UnlockRequest { key }).await.map_err(failure)?;
         result
     }
 
-    async fn run_txn(&self, steps: &[(Bytes, bool)]) -> Result<(), Failure> {
+    /// Reads or writes the keys in one transaction, which the client library retries after a conflict.
+    async fn run_txn(&self, accesses: &[(Bytes, bool)]) -> Result<(), Failure> {
         let result = self
             .client
-            .atomically(async |keys| {
-                for (key, writes) in steps {
-                    if *writes {
-                        keys.put(&**key, &*self.value);
+            .atomically(async |txn| {
+                for (key, is_write) in accesses {
+                    if *is_write {
+                        txn.put(&**key, &*self.value);
                     } else {
-                        keys.get(&**key).await?;
+                        txn.get(&**key).await?;
                     }
                 }
                 Ok(())

@@ -49,7 +49,7 @@ pub(crate) fn run_mixed(mut bench: Bench, flags: &TxnMixed) -> Result<()> {
     bench.finish()
 }
 
-/// Runs the load of `txn-mixed`, and returns the reads and writes per second.
+/// Runs the load of `txn-mixed`, and returns `[reads, writes]` per second. Returns an error if a request fails.
 pub(crate) fn rates(mut bench: Bench, flags: &TxnMixed) -> Result<[f64; 2]> {
     let value = Rng::new(VALUE_SEED).bytes(flags.val_size);
     let mut load = Mixed { flags: flags.clone(), value, rng: Rng::new(OPERATION_SEED) };
@@ -58,6 +58,7 @@ pub(crate) fn rates(mut bench: Bench, flags: &TxnMixed) -> Result<[f64; 2]> {
     let run_length = bench.run_length();
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
     let rates = recorders.each_ref().map(|recorder| recorder.figures(outcome.seconds).per_second);
+    // Only the errors are used, so the duration of one second is arbitrary.
     let mut errors = recorders.iter().flat_map(|recorder| recorder.figures(1.0).errors.into_keys());
     if let Some(error) = errors.next() {
         bail!("a request failed: {error}");
@@ -69,26 +70,29 @@ pub(crate) fn rates(mut bench: Bench, flags: &TxnMixed) -> Result<[f64; 2]> {
 /// Fills the store for `rw-heatmaps`: runs the transactions of `txn-put` without measuring them.
 pub(crate) fn fill(mut bench: Bench, flags: &TxnPut) -> Result<()> {
     let value = Rng::new(VALUE_SEED).bytes(flags.val_size);
-    bench.prepare(&mut Puts { flags: flags.clone(), value }, FILLERS, flags.total)?;
+    bench.prepare(&mut Puts { flags: flags.clone(), value }, FILL_CLIENTS, flags.total)?;
     bench.finish()
 }
 
 /// The number of concurrent requests while a store is filled.
-const FILLERS: usize = 100;
+const FILL_CLIENTS: usize = 100;
 
+/// The load of `txn-put`: each transaction puts the next `--txn-ops` keys.
 struct Puts {
     flags: TxnPut,
     value: Bytes,
 }
 
+/// The load of `txn-mixed`: each transaction has either one range request or one put, chosen at random.
 struct Mixed {
     flags: TxnMixed,
     value: Bytes,
     rng: Rng,
 }
 
-/// The seeds of the values, and for the choice between reads and writes.
+/// The seed for the bytes of the value.
 const VALUE_SEED: u64 = 4;
+/// The seed for the choice between reads and writes.
 const OPERATION_SEED: u64 = 5;
 
 /// The indexes of the recorders of `txn-mixed`.
@@ -120,6 +124,7 @@ impl Load for Mixed {
         // `ratio` is the number of reads per write, and `share` returns a random number in `0.0..1.0`.
         let is_read = self.rng.share() < ratio / (1.0 + ratio);
         let op = if is_read {
+            // The range starts at the first possible key. Without `--end-key`, it has no end.
             let end = self.flags.end_key.as_bytes();
             let range = RangeRequest {
                 key: Bytes::from_static(&[0]),

@@ -29,27 +29,29 @@ pub(crate) fn run(mut bench: Bench, flags: &Watch) -> Result<()> {
         .map(|number| key("", flags.key_size, number))
         .collect();
     let layout = WatcherLayout { streams: flags.streams, per_stream: flags.watch_per_stream };
-    let mut watchers: HashMap<Bytes, u64> = HashMap::new();
+    let mut watchers_by_key: HashMap<Bytes, u64> = HashMap::new();
     for number in 0..layout.count() {
-        *watchers.entry(keys[number % keys.len()].clone()).or_default() += 1;
+        *watchers_by_key.entry(keys[number % keys.len()].clone()).or_default() += 1;
     }
-    let mut created = bench.recorder("watch-make");
+    let mut creation_recorder = bench.recorder("watch-make");
     let started_at = Instant::now();
     let request = |number: usize| WatchCreateRequest {
         key: keys[number % keys.len()].clone(),
         ..WatchCreateRequest::default()
     };
-    watchers::create(&mut bench, layout, request, &mut created)?;
+    watchers::create(&mut bench, layout, request, &mut creation_recorder)?;
     println!("Watch creation summary:");
-    bench.show(&created, started_at.elapsed().as_secs_f64())?;
+    bench.show(&creation_recorder, started_at.elapsed().as_secs_f64())?;
 
-    let targets = keys.iter().map(|key| (key.clone(), watchers.get(key).copied().unwrap_or(0)));
+    let targets =
+        keys.iter().map(|key| (key.clone(), watchers_by_key.get(key).copied().unwrap_or(0)));
     let mut load = Fanout::new(targets.collect(), TIME_BYTES);
     let mut recorders = [bench.recorder("put"), bench.recorder("watch-put")];
     let group = bench.group(&mut load, flags.put_total, flags.put_rate);
     let run_length = bench.run_length();
+    // The resource costs are reported per event.
     let outcome = bench.run_with_cost_per(&mut [group], run_length, &mut recorders, EVENTS)?;
-    load.count_missing(&mut recorders[EVENTS]);
+    load.record_missing_events(&mut recorders[EVENTS]);
     println!("Watch events received summary:");
     bench.show(&recorders[EVENTS], outcome.seconds)?;
     bench.show_cost(&outcome)?;
@@ -65,22 +67,23 @@ pub(crate) fn run_fanout(mut bench: Bench, flags: &WatchFanout) -> Result<()> {
     );
     let layout = WatcherLayout { streams, per_stream: flags.watchers / streams };
     let prefix = Bytes::from_static(b"/fanout/");
-    let keys = if flags.prefix { FANOUT_KEYS } else { 1 };
+    let key_count = if flags.prefix { FANOUT_KEYS } else { 1 };
     let key = |number: u64| Bytes::from(format!("/fanout/{number:06}"));
     let request = |_| WatchCreateRequest {
         key: if flags.prefix { prefix.clone() } else { key(0) },
         range_end: if flags.prefix { prefix_end(&prefix) } else { Bytes::new() },
         ..WatchCreateRequest::default()
     };
-    let mut created = bench.recorder("watch-make");
-    watchers::create(&mut bench, layout, request, &mut created)?;
-    let targets = (0..keys).map(|number| (key(number), flags.watchers as u64));
+    let mut creation_recorder = bench.recorder("watch-make");
+    watchers::create(&mut bench, layout, request, &mut creation_recorder)?;
+    let targets = (0..key_count).map(|number| (key(number), flags.watchers as u64));
     let mut load = Fanout::new(targets.collect(), flags.val_size.max(TIME_BYTES));
     let mut recorders = [bench.recorder("put"), bench.recorder("watch-event")];
     let group = bench.group(&mut load, flags.total, flags.rate);
     let run_length = bench.run_length();
+    // The resource costs are reported per event.
     let outcome = bench.run_with_cost_per(&mut [group], run_length, &mut recorders, EVENTS)?;
-    load.count_missing(&mut recorders[EVENTS]);
+    load.record_missing_events(&mut recorders[EVENTS]);
     for (name, recorder) in ["Put summary:", "Watch events summary:"].iter().zip(&recorders) {
         println!("\n{name}");
         bench.show(recorder, outcome.seconds)?;
@@ -89,16 +92,15 @@ pub(crate) fn run_fanout(mut bench: Bench, flags: &WatchFanout) -> Result<()> {
     bench.finish()
 }
 
-/// Puts keys, and records the events.
+/// Puts the keys of `targets` in turn, and records the latency of each watch event.
 struct Fanout {
     /// The keys, each with its number of watchers.
     targets: Vec<(Bytes, u64)>,
     value: Vec<u8>,
     /// The times in the values are relative to this time.
     base: Instant,
-    /// The key of the put in flight of each slot, as an index into `targets`. A slot is a client with one request at a
-    /// time.
-    keys_by_slot: Vec<usize>,
+    /// For each slot (a client with one request at a time), the index in `targets` of the key that it is putting.
+    target_by_slot: Vec<usize>,
     /// The number of events that must arrive. Each response to a put adds the number of watchers of its key.
     expected_events: u64,
     received_events: u64,
@@ -119,19 +121,19 @@ const SEED: u64 = 7;
 impl Fanout {
     fn new(targets: Vec<(Bytes, u64)>, value_bytes: usize) -> Self {
         let value = vec![b'v'; value_bytes];
-        let keys_by_slot = Vec::new();
+        let target_by_slot = Vec::new();
         Self {
             targets,
             value,
             base: Instant::now(),
-            keys_by_slot,
+            target_by_slot,
             expected_events: 0,
             received_events: 0,
         }
     }
 
     /// Records missing events as failures.
-    fn count_missing(&self, recorder: &mut Recorder) {
+    fn record_missing_events(&self, recorder: &mut Recorder) {
         let error = Failure::new(Code::DeadlineExceeded, "an event has not arrived");
         recorder.record_errors(&error, self.expected_events.saturating_sub(self.received_events));
     }
@@ -140,12 +142,12 @@ impl Fanout {
 impl Load for Fanout {
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call {
         let target = usize::try_from(context.number).unwrap_or_default() % self.targets.len();
-        if self.keys_by_slot.len() <= context.slot {
-            self.keys_by_slot.resize(context.slot + 1, 0);
+        if self.target_by_slot.len() <= context.slot {
+            self.target_by_slot.resize(context.slot + 1, 0);
         }
-        self.keys_by_slot[context.slot] = target;
-        let due = nanos(context.due.saturating_duration_since(self.base));
-        self.value[..TIME_BYTES].copy_from_slice(&due.to_be_bytes());
+        self.target_by_slot[context.slot] = target;
+        let due_nanos = nanos(context.due.saturating_duration_since(self.base));
+        self.value[..TIME_BYTES].copy_from_slice(&due_nanos.to_be_bytes());
         let key = self.targets[target].0.clone();
         let put = PutRequest { key, value: self.value.clone().into(), ..PutRequest::default() };
         put.encode(message).expect("writing to a vector succeeds");
@@ -153,7 +155,7 @@ impl Load for Fanout {
     }
 
     fn response(&mut self, slot: usize, response: &[u8], _: &mut Vec<u8>) -> Step {
-        self.expected_events += self.targets[self.keys_by_slot[slot]].1;
+        self.expected_events += self.targets[self.target_by_slot[slot]].1;
         check_revision(response)
     }
 
@@ -161,9 +163,9 @@ impl Load for Fanout {
         for event in events_of(received.message) {
             self.received_events += 1;
             let (_, value) = key_and_value(event);
-            let time = value.get(..TIME_BYTES).and_then(|time| time.try_into().ok());
-            let time = Duration::from_nanos(time.map_or(0, u64::from_be_bytes));
-            let due = self.base + time;
+            let time_bytes = value.get(..TIME_BYTES).and_then(|bytes| bytes.try_into().ok());
+            let since_base = Duration::from_nanos(time_bytes.map_or(0, u64::from_be_bytes));
+            let due = self.base + since_base;
             // Only puts that were due during the measurement are recorded.
             if received.window.contains(due) {
                 recorders[EVENTS].succeeded(due, received.at);

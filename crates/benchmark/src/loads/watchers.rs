@@ -36,12 +36,12 @@ struct NewStream {
     /// Number of watchers that the server has confirmed.
     created: usize,
     /// Number of watch events received so far.
-    events: u64,
+    watch_events: u64,
 }
 
 /// Creates watchers, and waits until all of them exist. `request` returns the request for the watcher with a given
 /// number, starting at 0. `recorder` receives the latency of each creation. Returns the number of watch events that
-/// have arrived in this time.
+/// have arrived before the function returns. These events are discarded.
 ///
 /// The streams stay open. Their tokens, which identify them in the events of the connection pool, start at
 /// [`FIRST_STREAM_TOKEN`].
@@ -57,28 +57,35 @@ pub(crate) fn create(
     let mut number = 0;
     let mut next_request = move || {
         number += 1;
-        encode(request(number - 1))
+        encode_watch_request(request(number - 1))
     };
-    for stream in 0..layout.streams {
-        let token = FIRST_STREAM_TOKEN + u32::try_from(stream).context("too many streams")?;
-        let opened = pool.open(stream % pool.len(), token, Method::Watch, &next_request());
+    for index in 0..layout.streams {
+        let token = FIRST_STREAM_TOKEN + u32::try_from(index).context("too many streams")?;
+        let opened = pool.open(index % pool.len(), token, Method::Watch, &next_request());
         let stream = opened
             .context("the server's limit of concurrent streams is reached: increase --conns")?;
-        streams.push(NewStream { stream, requested_at: Instant::now(), created: 0, events: 0 });
+        streams.push(NewStream {
+            stream,
+            requested_at: Instant::now(),
+            created: 0,
+            watch_events: 0,
+        });
     }
-    let mut events = Events::default();
+    // The messages and ends of gRPC calls. These are not watch events.
+    let mut call_events = Events::default();
     while streams.iter().any(|stream| stream.created < layout.per_stream) {
         pool.flush();
         let ready = pool.wait(Some(CREATE_TIMEOUT))?;
         ensure!(ready > 0, "the server has not created the watchers in time");
         for nth in 0..ready {
-            pool.receive(nth, &mut events);
-            for event in events.list().iter().filter(|event| event.token >= FIRST_STREAM_TOKEN) {
+            pool.receive(nth, &mut call_events);
+            for event in call_events.list().iter().filter(|event| event.token >= FIRST_STREAM_TOKEN)
+            {
                 let state = &mut streams[(event.token - FIRST_STREAM_TOKEN) as usize];
                 match &event.kind {
                     EventKind::Message(from, to) => {
-                        let message = events.message(*from, *to);
-                        state.events += events_of(message).count() as u64;
+                        let message = call_events.message(*from, *to);
+                        state.watch_events += events_of(message).count() as u64;
                         if scan::number(message, CREATED) == 0 {
                             continue;
                         }
@@ -100,14 +107,14 @@ pub(crate) fn create(
             }
         }
     }
-    Ok(streams.iter().map(|stream| stream.events).sum())
+    Ok(streams.iter().map(|stream| stream.watch_events).sum())
 }
 
-fn encode(create: WatchCreateRequest) -> Vec<u8> {
+fn encode_watch_request(create: WatchCreateRequest) -> Vec<u8> {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
 }
 
-/// Returns the events of a watch response.
+/// Returns the encoded events of a watch response.
 pub(crate) fn events_of(message: &[u8]) -> impl Iterator<Item = &[u8]> {
     scan::all_bytes(message, EVENTS)
 }
@@ -125,6 +132,7 @@ pub(crate) fn key_and_value(event: &[u8]) -> (&[u8], &[u8]) {
 
 /// Returns true if an event is a deletion.
 pub(crate) fn is_delete(event: &[u8]) -> bool {
+    // The event types are 0 for `PUT` and 1 for `DELETE`.
     scan::number(event, EVENT_TYPE) == 1
 }
 

@@ -118,9 +118,9 @@ const FRAME_HEAD: usize = 9;
 const DEFAULT_WINDOW: u32 = 65_535;
 const DEFAULT_FRAME_MAX: usize = 16_384;
 
-/// The receive window of a stream. Clients that adapt the window to the bandwidth, such as Go's, reach this size.
-const RECEIVE_WINDOW: u32 = 16 << 20;
-/// The receive window of the connection. It is much larger than a stream's, so that one stream cannot use it up.
+/// The receive window of a stream. Clients that adapt the window to the bandwidth, such as Go's, go up to this size.
+const STREAM_RECEIVE_WINDOW: u32 = 16 << 20;
+/// The receive window of the connection. It is much larger than a stream's, so one slow stream blocks no other.
 const CONNECTION_RECEIVE_WINDOW: u32 = 256 << 20;
 
 impl Conn {
@@ -149,8 +149,8 @@ impl Conn {
             closed: false,
         };
         // Two settings of 6 bytes each, without flags, on stream 0.
-        conn.frame(12, SETTINGS, 0, 0);
-        for (setting, value) in [(ENABLE_PUSH, 0), (INITIAL_WINDOW_SIZE, RECEIVE_WINDOW)] {
+        conn.frame_header(12, SETTINGS, 0, 0);
+        for (setting, value) in [(ENABLE_PUSH, 0), (INITIAL_WINDOW_SIZE, STREAM_RECEIVE_WINDOW)] {
             conn.out.extend(setting.to_be_bytes());
             conn.out.extend(value.to_be_bytes());
         }
@@ -188,9 +188,10 @@ impl Conn {
         let id = self.next_stream;
         self.next_stream += 2;
         // The length is not known yet: `patch_length` replaces the 0.
-        let head = self.frame(0, HEADERS, END_HEADERS, id);
+        let position = self.frame_header(0, HEADERS, END_HEADERS, id);
+        // Append the request headers in HPACK encoding.
         self.encoder.block(method as usize, method.path(), &mut self.out);
-        self.patch_length(head);
+        self.patch_length(position);
         let stream = Stream::new(token, self.peer.stream_window, !end, count_only);
         self.streams.insert(id, stream);
         self.send_message(id, message, end);
@@ -204,38 +205,41 @@ impl Conn {
         }
     }
 
-    /// Cancels a call as Go's clients do: ends the request, and resets the stream. Its end is not reported.
+    /// Cancels a call as Go's clients do: ends the request if it is still open, and resets the stream. The call
+    /// produces no `Ended` event.
     pub(super) fn cancel(&mut self, id: u32) {
         let Some(stream) = self.streams.remove(&id) else { return };
         self.blocked_messages.retain(|message| message.stream != id);
         if stream.open {
-            self.frame(0, DATA, END_STREAM, id);
+            self.frame_header(0, DATA, END_STREAM, id);
         }
-        self.frame(4, RST_STREAM, 0, id);
+        self.frame_header(4, RST_STREAM, 0, id);
         self.out.extend(CANCEL.to_be_bytes());
         self.start_queued();
     }
 
-    /// Sends a message with its gRPC prefix, in a single DATA frame if possible.
+    /// Sends a message with its gRPC prefix, in a single DATA frame if possible. Otherwise, the message joins
+    /// `blocked_messages`, and is sent in parts as flow control permits.
     fn send_message(&mut self, id: u32, message: &[u8], end: bool) {
         // The prefix has 5 bytes: a 0 for "not compressed", and the length of the message.
-        let length = message.len() + 5;
-        let prefix =
+        let frame_length = message.len() + 5;
+        let length_bytes =
             u32::try_from(message.len()).expect("a message has less than 4 GiB").to_be_bytes();
         let stream = self.streams.get_mut(&id).expect("the stream exists");
         let window = self.peer.window.min(stream.window);
-        let size = i64::try_from(length).expect("a message has less than 4 GiB");
-        if length <= self.peer.frame_max && size <= window && self.blocked_messages.is_empty() {
+        let size = i64::try_from(frame_length).expect("a message has less than 4 GiB");
+        if frame_length <= self.peer.frame_max && size <= window && self.blocked_messages.is_empty()
+        {
             stream.window -= size;
             self.peer.window -= size;
-            self.frame(length, DATA, if end { END_STREAM } else { 0 }, id);
+            self.frame_header(frame_length, DATA, if end { END_STREAM } else { 0 }, id);
             self.out.push(0);
-            self.out.extend(prefix);
+            self.out.extend(length_bytes);
             self.out.extend_from_slice(message);
             return;
         }
         let mut bytes = vec![0];
-        bytes.extend(prefix);
+        bytes.extend(length_bytes);
         bytes.extend_from_slice(message);
         self.blocked_messages.push_back(BlockedMessage { stream: id, bytes, sent: 0, end });
         self.send_blocked();
@@ -289,20 +293,20 @@ impl Conn {
             Err(error) => return self.close(&error.to_string(), events),
         };
         let at = Instant::now();
-        let used = if self.incomplete_frame.is_empty() {
+        let result = if self.incomplete_frame.is_empty() {
             let used = self.handle_frames(&buffer[..read], at, events);
             used.inspect(|used| self.incomplete_frame.extend_from_slice(&buffer[*used..read]))
                 .map(|_| ())
         } else {
-            let mut rest = std::mem::take(&mut self.incomplete_frame);
-            rest.extend_from_slice(&buffer[..read]);
-            let used = self.handle_frames(&rest, at, events);
+            let mut joined = std::mem::take(&mut self.incomplete_frame);
+            joined.extend_from_slice(&buffer[..read]);
+            let used = self.handle_frames(&joined, at, events);
             used.map(|used| {
-                rest.drain(..used);
-                self.incomplete_frame = rest;
+                joined.drain(..used);
+                self.incomplete_frame = joined;
             })
         };
-        if let Err(ProtocolError(text)) = used {
+        if let Err(ProtocolError(text)) = result {
             self.close(&format!("the server has sent {text}"), events);
         }
     }
@@ -350,10 +354,10 @@ impl Conn {
                 }
             }
             CONTINUATION => {
-                let (stream, first_flags, mut block) = (self.incomplete_block.take())
+                let (first_id, first_flags, mut block) = (self.incomplete_block.take())
                     .ok_or(ProtocolError("a CONTINUATION frame without a HEADERS frame"))?;
                 block.extend_from_slice(payload);
-                if stream != id {
+                if first_id != id {
                     return Err(ProtocolError("a CONTINUATION frame of another stream"));
                 } else if flags & END_HEADERS == 0 {
                     self.incomplete_block = Some((id, first_flags, block));
@@ -372,10 +376,11 @@ impl Conn {
             }
             SETTINGS if flags & ACK == 0 => self.handle_settings(payload)?,
             PING if flags & ACK == 0 => {
-                self.frame(payload.len(), PING, ACK, 0);
+                self.frame_header(payload.len(), PING, ACK, 0);
                 self.out.extend_from_slice(payload);
             }
             GOAWAY => {
+                // The server ignores the streams with higher ids, but still completes the others.
                 let last_stream = read_u32(payload)? & 0x7fff_ffff;
                 let text = "the server has sent GOAWAY";
                 self.lost = Some(Failure::new(Code::Unavailable, text));
@@ -415,7 +420,7 @@ impl Conn {
         }
         let data = remove_padding(flags, payload)?;
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
-        stream.data(data, at, events);
+        stream.data(data, at, events); // Adds an event for each complete message.
         if flags & END_STREAM != 0 {
             // A gRPC response must end with trailers, not with a DATA frame.
             let text = "server closed the stream without sending trailers";
@@ -426,7 +431,7 @@ impl Conn {
             return Ok(());
         }
         stream.unacknowledged += size;
-        if stream.unacknowledged >= RECEIVE_WINDOW / 2 {
+        if stream.unacknowledged >= STREAM_RECEIVE_WINDOW / 2 {
             let unacknowledged = std::mem::take(&mut stream.unacknowledged);
             self.send_window_update(id, unacknowledged);
         }
@@ -441,16 +446,16 @@ impl Conn {
         at: Instant,
         events: &mut Events,
     ) -> Result<(), ProtocolError> {
-        let head = self.decoder.block(block).map_err(|malformed| ProtocolError(malformed.0))?;
+        let headers = self.decoder.block(block).map_err(|malformed| ProtocolError(malformed.0))?;
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
-        stream.head(&head);
+        stream.head(&headers); // Stores an error status, which `outcome` returns below.
         if flags & END_STREAM != 0 {
             let mut stream = self.streams.remove(&id).expect("the stream exists");
             if stream.open {
                 // The server has ended the call before the client, and ignores further messages.
                 stream.open = false;
                 self.blocked_messages.retain(|message| message.stream != id);
-                self.frame(4, RST_STREAM, 0, id);
+                self.frame_header(4, RST_STREAM, 0, id);
                 self.out.extend(NO_ERROR.to_be_bytes());
             }
             events.push(stream.token, at, EventKind::Ended(stream.outcome()));
@@ -477,7 +482,7 @@ impl Conn {
                 _ => {}
             }
         }
-        self.frame(0, SETTINGS, ACK, 0);
+        self.frame_header(0, SETTINGS, ACK, 0);
         self.has_settings = true;
         self.send_blocked();
         self.start_queued();
@@ -507,7 +512,7 @@ impl Conn {
         }
     }
 
-    /// Writes all pending data. Returns false if the socket buffer is full.
+    /// Writes `out` to the socket. Returns true if all of it is written, and false if the socket buffer is full.
     pub(super) fn flush(&mut self) -> io::Result<bool> {
         while self.sent < self.out.len() {
             match self.socket.write(&self.out[self.sent..]) {
@@ -523,25 +528,25 @@ impl Conn {
     }
 
     fn send_window_update(&mut self, id: u32, bytes: u32) {
-        self.frame(4, WINDOW_UPDATE, 0, id);
+        self.frame_header(4, WINDOW_UPDATE, 0, id);
         self.out.extend(bytes.to_be_bytes());
     }
 
     /// Appends a frame header to `out`, and returns its position. The caller then appends `length` bytes of payload.
     /// `id` is the stream, or 0 for the connection.
-    fn frame(&mut self, length: usize, kind: u8, flags: u8, id: u32) -> usize {
+    fn frame_header(&mut self, length: usize, kind: u8, flags: u8, id: u32) -> usize {
         frame(&mut self.out, length, kind, flags, id)
     }
 
-    /// Sets the length of the last frame, whose header is at `head`.
-    fn patch_length(&mut self, head: usize) {
-        let length =
-            u32::try_from(self.out.len() - head - FRAME_HEAD).expect("a frame length has 24 bits");
-        self.out[head..head + 3].copy_from_slice(&length.to_be_bytes()[1..]);
+    /// Sets the length of the last frame, whose header starts at `position` in `out`.
+    fn patch_length(&mut self, position: usize) {
+        let length = u32::try_from(self.out.len() - position - FRAME_HEAD)
+            .expect("a frame length has 24 bits");
+        self.out[position..position + 3].copy_from_slice(&length.to_be_bytes()[1..]);
     }
 }
 
-/// A protocol error of the server.
+/// A protocol error of the server. The text completes the sentence "the server has sent ...".
 struct ProtocolError(&'static str);
 
 /// Writes the header of a frame, and returns its position.
@@ -572,13 +577,13 @@ fn read_u32(bytes: &[u8]) -> Result<u32, ProtocolError> {
 
 /// Returns the gRPC error for a reset stream, as in Go's library.
 fn reset_error(code: u32) -> Failure {
-    let grpc = match code {
+    let grpc_code = match code {
         REFUSED_STREAM => Code::Unavailable,
         CANCEL => Code::Cancelled,
         ENHANCE_YOUR_CALM => Code::ResourceExhausted,
         _ => Code::Internal,
     };
-    Failure::new(grpc, format!("stream terminated by RST_STREAM with error code: {code}"))
+    Failure::new(grpc_code, format!("stream terminated by RST_STREAM with error code: {code}"))
 }
 
 fn is_transient(error: &io::Error) -> bool {
