@@ -22,9 +22,10 @@
 //! # Other features
 //!
 //! [`concurrency`] contains locks, elections, and transactions that are repeated after a conflict; [`recipes`] contains
-//! queues and barriers, and [`naming`] the addresses of services. [`Cache`] and [`Mirror`] copy keys and follow their
-//! changes. [`Client::range_stream`] reads a range that does not fit into memory, and [`Client::search`] finds keys by
-//! parts of their names. [`Kubernetes`] has the operations that the API server of Kubernetes needs.
+//! queues and barriers. [`naming`] registers and finds the addresses of services. [`Cache`] and [`Mirror`] copy keys
+//! and follow their changes. [`Client::range_stream`] reads a range that does not fit into memory, and
+//! [`Client::search`] finds keys by parts of their names. [`Kubernetes`] has the operations that the API server of
+//! Kubernetes needs.
 //!
 //! Three wrappers have the same methods for keys as a [`Client`]: [`Namespace`] adds a prefix to all keys, [`Ordered`]
 //! never returns older data than an earlier response, and [`Leasing`] caches the keys that it reads.
@@ -32,7 +33,7 @@
 //! # Failures
 //!
 //! Calls use the reachable endpoints in turn. If a member fails, the client repeats reads at the next one. It repeats a
-//! change only if no member has processed it, or if a second execution does no harm, as with revoking a lease. If the
+//! change only if it certainly had no effect, or if a second execution does no harm, as with revoking a lease. If the
 //! outcome of any other change is unknown, the call fails, and [`Error::is_uncertain`] returns true. A [`Watcher`]
 //! continues at another member without missing or repeating an event. Lease renewals continue there too.
 //!

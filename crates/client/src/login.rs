@@ -34,10 +34,11 @@ impl fmt::Debug for Login {
 
 #[derive(Clone)]
 enum Token {
-    /// Requests need no token: the client has no user, or authentication is disabled.
+    /// Requests have no token: the client has neither a user nor a fixed token, or authentication is disabled.
     None,
     /// The client must log in before the next request.
     Missing,
+    /// The token that requests send. It may have expired at the server.
     Valid(Arc<HeaderValue>),
 }
 
@@ -70,7 +71,7 @@ impl Login {
         *self.token.write().unwrap_or_else(PoisonError::into_inner) = token;
     }
 
-    /// Returns the token for a request, after a login if necessary.
+    /// Returns the token for a request. If a login is necessary, first sends it on `connection`, with `headers`.
     pub(crate) async fn token(
         &self,
         connection: &Connection,

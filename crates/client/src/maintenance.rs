@@ -117,7 +117,7 @@ impl Snapshot {
     /// Returns the next part, or `None` after the last one. Cancel safe: if the future is dropped, no part is lost.
     ///
     /// # Errors
-    /// If the connection is lost. The snapshot is then incomplete.
+    /// If the connection is lost, or the server rejects the request. The snapshot is then incomplete.
     pub async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>> {
         self.0.next().await
     }

@@ -42,10 +42,10 @@ impl<K: Kv> Mirror<K> {
     pub async fn new(store: K, prefix: impl Into<Vec<u8>>) -> Result<Mirror<K>> {
         let prefix = prefix.into();
         // The response to any read has the latest revision. Read the prefix itself, because the user may have no
-        // permission for keys outside of it. An empty key is invalid, so an empty prefix reads the lowest key.
+        // permission for keys outside of it. An empty key is invalid, so read `\0` if the prefix is empty.
         let key = if prefix.is_empty() { &[0][..] } else { &prefix };
-        let now = store.get(key).count_only().await?.header.unwrap_or_default().revision;
-        Ok(Mirror::at(store, prefix, now))
+        let revision = store.get(key).count_only().await?.header.unwrap_or_default().revision;
+        Ok(Mirror::at(store, prefix, revision))
     }
 
     /// Returns a mirror of the keys with a prefix, as of the given revision. The revision must be positive: with 0,

@@ -22,7 +22,8 @@ impl Client {
         self.caller().unary(ACTIVITY, request).await
     }
 
-    /// Returns the clients of the contacted member that have recently granted or renewed the requested leases.
+    /// Returns the open connections of the contacted member that have granted or renewed the requested leases. The
+    /// member remembers only the last four leases of each connection.
     ///
     /// # Errors
     /// Any `Error` of a call, for example a timeout.

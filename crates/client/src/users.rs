@@ -6,12 +6,15 @@ use api::authpb::{Permission, UserAddOptions, permission};
 use api::etcdserverpb as pb;
 
 /// Defines methods of [`Client`]. Each sends the message `$request` to the gRPC method `$rpc` of etcd's `Auth` service,
-/// and returns a response of type `$answer`.
+/// and returns a response of type `$response`.
 ///
-/// `$kind` selects the retry policy. A `repeatable` call is retried if a member is unavailable, even if that member may
-/// have processed it. A `not_repeatable` call is retried only if it certainly had no effect.
+/// `$retry` selects the retry policy. A `repeatable` call is retried if a member is unavailable, even if that member
+/// may have processed it. A `not_repeatable` call is retried only if it certainly had no effect.
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*) $kind:ident $rpc:literal $request:expr => $answer:ident;)*) => {
+    ($(
+        $(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*) $retry:ident $rpc:literal
+        $request:expr => $response:ident;
+    )*) => {
         impl Client {
             $(
                 $(#[$doc])*
@@ -19,8 +22,8 @@ macro_rules! calls {
                 /// # Errors
                 /// [`Error::Refused`](crate::Error::Refused) with etcd's reason if the server rejects the request, and
                 /// other errors if the call fails or times out.
-                pub async fn $name(&self $(, $arg: $type)*) -> Result<pb::$answer> {
-                    const METHOD: Method = Method::$kind(concat!("/etcdserverpb.Auth/", $rpc));
+                pub async fn $name(&self $(, $arg: $type)*) -> Result<pb::$response> {
+                    const METHOD: Method = Method::$retry(concat!("/etcdserverpb.Auth/", $rpc));
                     self.caller().unary(METHOD, &$request).await
                 }
             )*
@@ -31,7 +34,7 @@ macro_rules! calls {
 calls! {
     /// Enables authentication. The user `root` with the role `root` must exist.
     auth_enable() not_repeatable "AuthEnable" pb::AuthEnableRequest {} => AuthEnableResponse;
-    /// Disables authentication.
+    /// Disables authentication. Every client then has all permissions.
     auth_disable() not_repeatable "AuthDisable" pb::AuthDisableRequest {} => AuthDisableResponse;
     /// Returns whether authentication is enabled.
     auth_status() repeatable "AuthStatus" pb::AuthStatusRequest {} => AuthStatusResponse;
@@ -74,7 +77,8 @@ calls! {
     user_revoke_role(user: &str, role: &str) not_repeatable "UserRevokeRole"
         pb::AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() } => AuthUserRevokeRoleResponse;
     /// Adds a role without permissions.
-    role_add(name: &str) not_repeatable "RoleAdd" pb::AuthRoleAddRequest { name: name.to_owned() } => AuthRoleAddResponse;
+    role_add(name: &str) not_repeatable "RoleAdd"
+        pb::AuthRoleAddRequest { name: name.to_owned() } => AuthRoleAddResponse;
     /// Returns the permissions of a role.
     role_get(role: &str) repeatable "RoleGet" pb::AuthRoleGetRequest { role: role.to_owned() } => AuthRoleGetResponse;
     /// Returns all roles.

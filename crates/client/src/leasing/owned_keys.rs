@@ -1,8 +1,8 @@
 //! The keys that the client owns, and the cache of their values.
 //!
 //! A client owns a key while it holds the corresponding "owner key" in the store. Another client that wants to change
-//! the key first requests its release. `mod.rs` describes the protocol. In this file, a "change" is a write by this
-//! client.
+//! the key first requests its release. `mod.rs` describes the protocol. In this file, a "change" is a write of the key
+//! by this client. The deletion of its owner key also counts as a change of the key.
 //!
 //! Invariants:
 //! - A value is cached only while no change of its key is in progress. Otherwise, a read could return a value that
@@ -79,7 +79,8 @@ pub(super) struct ActiveChange {
 }
 
 impl OwnedKeys {
-    /// Returns the response to a read of one key, if the key is cached.
+    /// Returns the response to a read of one key, if the key is cached. As in etcd, `count` ignores the revision
+    /// filters of the request, and a maximum revision of 0 means no limit.
     pub(super) fn cached_response(&self, request: &RangeRequest) -> Option<RangeResponse> {
         let Value { header, kv } = self.entries.get(&request.key)?.value.as_ref()?;
         let between = |low: i64, high: i64, at: i64| low <= at && (high == 0 || at <= high);
@@ -116,8 +117,10 @@ impl OwnedKeys {
     }
 
     /// Ends a read. `owner_revision` is the revision that created the owner key; 0 if this client does not own the key.
-    /// `value` is cached only if this client owns the key, the response is not obsolete (see `Entry::generation`), no
-    /// change of the key is in progress, and the key has no lease.
+    ///
+    /// Records the ownership, unless the response is obsolete (see `Entry::generation`). With the ownership, it caches
+    /// `value` if no change of the key is in progress and the key has no lease. If `value` is `None`, only the
+    /// ownership is known.
     pub(super) fn finish_read(
         &mut self,
         key: &Bytes,
@@ -142,7 +145,7 @@ impl OwnedKeys {
         !std::mem::replace(&mut entry.is_watched, true)
     }
 
-    /// Returns the keys in these ranges that a task watches. They include all keys that this client owns.
+    /// Returns the keys in these ranges that a task watches. They include all owned keys in the ranges.
     pub(super) fn watched_keys(&self, ranges: &[KeyRange]) -> Vec<Bytes> {
         let is_in_range = |key: &Bytes| ranges.iter().any(|range| is_within(key, range));
         let watched =
@@ -150,7 +153,8 @@ impl OwnedKeys {
         watched.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Ends the ownership of a key. `is_requested` is true if another client has requested it.
+    /// Ends the ownership of a key in memory; the owner key may still exist in the store. `is_requested` is true if
+    /// another client has requested the key, which starts `RELEASED_KEY_PAUSE`.
     pub(super) fn release(&mut self, key: &Bytes, is_requested: bool) {
         if let Some(entry) = self.entries.get_mut(key) {
             (entry.owner_revision, entry.value, entry.is_watched) = (0, None, false);
@@ -175,7 +179,7 @@ impl OwnedKeys {
         }
     }
 
-    /// Starts a change of these ranges. Until it ends, reads go to the server.
+    /// Starts a change of these ranges. Until it ends, reads of these keys go to the server.
     pub(super) fn start_change(&mut self, ranges: &[KeyRange]) -> ActiveChange {
         let previous = ranges.first().and_then(|range| self.entries.get(&range.0)?.value.clone());
         self.changing.extend_from_slice(ranges);
@@ -216,13 +220,14 @@ impl OwnedKeys {
         self.last_generation += 1;
         let generation = self.last_generation;
         let invalidate = |entry: &mut Entry| (entry.value, entry.generation) = (None, generation);
-        let (single_keys, many): (Vec<&KeyRange>, Vec<&KeyRange>) =
+        let (single_keys, multi_key_ranges): (Vec<&KeyRange>, Vec<&KeyRange>) =
             ranges.iter().partition(|range| range.1.is_empty());
         for (key, _) in single_keys {
             self.entries.get_mut(key).map(invalidate);
         }
-        if !many.is_empty() {
-            let is_in_range = |key: &Bytes| many.iter().any(|range| is_within(key, range));
+        if !multi_key_ranges.is_empty() {
+            let is_in_range =
+                |key: &Bytes| multi_key_ranges.iter().any(|range| is_within(key, range));
             self.entries
                 .iter_mut()
                 .filter(|(key, _)| is_in_range(key))
@@ -262,13 +267,13 @@ mod tests {
     #[test]
     fn values_that_race_with_a_change_are_not_cached() {
         let (mut keys, key) = (OwnedKeys::default(), Bytes::from("a"));
-        let one = [(key.clone(), Bytes::new())];
-        let all = [(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))];
+        let single_key = [(key.clone(), Bytes::new())];
+        let all_keys = [(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))];
         // Here and below, 7 is the revision of the owner key. Any positive number means that this client owns the key.
         let read = keys.start_read(&key);
         keys.finish_read(&key, &read, 7, value("1"));
         assert_eq!(cached(&keys).as_deref(), Some(&b"1"[..]));
-        for ranges in [&one, &all] {
+        for ranges in [&single_key, &all_keys] {
             // These reads start before the change, and end during or after it.
             let (early, late) = (keys.start_read(&key), keys.start_read(&key));
             let change = keys.start_change(ranges);
@@ -284,15 +289,15 @@ mod tests {
             keys.finish_read(&key, &read, 7, value("2"));
             assert_eq!(cached(&keys).as_deref(), Some(&b"2"[..]));
         }
-        let change = keys.start_change(&one);
-        keys.finish_change(&one, &change, value("3"));
+        let change = keys.start_change(&single_key);
+        keys.finish_change(&single_key, &change, value("3"));
         assert_eq!(cached(&keys).as_deref(), Some(&b"3"[..]));
         // With two concurrent changes, it is unknown which one was applied last.
         for first_finished in [0, 1] {
-            let mut changes = [keys.start_change(&one), keys.start_change(&one)];
+            let mut changes = [keys.start_change(&single_key), keys.start_change(&single_key)];
             changes.rotate_left(first_finished);
             for change in changes {
-                keys.finish_change(&one, &change, value("4"));
+                keys.finish_change(&single_key, &change, value("4"));
                 assert_eq!(cached(&keys), None);
             }
         }

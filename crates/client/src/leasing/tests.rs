@@ -1,5 +1,7 @@
 //! Tests of [`Leasing`] views, which cache the keys that they own. `mod.rs` explains the protocol. A view that reads
-//! `a` owns it through the owner key `owners/a`, which is attached to the view's lease of 60 seconds.
+//! `a` owns it through the owner key `owners/a`, which is attached to the view's lease of 60 seconds. The view
+//! renews the lease every 20 seconds. It reads the key and creates the owner key in one transaction, so the server
+//! receives this read as `Txn`.
 //!
 //! `set_next_outcome` queues outcomes for the next calls of a method, and `Outcome::Delay(Duration::ZERO)` lets a call
 //! pass normally. The client's time limit is 15 seconds, so a call that is delayed by 20 seconds fails, and the server
@@ -25,8 +27,8 @@ async fn a_key_is_released_although_the_server_is_overloaded() {
     owner.get("a").await.expect("the server responds");
     // The first two transactions pass: the other client attempts its change, and then requests the key. The third one,
     // in which the owner deletes its owner key, fails and is retried after `RELEASE_RETRY_DELAY`.
-    let changes = [Outcome::Delay(Duration::ZERO), Outcome::Delay(Duration::ZERO)];
-    for outcome in changes.into_iter().chain([Outcome::Fail(EtcdError::TooManyRequests)]) {
+    let passes = [Outcome::Delay(Duration::ZERO), Outcome::Delay(Duration::ZERO)];
+    for outcome in passes.into_iter().chain([Outcome::Fail(EtcdError::TooManyRequests)]) {
         server.set_next_outcome("Txn", outcome);
     }
     let start = Instant::now();
@@ -44,7 +46,7 @@ async fn view(server: &FakeServer) -> Leasing {
 }
 
 /// Returns a random read of a key or a range. It refers to no revision above `revision`.
-fn read(random: &mut Rng, revision: i64) -> Get {
+fn random_read(random: &mut Rng, revision: i64) -> Get {
     let mut get = Get::new(random.pick(&KEYS));
     let mut between = || (random.between(0, revision), random.between(0, revision));
     let (created, modified) = (between(), between());
@@ -63,7 +65,7 @@ fn read(random: &mut Rng, revision: i64) -> Get {
 
 /// Changes a random key through a view, and checks the response against the key's previous state. `direct` is a client
 /// without a view, and some puts attach the key to `lease`.
-async fn change(view: &Leasing, direct: &Client, random: &mut Rng, lease: i64) {
+async fn change_random_key(view: &Leasing, direct: &Client, random: &mut Rng, lease: i64) {
     let key = random.pick(&KEYS);
     let before = direct.get(key).await.expect("the server responds").kvs.pop();
     match random.below(6) {
@@ -102,7 +104,7 @@ async fn all_reads_of_a_view_equal_those_of_the_store() {
         for step in 0..60 {
             let view = &views[random.below(2_usize)];
             match random.below(12) {
-                0..4 => change(view, &direct, &mut random, lease).await,
+                0..4 => change_random_key(view, &direct, &mut random, lease).await,
                 // After this pause, a client can own a released key again.
                 4 => sleep(2 * RELEASED_KEY_PAUSE.get()).await,
                 5 if view.state().keep_alive.is_alive() => {
@@ -112,8 +114,11 @@ async fn all_reads_of_a_view_equal_those_of_the_store() {
                     sleep(millis(21_000)).await;
                 }
                 _ => {
-                    let now = direct.get("a").await.expect("the server responds").header;
-                    let get = read(&mut random, now.expect("the response has a header").revision);
+                    let header = direct.get("a").await.expect("the server responds").header;
+                    let get = random_read(
+                        &mut random,
+                        header.expect("the response has a header").revision,
+                    );
                     let request = get.into_request();
                     let found = view.range(request.clone()).await.expect("the server responds");
                     let expected = direct.range(request).await.expect("the server responds");
@@ -185,6 +190,7 @@ async fn concurrent_reads_after_a_lost_lease_share_one_new_lease() {
     sleep(millis(21_000)).await;
     let (one, two) = tokio::join!(view.range(get("a")), view.range(get("b")));
     assert!(one.is_ok() && two.is_ok(), "{one:?}, {two:?}");
+    // One grant for the lost lease, and one for the lease that both reads share.
     assert_eq!(server.requests::<pb::LeaseGrantRequest>("LeaseGrant").len(), 2);
     assert_eq!(owners(&server).await, 2);
 }
@@ -202,6 +208,8 @@ async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
             let server = FakeServer::default();
             let (owner, other) = (view(&server).await, view(&server).await);
             let denied = Outcome::Fail(EtcdError::PermissionDenied);
+            // The owner reads its owner key with `Range`, and then watches it. If either call fails, it deletes the
+            // owner key with the second transaction. If that fails too, its put finds and watches the owner key.
             server.set_next_outcome(method, denied.clone());
             server.set_next_outcome("Txn", Outcome::Delay(Duration::ZERO));
             if !can_release {
@@ -236,7 +244,7 @@ async fn an_owner_key_is_released_if_its_watch_fails() {
     assert_eq!(owners(&server).await, 0);
 }
 
-/// Only the value `REVOKE` in the owner key asks the owner to release the key.
+/// Only the value `REVOKE` in the owner key makes the owner release the key.
 #[tokio::test(start_paused = true)]
 async fn only_the_value_revoke_releases_an_owner_key() {
     let server = FakeServer::default();
@@ -258,7 +266,8 @@ async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed
     let server = FakeServer::default();
     let client = connect(&server);
     let view = Leasing::new(&client, "owners/", 60).await.expect("the server responds");
-    let other = client.watch("b").await.expect("the watch starts");
+    // This watcher shares its stream with the view's watches, so they also receive its progress notifications.
+    let other_watcher = client.watch("b").await.expect("the watch starts");
     for is_compacted in [true, false] {
         // The owner is a program that does not respond to requests.
         server.put("owners/a", "");
@@ -266,7 +275,7 @@ async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed
             tokio::join!(timeout(millis(10_000), view.put("a", "1").into_future()), async {
                 sleep(millis(10)).await;
                 // A progress notification has no events, and must not end the put's wait for the owner.
-                other.request_progress();
+                other_watcher.request_progress();
                 sleep(millis(10)).await;
                 if is_compacted {
                     server.stop();
@@ -287,20 +296,20 @@ async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed
 async fn a_response_that_does_not_match_its_request_is_an_error() {
     let server = FakeServer::default();
     let view = view(&server).await;
-    let wrong = async || {
+    let set_wrong_response = async || {
         // Background requests of the previous call must not receive this response.
         sleep(millis(10)).await;
         let empty = TxnResponse { succeeded: true, ..TxnResponse::default() };
         server.set_next_outcome("Txn", Outcome::message(&empty));
     };
     let mut errors = Vec::new();
-    wrong().await;
+    set_wrong_response().await;
     errors.push(view.get("a").await.err());
-    wrong().await;
+    set_wrong_response().await;
     errors.push(view.put("b", "1").await.err());
-    wrong().await;
+    set_wrong_response().await;
     errors.push(view.delete("b").await.err());
-    wrong().await;
+    set_wrong_response().await;
     errors.push(view.txn().then(Put::new("b", "1")).await.err());
     let is_invalid = |error: &Option<Error>| matches!(error, Some(Error::InvalidResponse { .. }));
     assert!(errors.iter().all(is_invalid), "{errors:?}");
@@ -350,7 +359,7 @@ async fn a_write_that_waits_for_an_owner_is_canceled_when_its_future_is_dropped(
 /// The server applies the change after the client's time limit, or after the caller has stopped waiting.
 #[tokio::test(start_paused = true)]
 async fn a_change_that_is_applied_late_leaves_no_old_value_in_the_cache() {
-    for (is_range, limit) in [(false, 60_000), (true, 60_000), (false, 1000), (true, 1000)]
+    for (is_range, caller_timeout) in [(false, 60_000), (true, 60_000), (false, 1000), (true, 1000)]
         .map(|(is_range, limit)| (is_range, millis(limit)))
     {
         let server = FakeServer::default();
@@ -358,7 +367,7 @@ async fn a_change_that_is_applied_late_leaves_no_old_value_in_the_cache() {
         server.put("a", "1");
         view.get("a").await.expect("the server responds");
         server.set_next_outcome("Txn", Outcome::Delay(millis(20_000)));
-        let change = timeout(limit, async {
+        let change = timeout(caller_timeout, async {
             match is_range {
                 false => view.put("a", "2").await.map(drop),
                 true => view.delete("a").prefix().await.map(drop),
@@ -384,12 +393,12 @@ async fn a_change_that_is_applied_late_leaves_no_old_value_in_the_cache() {
 /// change the key until the client's lease ends.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_that_the_server_creates_after_an_error_is_released() {
-    for is_next_read_lost in [false, true] {
+    for is_lookup_failing in [false, true] {
         let server = FakeServer::default();
         let (owner, other) = (view(&server).await, view(&server).await);
         server.set_next_outcome("Txn", Outcome::Delay(millis(20_000)));
-        if is_next_read_lost {
-            // The client looks for the owner key after the error.
+        if is_lookup_failing {
+            // After the timeout, the client looks up the owner key with `Range`. Its first attempt fails.
             let outcome = Outcome::FailWith(Code::Unknown, "a proxy restarts");
             server.set_next_outcome("Range", outcome);
         }
@@ -448,6 +457,7 @@ async fn a_read_during_a_release_is_not_cached() {
     // The owner cannot watch its owner key, and deletes it. The next watch is confirmed late.
     server.set_next_outcome("Watch", Outcome::Fail(EtcdError::PermissionDenied));
     server.set_next_outcome("Watch", Outcome::Delay(millis(1000)));
+    // The first read passes. The deletion takes 50 ms, so the second read, at 20 ms, still finds the owner key.
     server.set_next_outcome("Txn", Outcome::Delay(Duration::ZERO));
     server.set_next_outcome("Txn", Outcome::Delay(millis(50)));
     owner.get("a").await.expect("the server responds");
@@ -500,17 +510,19 @@ async fn the_watch_of_an_uncertain_key_ends_with_the_lease() {
     assert!(!keep_alive.is_alive());
 }
 
-/// `revoke` records the owner keys that have the given lease as owned. But the view can replace that lease while a
-/// change reads the owner keys, and then does not own them. `owner_revision` is 0 for a key that is not owned.
+/// If `Leasing::revoke` finds an owner key with the lease that its caller passes, it records that the view owns the
+/// key. It must not do so if the view has replaced that lease since the caller read the owner keys. `owner_revision`
+/// is 0 for a key that is not owned.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_of_a_replaced_lease_is_not_recorded() {
     let server = FakeServer::default();
     let view = view(&server).await;
     let (key, current) = (Bytes::from_static(b"a"), view.state().keep_alive.lease());
-    for (lease, recorded) in [(current + 1, 0), (current, 5)] {
+    let replaced = current + 1;
+    for (lease, expected_revision) in [(replaced, 0), (current, 5)] {
         let owner_key =
             KeyValue { key: "owners/a".into(), lease, create_revision: 5, ..KeyValue::default() };
         view.revoke(vec![owner_key], lease).await.expect("no request is needed");
-        assert_eq!(view.state().owned_keys.owner_revision(&key), recorded);
+        assert_eq!(view.state().owned_keys.owner_revision(&key), expected_revision);
     }
 }

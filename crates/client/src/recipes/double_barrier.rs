@@ -15,6 +15,7 @@ use crate::{Client, Compare, Delete, Error, Get, Put, Result};
 pub struct DoubleBarrier {
     session: Session,
     name: Vec<u8>,
+    /// Number of programs that must enter before the barrier opens.
     count: usize,
     /// The key of this program. It is set before the key is created, so that a repeated call uses the same key after an
     /// error, and reset after the key is deleted.
@@ -74,7 +75,7 @@ impl DoubleBarrier {
     /// expired after the key was created, and the errors of the store.
     pub async fn enter(&mut self) -> Result<()> {
         self.left_at = None;
-        let (own_key, revision) = self.create_own_key().await?;
+        let (own_key, own_revision) = self.create_own_key().await?;
         let entered = self.entered().await?.kvs;
         let index = entered.iter().position(|kv| *kv.key == own_key[..]);
         match index {
@@ -92,12 +93,13 @@ impl DoubleBarrier {
                 loop {
                     let found = self.client().get(&*ready).await?;
                     // A `ready` key that is older than this program's key remains from an earlier use of the barrier.
-                    if found.kvs.first().is_some_and(|kv| kv.mod_revision >= revision) {
+                    if found.kvs.first().is_some_and(|kv| kv.mod_revision >= own_revision) {
                         break;
                     }
-                    let next = revision_of(&found) + 1;
+                    let next_revision = revision_of(&found) + 1;
                     // `false`: watch only this key, not a prefix.
-                    wait_for_event(self.client(), &ready, false, next, EventType::Put).await?;
+                    wait_for_event(self.client(), &ready, false, next_revision, EventType::Put)
+                        .await?;
                 }
             }
         }
@@ -127,11 +129,11 @@ impl DoubleBarrier {
     async fn leave_together(&mut self, own_key: &[u8]) -> Result<()> {
         loop {
             let mut found = self.entered().await?;
-            let next = revision_of(&found) + 1;
+            let next_revision = revision_of(&found) + 1;
             let has_own_key = found.kvs.iter().any(|kv| *kv.key == *own_key);
             if !has_own_key {
-                // `left_at` is unset if the response to the deletion was lost. The revision of this read, the first one
-                // without the key, is then used instead.
+                // `left_at` is unset if the response to the deletion was lost, or the session has expired. The
+                // revision of this read, the first one without the key, is then used instead.
                 let left_at = *self.left_at.get_or_insert(revision_of(&found));
                 found.kvs.retain(|kv| kv.create_revision <= left_at);
             }
@@ -140,7 +142,7 @@ impl DoubleBarrier {
             };
             let is_oldest = *oldest.key == *own_key;
             if is_oldest && found.kvs.len() == 1 {
-                // The last program prepares the barrier for its next use.
+                // The last program also deletes `ready`, which closes the barrier for its next use.
                 let exists = Compare::create_revision(own_key).equal(oldest.create_revision);
                 let txn = self.client().txn().when(exists);
                 txn.then(Delete::new(self.key_below("/ready"))).then(Delete::new(own_key)).await?;
@@ -151,7 +153,7 @@ impl DoubleBarrier {
                 self.left_at = Some(deleted.header.unwrap_or_default().revision);
             }
             let KeyValue { key, .. } = if is_oldest { youngest } else { oldest };
-            wait_for_event(self.client(), key, false, next, EventType::Delete).await?;
+            wait_for_event(self.client(), key, false, next_revision, EventType::Delete).await?;
         }
     }
 }
@@ -184,8 +186,8 @@ mod tests {
         timeout(millis(100), first.enter()).await.expect_err("the other program is missing");
         assert_eq!(waiters(&client).await, 1);
         let entered = timeout(millis(1000), async { tokio::join!(first.enter(), second.enter()) });
-        let (first, second) = entered.await.expect("both programs have entered");
-        assert!(first.is_ok() && second.is_ok(), "{first:?}, {second:?}");
+        let (one, two) = entered.await.expect("both programs have entered");
+        assert!(one.is_ok() && two.is_ok(), "{one:?}, {two:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -60,8 +60,8 @@ async fn create_unique<K: Kv>(
 /// or `None` if all of them were changed or deleted.
 async fn claim<K: Kv>(store: &K, found: &[KeyValue]) -> Result<Option<Bytes>> {
     for kv in found {
-        let same = Compare::mod_revision(&*kv.key).equal(kv.mod_revision);
-        if store.txn().when(same).then(Delete::new(&*kv.key)).await?.succeeded {
+        let unchanged = Compare::mod_revision(&*kv.key).equal(kv.mod_revision);
+        if store.txn().when(unchanged).then(Delete::new(&*kv.key)).await?.succeeded {
             return Ok(Some(kv.value.clone()));
         }
     }
@@ -76,8 +76,8 @@ async fn take_first<K: Kv>(
     target: SortTarget,
 ) -> Result<(Option<Bytes>, i64)> {
     loop {
-        let first = store.get(prefix).prefix().sort(target, SortOrder::Ascend);
-        let found = first.limit(QUEUE_CANDIDATES.get()).await?;
+        let sorted = store.get(prefix).prefix().sort(target, SortOrder::Ascend);
+        let found = sorted.limit(QUEUE_CANDIDATES.get()).await?;
         let item = claim(store, &found.kvs).await?;
         // If other clients have removed all items in `found`, the loop reads the next items.
         if item.is_some() || found.kvs.is_empty() {
@@ -89,16 +89,16 @@ async fn take_first<K: Kv>(
 /// Removes the first item with a prefix, as [`take_first`] does. Waits for one if there is none.
 async fn wait_for_first<K: Kv>(store: &K, prefix: &[u8], target: SortTarget) -> Result<Bytes> {
     loop {
-        let (found, revision) = take_first(store, prefix, target).await?;
-        if let Some(value) = found {
+        let (item, revision) = take_first(store, prefix, target).await?;
+        if let Some(value) = item {
             return Ok(value);
         }
         wait_for_event(store, prefix, true, revision + 1, EventType::Put).await?;
     }
 }
 
-/// Waits for an event of this kind from a revision on, for a key or for all keys with a prefix. Returns true
-/// after the event, and false if the events were compacted.
+/// Waits for an event of this kind at `start_revision` or later. Watches `key`, or with `is_prefix`, all keys that
+/// start with it. Returns true after the event, and false if the events were compacted.
 async fn wait_for_event<K: Kv>(
     store: &K,
     key: &[u8],

@@ -25,18 +25,19 @@ impl<K: Kv> PriorityQueue<K> {
     /// # Errors
     /// The errors of the store.
     pub async fn push(&self, value: impl AsRef<[u8]>, priority: u16) -> Result<()> {
-        let prefix = [&self.prefix, format!("{priority:05}").as_bytes()].concat();
-        let items_prefix = [&prefix[..], b"/"].concat();
+        let priority_prefix = [&self.prefix, format!("{priority:05}").as_bytes()].concat();
+        let items_prefix = [&priority_prefix[..], b"/"].concat();
         loop {
             let last = self.store.get(&*items_prefix).prefix();
             let last = last.sort(SortTarget::Key, SortOrder::Descend).limit(1).await?;
-            let number = last.kvs.first().map_or(0, |kv| number(&kv.key) + 1);
-            // Each push with this priority also writes the marker key `base`. If the marker has changed since the read
-            // above, a concurrent push may have taken the number. The transaction then fails, and the loop retries.
-            let base = [b"__", &prefix[..]].concat();
-            let unchanged = Compare::mod_revision(&*base).less(revision_of(&last) + 1);
+            let number = last.kvs.first().map_or(0, |kv| item_number(&kv.key) + 1);
+            // Each push also writes the marker key `__<name>/<priority>`, which is outside the queue's prefix. If the
+            // marker has changed since the read above, a concurrent push may have taken the number. The transaction
+            // then fails, and the loop retries.
+            let marker = [b"__", &priority_prefix[..]].concat();
+            let unchanged = Compare::mod_revision(&*marker).less(revision_of(&last) + 1);
             let key = [&items_prefix, format!("{number:016}").as_bytes()].concat();
-            let txn = self.store.txn().when(unchanged).then(Put::new(base, ""));
+            let txn = self.store.txn().when(unchanged).then(Put::new(marker, ""));
             if txn.then(Put::new(key, value.as_ref())).await?.succeeded {
                 return Ok(());
             }
@@ -51,7 +52,8 @@ impl<K: Kv> PriorityQueue<K> {
         Ok(take_first(&self.store, &self.prefix, SortTarget::Key).await?.0)
     }
 
-    /// Removes and returns the first item. Waits if the queue is empty.
+    /// Removes and returns the first item. Waits if the queue is empty. If the future is dropped while it removes an
+    /// item, that item can be lost.
     ///
     /// # Errors
     /// The errors of [`Queue::try_pop`](super::Queue::try_pop).
@@ -61,7 +63,7 @@ impl<K: Kv> PriorityQueue<K> {
 }
 
 /// Returns the number after the last slash of a key, or 0 if there is no valid number.
-fn number(key: &[u8]) -> u64 {
+fn item_number(key: &[u8]) -> u64 {
     let digits = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).unwrap_or_default()
 }

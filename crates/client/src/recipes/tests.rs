@@ -12,7 +12,7 @@ use testkit::Rng;
 use tokio::time::{sleep, timeout};
 
 #[tokio::test]
-async fn priority_queues_return_the_oldest_item_of_the_lowest_priority() {
+async fn priority_queues_return_the_oldest_item_with_the_lowest_priority_number() {
     for seed in 0..8 {
         let mut random = Rng::new(seed);
         let server = FakeServer::default();
@@ -36,6 +36,7 @@ async fn priority_queues_return_the_oldest_item_of_the_lowest_priority() {
 #[tokio::test(start_paused = true)]
 async fn competing_clients_receive_each_item_once_in_order() {
     for seed in 0..8 {
+        // Gives random values to all limits, such as `QUEUE_CANDIDATES`.
         let _limits = limits::draw(seed);
         let mut random = Rng::new(seed);
         let server = FakeServer::default();
@@ -135,9 +136,10 @@ async fn a_client_reads_further_items_if_others_have_removed_the_first_ones() {
     });
     assert_eq!(popped.expect("the server responds").as_deref(), Some(&b"3"[..]));
     assert_eq!(queue.try_pop().await.expect("the server responds"), None);
-    let reads = server.requests::<RangeRequest>("Range").into_iter().map(|read| read.limit);
-    let reads: Vec<_> = reads.filter(|limit| *limit > 1).collect();
-    assert_eq!(reads, [2, 2, 2], "two reads for the item, and one of the empty queue");
+    // The filter skips the test's own read, which has no limit (0).
+    let read_limits = server.requests::<RangeRequest>("Range").into_iter().map(|read| read.limit);
+    let read_limits: Vec<_> = read_limits.filter(|limit| *limit > 1).collect();
+    assert_eq!(read_limits, [2, 2, 2], "two reads for the item, and one of the empty queue");
 }
 
 #[tokio::test(start_paused = true)]

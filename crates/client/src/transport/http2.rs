@@ -24,11 +24,11 @@ pub struct Windows {
     pub connection: u32,
 }
 
-/// Sends pings on a connection.
+/// The handle of a connection that `unresponsive` needs to send pings.
 #[derive(Debug)]
 pub struct Pings {
     pings: PingPong,
-    /// Set when bytes arrive on the connection.
+    /// Set when bytes arrive on the connection. `unresponsive` clears it before each wait for a reply.
     has_received: Arc<AtomicBool>,
 }
 
@@ -60,6 +60,7 @@ pub async fn connect(
             received.store(true, Ordering::Relaxed);
         }
     });
+    // `Gather` buffers small writes until the next flush.
     let opened = builder.handshake(Gather::new(stream)).await;
     let (sender, mut connection) = opened.map_err(io::Error::other)?;
     poll_fn(|context| match Pin::new(&mut connection).poll(context) {
@@ -69,12 +70,12 @@ pub async fn connect(
         Poll::Pending => Poll::Pending,
     })
     .await?;
-    let pings = connection.ping_pong().expect("only this function takes it from the connection");
+    let pings = connection.ping_pong().expect("this is the first call of `ping_pong`");
     Ok((sender, Pings { pings, has_received }, connection))
 }
 
-/// The number of active calls on a connection. Its owner uses it to omit pings while the connection is idle. Clones
-/// share the number.
+/// The number of active calls on a connection. The task that runs the connection uses it to omit pings while the
+/// connection is idle. Clones share the number.
 #[derive(Debug, Clone, Default)]
 pub struct ActiveCalls(Arc<AtomicUsize>);
 

@@ -1,8 +1,7 @@
 //! Sends gRPC messages over HTTP/2, with one connection for each endpoint.
 //!
-//! This module uses `h2` directly, because only `h2` reports whether a failed request was processed
-//! ([`Failure::unprocessed`]). A request that must not be executed twice is retried only if no server has processed
-//! it.
+//! This module uses `h2` instead of a gRPC library, because only `h2` reports that a failed request was certainly not
+//! processed ([`Failure::unprocessed`]). The client can retry such a request even if it must not be executed twice.
 
 mod connection;
 #[doc(hidden)]
@@ -36,8 +35,8 @@ impl Failure {
 
     /// Creates the failure of a call whose stream or connection failed after the request was started.
     fn lost(endpoint: &Arc<str>, cause: &h2::Error) -> Failure {
-        // After a GOAWAY frame, h2 fails only those streams that the server has not processed. `REFUSED_STREAM` gives
-        // the same guarantee for a single stream.
+        // `h2` reports a GOAWAY frame as an error only to those streams that the server has not processed.
+        // `REFUSED_STREAM` gives the same guarantee for a single stream.
         let unprocessed = cause.is_remote()
             && (cause.is_go_away() || cause.reason() == Some(h2::Reason::REFUSED_STREAM));
         let (endpoint, cause) = (Arc::clone(endpoint), cause.to_string().into());

@@ -1,7 +1,8 @@
 //! The endpoints of a cluster, with a connection to each reachable one.
 //!
 //! Calls use the connected endpoints in turn. The pool connects when the first call arrives. A failed endpoint is
-//! retried after increasing pauses. Only calls start these attempts, so an idle pool does not reconnect.
+//! retried after increasing pauses, and the other endpoints receive its calls until it is back. Only calls start these
+//! attempts, so an idle pool does not reconnect.
 
 use super::{Connection, PingSettings};
 use net::{Address, Dialer, boxed};
@@ -54,7 +55,7 @@ struct State {
     connecting: bool,
     /// Number of failed attempts to connect since the last connection.
     failures: u32,
-    /// The error of the latest failed attempt.
+    /// The error of the latest attempt to connect; `None` if that attempt has succeeded.
     last_error: Option<Arc<str>>,
     /// The time before which no further attempt starts.
     retry_at: Option<Instant>,
@@ -102,12 +103,13 @@ impl Pool {
     /// Replaces the endpoints. An endpoint that is in both the old and the new list keeps its connection. Active calls
     /// at removed endpoints continue.
     pub(crate) fn set_endpoints(&self, addresses: Vec<Address>) {
-        let present = self.endpoints();
-        let reused = |address| match present.iter().find(|endpoint| endpoint.address == address) {
-            Some(endpoint) => Arc::clone(endpoint),
-            None => Endpoint::new(address),
-        };
-        let endpoints = addresses.into_iter().map(reused).collect();
+        let current = self.endpoints();
+        let reuse_or_create =
+            |address| match current.iter().find(|endpoint| endpoint.address == address) {
+                Some(endpoint) => Arc::clone(endpoint),
+                None => Endpoint::new(address),
+            };
+        let endpoints = addresses.into_iter().map(reuse_or_create).collect();
         *self.0.endpoints.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
         self.0.changed.send_replace(());
     }
@@ -183,6 +185,7 @@ impl Pool {
     }
 }
 
+/// Sleeps until `retry_at`, or forever if it is `None`.
 async fn sleep_until_retry(retry_at: Option<Instant>) {
     match retry_at {
         Some(retry_at) => sleep_until(retry_at).await,
@@ -193,15 +196,15 @@ async fn sleep_until_retry(retry_at: Option<Instant>) {
 /// Connects to an endpoint, and runs the connection until it ends. If the attempt fails, records the error and the time
 /// for the next attempt.
 async fn connect(shared: Arc<Shared>, endpoint: Arc<Endpoint>) {
-    let connected = async {
+    let attempt = async {
         let stream = shared.dialer.connect(&endpoint.address, shared.connect_timeout).await;
         let stream = stream.map_err(|error| error.to_string())?;
         let handshake = Connection::open(stream, &endpoint.address, &endpoint.url, shared.pings);
         let handshake = tokio::time::timeout(shared.connect_timeout, handshake).await;
         handshake.map_err(|_| "no answer".to_owned())?.map_err(|error| error.to_string())
     };
-    match connected.await {
-        Ok((connection, work)) => {
+    match attempt.await {
+        Ok((connection, run_connection)) => {
             let serial = {
                 let mut state = endpoint.state();
                 let serial = state.serial + 1;
@@ -209,12 +212,11 @@ async fn connect(shared: Arc<Shared>, endpoint: Arc<Endpoint>) {
                 serial
             };
             shared.changed.send_replace(());
-            // This task must not own the endpoint, whose state contains the sender of requests.
-            // When the client is dropped, the last sender is dropped too, and the connection
-            // closes.
+            // The connection closes when its last `Connection` handle is dropped, and the endpoint holds one. If this
+            // task kept the endpoint or the pool alive, the connection would stay open after the client is dropped.
             let weak = Arc::downgrade(&endpoint);
             drop((shared, endpoint));
-            work.await;
+            run_connection.await;
             let Some(endpoint) = weak.upgrade() else { return };
             let mut state = endpoint.state();
             if state.serial == serial {
@@ -223,6 +225,7 @@ async fn connect(shared: Arc<Shared>, endpoint: Arc<Endpoint>) {
         }
         Err(error) => {
             let mut state = endpoint.state();
+            // The exponent is limited so that the shift cannot overflow.
             let pause = CONNECT_RETRY_DELAY.get().saturating_mul(1 << state.failures.min(10));
             let pause = pause.min(CONNECT_RETRY_DELAY_MAX.get());
             *state = State {

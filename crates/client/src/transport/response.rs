@@ -40,7 +40,8 @@ impl ResponseReader {
     /// safe: if the future is dropped, no message is lost.
     pub(super) async fn message(&mut self, endpoint: &Arc<str>) -> Result<Option<Bytes>, Failure> {
         loop {
-            // The client accepts no compressed messages (`false`), and has no limit for their length here.
+            // `false`: the client accepts no compressed messages. The length is unlimited here; `Caller` checks the
+            // length of unary responses.
             let message = self.messages.next_message(&mut self.data, false, usize::MAX);
             if let Some(message) = message.map_err(|status| {
                 let (code, message) = (Code::Internal, status.message.into_owned());

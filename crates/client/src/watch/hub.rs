@@ -36,17 +36,19 @@ use tokio::time::sleep;
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 limits::limit! {
-    /// Pause before watches continue at the next member after a stream has ended. Each further failure doubles it.
+    /// Pause before watches continue at the next member after a stream has ended. It doubles with each stream
+    /// that ends before its first response. If a stream cannot be opened, the next attempt follows after this pause,
+    /// without doubling.
     pub(super) const WATCH_RETRY_DELAY: Duration = Duration::from_millis(10), random_min Duration::from_millis(1);
 
-    /// Longest pause before watches continue at the next member. Events are late by at most this time once a member
-    /// can serve them.
+    /// Longest pause before watches continue at the next member. Once a member can serve the watches, their
+    /// events are late by at most about this time.
     pub(super) const WATCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
 /// The client assigns ids above this number to its watches. A server or proxy can ignore them and assign its own ids.
 /// Those are much lower, so the client can distinguish both kinds in responses.
-const FIRST_ID: i64 = 1 << 40;
+const CLIENT_ID_BASE: i64 = 1 << 40;
 
 /// All watches of a client.
 #[derive(Debug)]
@@ -68,6 +70,8 @@ impl Hub {
         let queue = ResponseQueue::default();
         let reader = Reader::new(queue.clone(), self.commands.clone(), number);
         self.commands.push(Command::Open(number, request, queue));
+        // `try_start` returns true if no task is running. The task calls `try_stop` before it exits, which returns
+        // false if a command has arrived that it must still process.
         if self.commands.try_start() {
             tokio::spawn(boxed(run(self.caller.clone(), self.commands.clone())));
         }
@@ -111,7 +115,7 @@ struct Watches {
     /// The watches that were requested and not yet confirmed, in order: the id from the client, and the number of
     /// the watch.
     unconfirmed: VecDeque<(i64, u64)>,
-    /// The open progress requests.
+    /// The progress requests that have no response yet.
     progress_requests: ProgressRequests,
     /// The last assigned id. The ids on a stream must be unique.
     last_id: i64,
@@ -122,19 +126,21 @@ struct Watches {
 /// Runs until the last watch is dropped.
 async fn run(caller: Caller, commands: Commands) {
     let can_renew_token = caller.can_renew_token();
-    let mut watches = Watches { last_id: FIRST_ID, can_renew_token, ..Watches::default() };
+    let mut watches = Watches { last_id: CLIENT_ID_BASE, can_renew_token, ..Watches::default() };
     let mut pause = WATCH_RETRY_DELAY.get();
     while let Some(mut call) = open(&caller, &commands, &mut watches).await {
-        let Err((error, was_used)) = serve(&commands, &mut watches, &mut call).await else {
+        let Err((error, has_response)) = serve(&commands, &mut watches, &mut call).await else {
             return;
         };
         drop(call);
         watches.reset_stream();
         tracing::debug!(%error, "the stream of watches ended");
+        // If the token was rejected, `renew_token` discards it, so that the next stream logs in again. It returns true
+        // after an authentication error that a new stream can resolve.
         if !caller.renew_token(&error) && !caller.is_stream_retryable(&error) {
             watches.end_all(&error);
         }
-        if was_used {
+        if has_response {
             pause = WATCH_RETRY_DELAY.get();
         }
         sleep(jittered(pause)).await;
@@ -148,7 +154,7 @@ async fn open(caller: &Caller, commands: &Commands, watches: &mut Watches) -> Op
         let mut opening = std::pin::pin!(caller.stream(WATCH));
         let opened = loop {
             for command in commands.drain() {
-                watches.handle(command, None);
+                watches.handle_command(command, None);
             }
             if watches.entries.is_empty() && commands.try_stop() {
                 return None;
@@ -181,7 +187,7 @@ async fn serve(
     watches: &mut Watches,
     call: &mut Call,
 ) -> Result<(), (Error, bool)> {
-    let mut was_used = false;
+    let mut has_response = false;
     loop {
         tokio::select! {
             message = call.message() => {
@@ -189,18 +195,18 @@ async fn serve(
                     Ok(Some(message)) => message,
                     Ok(None) => {
                         let (endpoint, cause) = (Arc::clone(call.endpoint()), "the stream ended".into());
-                        return Err((Error::Lost { endpoint, cause }, was_used));
+                        return Err((Error::Lost { endpoint, cause }, has_response));
                     }
-                    Err(failure) => return Err((failure.error, was_used)),
+                    Err(failure) => return Err((failure.error, has_response)),
                 };
                 let bytes = message.len();
-                let response = decode(message).map_err(|error| (error, was_used))?;
-                watches.handle_response(response, bytes, call).map_err(|error| (error, was_used))?;
-                was_used = true;
+                let response = decode(message).map_err(|error| (error, has_response))?;
+                watches.handle_response(response, bytes, call).map_err(|error| (error, has_response))?;
+                has_response = true;
             }
             () = commands.added() => {
                 for command in commands.drain() {
-                    watches.handle(command, Some(&mut *call));
+                    watches.handle_command(command, Some(&mut *call));
                 }
                 if watches.entries.is_empty() && commands.try_stop() {
                     return Ok(());
@@ -219,8 +225,8 @@ fn send(call: &mut Call, request: RequestUnion) {
 
 impl Watches {
     /// Executes a command. If no stream is open, `call` is `None`, and [`open`] sends the requests of all watches
-    /// later.
-    fn handle(&mut self, command: Command, call: Option<&mut Call>) {
+    /// later. A progress request is then dropped.
+    fn handle_command(&mut self, command: Command, call: Option<&mut Call>) {
         match command {
             Command::Open(number, request, queue) => {
                 let (progress_filter, paused) = (ProgressFilter::default(), false);
@@ -273,7 +279,7 @@ impl Watches {
         send(call, RequestUnion::CreateRequest(request));
     }
 
-    /// Cancels a watch at the server.
+    /// Cancels a watch at the server, and discards its fragments. The watch stays in `entries`.
     fn cancel(&mut self, number: u64, call: Option<&mut Call>) {
         let Some(entry) = self.entries.get_mut(&number) else { return };
         entry.fragments = None;
@@ -308,7 +314,7 @@ impl Watches {
         call: &mut Call,
     ) -> Result<()> {
         let number = if response.created {
-            self.find_created(&response, call)
+            self.handle_created(&response, call)
         } else if response.watch_id == -1 {
             // The id -1 marks the response to a progress request, which applies to all watches of the stream.
             self.handle_progress(&response, call);
@@ -333,31 +339,32 @@ impl Watches {
             entry.queue.start();
             return Ok(());
         }
+        // This response is newer than the start of the watch, so all further progress responses are valid for it.
         entry.progress_filter.clear();
-        let (mut complete, mut total_bytes) = (response, bytes);
-        if let Some((mut first, bytes_before)) = entry.fragments.take() {
-            first.events.append(&mut complete.events);
-            complete.events = first.events;
+        let (mut joined, mut total_bytes) = (response, bytes);
+        if let Some((mut earlier, bytes_before)) = entry.fragments.take() {
+            earlier.events.append(&mut joined.events);
+            joined.events = earlier.events;
             total_bytes += bytes_before;
         }
-        if complete.fragment {
+        if joined.fragment {
             // More fragments follow, but only the last revision can be incomplete, so deliver the earlier ones now.
             // If they had to wait for the last fragment, and each connection failed before it, the watch would restart
             // at the same revision forever.
-            let rest = take_last_revision(&mut complete);
-            if complete.events.is_empty() {
-                entry.fragments = Some((rest, total_bytes));
+            let incomplete = take_last_revision(&mut joined);
+            if joined.events.is_empty() {
+                entry.fragments = Some((incomplete, total_bytes));
                 return Ok(());
             }
-            // All bytes so far are counted with the events that are delivered below, so none remain for `rest`.
-            entry.fragments = Some((rest, 0));
+            // All bytes so far are counted with the events that are delivered below; none remain for `incomplete`.
+            entry.fragments = Some((incomplete, 0));
         }
-        let revision = complete.header.unwrap_or_default().revision;
-        let last = complete.events.last().and_then(|event| event.kv.as_ref());
+        let revision = joined.header.unwrap_or_default().revision;
+        let last = joined.events.last().and_then(|event| event.kv.as_ref());
         // A response without events confirms that all events up to its revision were sent.
         let last_revision = last.map_or(revision, |kv| kv.mod_revision);
         entry.advance(last_revision);
-        if entry.queue.push(complete, total_bytes) == Push::Full {
+        if entry.queue.push(joined, total_bytes) == Push::Full {
             entry.paused = true;
             self.cancel(number, Some(call));
         }
@@ -368,7 +375,7 @@ impl Watches {
     fn handle_progress(&mut self, response: &WatchResponse, call: &mut Call) {
         self.progress_requests.received();
         let revision = response.header.unwrap_or_default().revision;
-        let mut slow = Vec::new();
+        let mut paused_numbers = Vec::new();
         for (number, entry) in
             self.entries.iter_mut().filter(|(_, entry)| entry.server_id.is_some())
         {
@@ -380,22 +387,22 @@ impl Watches {
                 // Count the size in memory: for a response without events, it is much larger than the encoded size.
                 if entry.queue.push(response.clone(), size_of::<WatchResponse>()) == Push::Full {
                     entry.paused = true;
-                    slow.push(*number);
+                    paused_numbers.push(*number);
                 }
             }
         }
-        for number in slow {
+        for number in paused_numbers {
             self.cancel(number, Some(&mut *call));
         }
     }
 
-    /// Returns the number of the watch that the server has started or rejected with this response, and records the
-    /// server's id and the start revision. `None` if the client no longer waits for this response.
-    fn find_created(&mut self, response: &WatchResponse, call: &mut Call) -> Option<u64> {
+    /// Processes a response with which the server has started or rejected a watch: records the server's id and the
+    /// start revision. Returns the number of the watch, or `None` if the client no longer waits for this response.
+    fn handle_created(&mut self, response: &WatchResponse, call: &mut Call) -> Option<u64> {
         let response_id = response.watch_id;
         // Rejected watches have no id, and proxies assign their own ids. Such responses arrive in the order of the
         // requests.
-        let is_client_id = response_id > FIRST_ID;
+        let is_client_id = response_id > CLIENT_ID_BASE;
         let index = match is_client_id {
             true => self.unconfirmed.iter().position(|(id, _)| *id == response_id)?,
             false => 0,

@@ -27,11 +27,13 @@ pub(super) struct ProgressRequests {
 }
 
 impl ProgressRequests {
+    /// Records that a progress request was sent.
     pub(super) fn sent(&mut self) {
         self.pending = (self.pending() + 1).min(PENDING_MAX);
         self.last_sent = Some(Instant::now());
     }
 
+    /// Records that a progress response has arrived.
     pub(super) fn received(&mut self) {
         self.pending = self.pending.saturating_sub(1);
     }
@@ -58,6 +60,7 @@ impl ProgressFilter {
         ProgressFilter { pending: requests.pending(), start_revision: i64::MAX }
     }
 
+    /// Records that the server has started the watch at this revision.
     pub(super) fn start(&mut self, revision: i64) {
         self.start_revision = revision;
     }
@@ -68,8 +71,8 @@ impl ProgressFilter {
         self.pending = 0;
     }
 
-    /// Called for each progress response, in order. Returns true if the response with this revision is valid for the
-    /// watch.
+    /// Counts a progress response with this revision, and returns false if it can belong to a request from before the
+    /// watch. Call it once for each response, in order. The caller must also check that the watch has started.
     pub(super) fn allows(&mut self, revision: i64) -> bool {
         // A response with a revision after the start of the watch was created after that start.
         if revision > self.start_revision {
@@ -115,7 +118,10 @@ mod tests {
         requests.sent();
         requests.sent();
         let mut filter = ProgressFilter::new(&requests);
-        assert!(!filter.allows(9), "the watch has not started");
+        assert!(
+            !filter.allows(9),
+            "before the start, even a high revision can be older than the watch"
+        );
         filter.start(7);
         assert!(!filter.allows(7), "the second response can be older than the watch");
         assert!(filter.allows(7), "the third request was sent after the watch");

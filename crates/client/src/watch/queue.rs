@@ -33,7 +33,7 @@ pub(super) enum Command {
 /// The queue of commands to the hub.
 pub(super) type Commands = CommandQueue<Command>;
 
-/// The hub's end of the queue.
+/// The hub's end of the queue of responses.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ResponseQueue(Arc<Mutex<State>>);
 
@@ -55,7 +55,7 @@ struct State {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Push {
     Queued,
-    /// The queue is too long, and the hub must cancel the watch for now.
+    /// The response was added, but exceeds the limit. The hub must cancel the watch until `Command::Resume`.
     Full,
 }
 
@@ -99,7 +99,7 @@ impl ResponseQueue {
     }
 }
 
-/// The reader's end of the queue.
+/// The reader's end of the queue of responses. Dropping it closes the watch.
 #[derive(Debug)]
 pub(super) struct Reader {
     queue: ResponseQueue,
@@ -128,6 +128,8 @@ impl Reader {
         }
     }
 
+    /// Returns the next response, or after the last one, the error that has ended the watch. Resumes a paused watch
+    /// when the queue becomes empty.
     pub(super) fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<WatchResponse>> {
         let mut state = self.queue.state();
         let Some(response) = state.responses.pop_front() else {

@@ -38,30 +38,36 @@ fn change_of(event: &Event) -> Change {
 
 /// The keys and the first revision that a watcher requests.
 #[derive(Debug, Clone)]
-struct Range {
+struct Selection {
     /// `None` selects all keys.
     key: Option<&'static str>,
     start: i64,
 }
 
-impl Range {
+impl Selection {
     fn includes(&self, (revision, key, _): &Change) -> bool {
-        *revision >= self.start && self.key.is_none_or(|own| own == key)
+        *revision >= self.start && self.key.is_none_or(|selected| selected == key)
     }
 }
 
 /// Starts a watcher, reads its events until all its keys have the value `LAST`, and compares them with the history.
-async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, mut random: Rng) {
-    let watch = match range.key {
+async fn follow(
+    client: &Client,
+    selection: Selection,
+    history: &RefCell<Vec<Change>>,
+    mut random: Rng,
+) {
+    let watch = match selection.key {
         Some(key) => client.watch(key),
         None => client.watch("k/").prefix(),
     };
     sleep(millis(random.below(300))).await;
-    let mut watcher = watch.revision(range.start).await.expect("the watch starts");
+    let mut watcher = watch.revision(selection.start).await.expect("the watch starts");
     let is_slow = random.one_in(2);
     let mut received: Vec<Change> = Vec::new();
+    // `KEYS[2]` is the last key that is set to `LAST`, so a watcher of all keys waits for it.
     let is_last = |change: &Change| {
-        change.2.as_deref() == Some(LAST) && (range.key.is_some() || change.1 == KEYS[2])
+        change.2.as_deref() == Some(LAST) && (selection.key.is_some() || change.1 == KEYS[2])
     };
     while !received.last().is_some_and(is_last) {
         let next = timeout(millis(60_000), watcher.next()).await;
@@ -73,9 +79,12 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
             // events up to the revision in its header.
             let revision = header.expect("the response has a header").revision;
             let history = history.borrow();
-            let all = history.iter().filter(|change| range.includes(change));
+            let all = history.iter().filter(|change| selection.includes(change));
             let count = all.take_while(|change| change.0 <= revision).count();
-            assert!(received.len() >= count, "{range:?}: the response is early: {received:?}");
+            assert!(
+                received.len() >= count,
+                "{selection:?}: the notification is too early: {received:?}"
+            );
         }
         if is_slow {
             sleep(millis(random.below(30))).await;
@@ -85,17 +94,17 @@ async fn follow(client: &Client, range: Range, history: &RefCell<Vec<Change>>, m
         }
     }
     let history = history.borrow();
-    let expected: Vec<_> = history.iter().filter(|change| range.includes(change)).collect();
-    assert_eq!(received.iter().collect::<Vec<_>>(), expected, "{range:?}");
+    let expected: Vec<_> = history.iter().filter(|change| selection.includes(change)).collect();
+    assert_eq!(received.iter().collect::<Vec<_>>(), expected, "{selection:?}");
 }
 
 /// Makes random changes and records them in `history`, and interrupts the connection at random. Finally sets each key
 /// to `LAST`.
-async fn change(server: &FakeServer, history: &RefCell<Vec<Change>>, mut random: Rng) {
+async fn make_changes(server: &FakeServer, history: &RefCell<Vec<Change>>, mut random: Rng) {
     for step in 0..CHANGES {
         let (key, value) = (random.pick(&KEYS), format!("{step}"));
-        let exists = history.borrow().iter().rfind(|change| change.1 == key).cloned();
-        if random.one_in(4) && exists.is_some_and(|change| change.2.is_some()) {
+        let last_change = history.borrow().iter().rfind(|change| change.1 == key).cloned();
+        if random.one_in(4) && last_change.is_some_and(|change| change.2.is_some()) {
             history.borrow_mut().push((server.delete(key), key.to_owned(), None));
         } else {
             history.borrow_mut().push((server.put(key, &value), key.to_owned(), Some(value)));
@@ -124,13 +133,14 @@ async fn watchers_receive_each_event_once_although_they_are_slow_and_connections
         let watchers = (0..6).map(|_| {
             let key = if random.one_in(2) { Some(random.pick(&KEYS)) } else { None };
             // Some of these revisions do not exist yet when the watch starts.
-            let range = Range { key, start: random.between(2, CHANGES) };
-            (range, Rng::new(random.next_u64()))
+            let selection = Selection { key, start: random.between(2, CHANGES) };
+            (selection, Rng::new(random.next_u64()))
         });
         let watchers: Vec<_> = watchers.collect();
-        let watchers =
-            watchers.into_iter().map(|(range, random)| follow(&client, range, &history, random));
-        tokio::join!(join_all(watchers), change(&server, &history, random));
+        let watchers = watchers
+            .into_iter()
+            .map(|(selection, random)| follow(&client, selection, &history, random));
+        tokio::join!(join_all(watchers), make_changes(&server, &history, random));
     }
 }
 
@@ -153,18 +163,18 @@ async fn watches_are_retried_with_exponential_backoff() {
     let _jitter = RETRY_JITTER_PERCENT.set(0);
     let (_delay, _max) = (WATCH_RETRY_DELAY.set(millis(10)), WATCH_RETRY_DELAY_MAX.set(millis(35)));
     let server = FakeServer::default();
-    let fail = || {
+    let fail_four_attempts = || {
         for _ in 0..4 {
             server.set_next_outcome("Watch", Outcome::Fail(EtcdError::NoLeader));
         }
         Instant::now()
     };
-    let start = fail();
+    let start = fail_four_attempts();
     let mut watcher = connect(&server).watch("a").await.expect("the fifth attempt succeeds");
     // The times of the attempts in milliseconds. The pause doubles from 10 ms up to the maximum of 35 ms.
     assert_eq!(times(&server, "Watch", start), [0, 10, 30, 65, 100]);
     // After a successful attempt, the pauses start with the shortest one again.
-    let start = fail();
+    let start = fail_four_attempts();
     server.disconnect();
     server.put("a", "1");
     watcher.next().await.expect("the watch continues");
@@ -179,8 +189,9 @@ async fn a_stream_of_responses_ends_after_the_first_error() {
     let first = server.put("a", "1");
     let last = server.put("a", "2");
     let mut watcher = connect(&server).watch("a").revision(first).await.expect("the watch starts");
-    let events: Vec<_> = watcher.by_ref().take(2).try_collect().await.expect("the watch continues");
-    assert_eq!(events.len(), 2);
+    let responses: Vec<_> =
+        watcher.by_ref().take(2).try_collect().await.expect("the watch continues");
+    assert_eq!(responses.len(), 2);
     server.stop();
     server.put("a", "3");
     let compacted = server.put("a", "4");

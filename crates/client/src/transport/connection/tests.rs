@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 /// Returns the number of bytes that a server can send before the client reads them.
 async fn window() -> usize {
+    // The client starts to download a snapshot, but never reads it. `stream` is the server's end of the response.
     let (_unread, mut stream, _connection) = download().await;
     // Request more than any window in the test, so that the smaller one of the two windows determines the capacity.
     stream.reserve_capacity(200_000);
@@ -65,16 +66,16 @@ async fn http_errors_have_a_grpc_code() {
 #[tokio::test]
 async fn a_request_on_a_closed_connection_is_unprocessed() {
     let server = FakeServer::default();
-    let opened = server.clone();
-    let dialer = Dialer::in_process(move || opened.open());
+    let member = server.clone();
+    let dialer = Dialer::in_process(move || member.open());
     let address = Address::parse("http://a.test:1").expect("the URL is valid");
     let stream =
         dialer.connect(&address, millis(10_000)).await.expect("the server accepts the connection");
-    let keep_alive = PingSettings { interval: millis(10_000), timeout: millis(10_000) };
-    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), keep_alive).await;
-    let (connection, work) = opened.expect("the server responds");
+    let pings = PingSettings { interval: millis(10_000), timeout: millis(10_000) };
+    let opened = Connection::open(stream, &address, &"http://a.test:1".into(), pings).await;
+    let (connection, run_connection) = opened.expect("the server responds");
     server.disconnect();
-    work.await;
+    run_connection.await;
     let result = connection.unary("/a.B/C", HeaderMap::new(), Bytes::new()).await;
     assert!(result.is_err_and(|failure| failure.unprocessed));
 }

@@ -73,6 +73,7 @@ async fn a_client_reconnects_with_exponential_backoff() {
     let server = FakeServer::default();
     let (client, dials) =
         client_of(std::slice::from_ref(&server), |config| config.timeout(millis(200)));
+    // The second round shows that a successful connection resets the pause.
     for _ in 0..2 {
         dials.lock().expect("the mutex is not poisoned").clear();
         server.stop();
@@ -121,7 +122,7 @@ async fn pings_detect_an_unresponsive_member_only_during_calls() {
     client.get("a").await.expect("a member responds");
     sleep(millis(1)).await;
     servers[0].pause();
-    // Without calls, the client sends no pings.
+    // Until 60.1 s, there are no calls and so no pings. The client keeps its connection to the paused member.
     sleep(millis(60_099)).await;
     assert_eq!(count(&dials), 2);
     let (one, two) = tokio::join!(client.get("a").into_future(), client.get("a").into_future());
@@ -152,7 +153,7 @@ async fn set_endpoints_keeps_the_connections_of_unchanged_endpoints_and_open_str
     assert_eq!(response.expect("the watch continues").events.len(), 1);
 }
 
-/// Copies data with 1000 bytes per millisecond.
+/// Copies data at a rate of 1000 bytes per millisecond.
 async fn copy_slowly(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut buffer = [0; 1000];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -170,9 +171,9 @@ async fn copy_slowly(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite +
 async fn a_slow_connection_stays_open_while_data_arrives() {
     let server = FakeServer::default();
     let (dials, member) = (Arc::new(AtomicUsize::new(0)), server.clone());
-    let count = Arc::clone(&dials);
+    let dial_count = Arc::clone(&dials);
     let config = Config::in_process(move || {
-        count.fetch_add(1, Ordering::Relaxed);
+        dial_count.fetch_add(1, Ordering::Relaxed);
         let (near, far) = duplex(1 << 16);
         let ((from_client, to_client), (from_member, to_member)) =
             (split(far), split(member.open()));
@@ -229,10 +230,11 @@ async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
 async fn after_goaway_active_calls_finish_and_new_calls_use_a_new_connection() {
     let server = FakeServer::default();
     let (dials, member) = (Arc::new(AtomicUsize::new(0)), server.clone());
-    let (count, (finish, finished)) = (Arc::clone(&dials), oneshot::channel());
+    let (dial_count, (finish, finished)) = (Arc::clone(&dials), oneshot::channel());
+    // Only the first connection takes this receiver, and leads to `announce_end`. Later ones lead to `server`.
     let first = Mutex::new(Some(finished));
     let config = Config::in_process(move || {
-        count.fetch_add(1, Ordering::Relaxed);
+        dial_count.fetch_add(1, Ordering::Relaxed);
         let Some(finished) = first.lock().expect("the mutex is not poisoned").take() else {
             return member.open();
         };
@@ -266,6 +268,7 @@ async fn the_log_contains_the_endpoints_of_failed_connections() {
         if !is_first.swap(false, Ordering::Relaxed) {
             return member.open();
         }
+        // The first connection ends with an error as soon as a call arrives.
         let (near, far) = duplex(1 << 16);
         tokio::spawn(async move {
             let mut connection =
