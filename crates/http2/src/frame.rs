@@ -1,7 +1,7 @@
 //! The layout of frames (RFC 9113, sections 4 and 6).
 //!
 //! ```text
-//! +-- length, 24 bits --+- type, 8 -+- flags, 8 -+- R -+- stream, 31 bits -+
+//! +-- length, 24 bits --+- type, 8 -+- flags, 8 -+- reserved, 1 -+- stream id, 31 -+
 //! ```
 
 use crate::error::Violation;
@@ -116,8 +116,8 @@ mod tests {
         assert_eq!(head.bytes(), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
         assert_eq!(FrameHead::read(&head.bytes()), Some(head));
         assert_eq!(FrameHead::read(&head.bytes()[..8]), None);
-        let reserved = [0, 0, 0, 0, 0, 0x80, 0, 0, 1];
-        assert_eq!(FrameHead::read(&reserved).map(|head| head.id), Some(1));
+        let with_reserved_bit = [0, 0, 0, 0, 0, 0x80, 0, 0, 1];
+        assert_eq!(FrameHead::read(&with_reserved_bit).map(|head| head.id), Some(1));
     }
 
     #[test]
@@ -126,6 +126,7 @@ mod tests {
             FrameHead { len: payload.len(), kind, flags, id: 1 }.content(payload)
         };
         assert_eq!(content(DATA, 0, b"abc"), Ok(0..3));
+        // With `PADDED`, the first byte is the length of the padding at the end. `12345` is the priority fields.
         assert_eq!(content(DATA, PADDED, b"\x02abc"), Ok(1..2));
         assert_eq!(content(DATA, PADDED, b"\x00"), Ok(1..1));
         assert_eq!(content(HEADERS, PADDED | PRIORITY_FLAG, b"\x0112345ab"), Ok(6..7));

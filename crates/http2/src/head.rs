@@ -61,7 +61,7 @@ impl<'a> Head<'a> {
         self.text(Name::USER_AGENT)
     }
 
-    /// Returns the value of `grpc-timeout`.
+    /// Returns the value of `grpc-timeout`: how long the client waits for the end of the call.
     #[must_use]
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout
@@ -75,7 +75,7 @@ impl<'a> Head<'a> {
     }
 
     /// Returns the first value of the header field whose name is at position `index` of
-    /// [`crate::Options::names`].
+    /// [`crate::Options::names`]. Unlike `get`, this needs no search.
     #[must_use]
     pub fn named(&self, index: usize) -> Option<&'a [u8]> {
         self.fields.value(Name::listed(index))
@@ -116,7 +116,7 @@ pub(crate) struct Rejection {
     pub(crate) status: Status,
 }
 
-/// Returns the reason why the fields are not a valid request (RFC 9113, section 8.3.1).
+/// Returns the reason why the request is malformed (RFC 9113, section 8.3.1), or `None` if it is valid.
 pub(crate) fn malformed_request(fields: &Fields) -> Option<&'static str> {
     if let Some(malformed) = fields.malformed() {
         return Some(malformed);
@@ -164,7 +164,7 @@ pub(crate) fn check_grpc(fields: &Fields) -> Result<Option<Duration>, Rejection>
         return reject(200, Code::Unimplemented, text);
     }
     let encoding = fields.value(Name::GRPC_ENCODING).unwrap_or_default();
-    // Requests with and without compression are valid. Only an unsupported encoding is an error.
+    // `is_announced` fails for an unsupported encoding. Whether the request uses gzip does not matter here.
     if let Err(status) = gzip::is_announced(encoding) {
         return Err(Rejection { http: 200, status });
     }
@@ -322,8 +322,8 @@ mod tests {
 
     #[test]
     fn only_grpc_content_types_have_a_grpc_subtype() {
-        let subtype = |kind: &str| {
-            let fields = call_with(&[("content-type", kind)]);
+        let subtype = |media_type: &str| {
+            let fields = call_with(&[("content-type", media_type)]);
             Head::new(&fields, None).grpc_subtype().map(str::to_owned)
         };
         assert_eq!(subtype("application/grpc").as_deref(), Some(""));

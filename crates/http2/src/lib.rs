@@ -7,7 +7,7 @@
 //! - A **fast call** is processed by a [`Handler`] inside that task, one message at a time. Any
 //!   thread can respond through [`Responder`]. A fast call needs no task, no timer, no header map
 //!   and, once the connection has served some calls, no allocation. The task processes all requests
-//!   that one read returned, and then sends all available responses with one write.
+//!   from one read of the socket, and then sends all available responses with one write.
 //! - **Every other request** becomes an `http::Request` with a streaming body for a [`Service`], in
 //!   a separate task.
 //!
@@ -16,8 +16,8 @@
 //!  driver/                   the connection's task: transport, handler, service, outbox, timer
 //!  handler.rs, responder.rs  fast calls: the interface, and responses from any thread
 //!  response_message.rs       messages to clients, as a whole or in parts
-//!  body.rs, respond.rs       requests for the service: the body, and the response
-//!  connection/               the protocol without I/O: turns input into events and output
+//!  body.rs, respond.rs       all other requests: the request's body, and the task that sends the response
+//!  connection/               the protocol without I/O: converts input into events and output
 //!  frame.rs, hpack/          layout of frames, header compression
 //!  flow.rs, streams.rs       flow-control windows, open streams
 //!  head.rs, status.rs        gRPC: header fields of requests and responses

@@ -1,5 +1,6 @@
 //! Limits and timeouts of a connection. The defaults for pings, the handshake, and the sizes of frames and messages are
-//! those of grpc-go. The windows are larger than its initial ones, and some limits are lower or do not exist there.
+//! those of grpc-go. The flow-control windows are larger than grpc-go's initial windows. Some other limits are lower
+//! than in grpc-go, or do not exist in grpc-go.
 
 use crate::turns::Turns;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub struct Options {
     pub keepalive_interval: Duration,
     /// Time in which the client must reply to that ping.
     pub keepalive_timeout: Duration,
-    /// Minimum time between two pings of a client with open calls. A client that repeatedly pings earlier is
+    /// Minimum time between two pings of a client with open calls. A client that repeatedly pings more often is
     /// disconnected.
     pub ping_interval_min: Duration,
     /// Applies `ping_interval_min` to clients without open calls, too. Otherwise, such a client may
@@ -38,21 +39,24 @@ pub struct Options {
     /// SETTINGS.
     pub handshake_timeout: Duration,
     /// Time after which the connection is closed if the transport accepts no output. It also limits a large response
-    /// message that is produced in parts: the client must read the message within this time plus the transfer time at
-    /// `RESPONSE_BYTES_PER_SECOND_MIN`.
+    /// message that is produced in parts: the call is cancelled unless the client reads the message within this time
+    /// plus one second for each 64 KiB (`RESPONSE_BYTES_PER_SECOND_MIN`).
     pub stall_timeout: Duration,
     /// Bytes of responses that can be queued for a client. Above this, the connection is closed.
     pub queued_bytes_max: usize,
-    /// Requests that a client may send and cancel immediately, in a row. Above this, the connection is closed. The
-    /// count decreases by one with each finished call, and by one per millisecond.
+    /// Limit for the count of requests that the client cancels immediately, or that the server resets because they are
+    /// invalid or exceed a limit. Above this, the connection is closed. The count decreases by one with each finished
+    /// call, and by one per millisecond.
     pub cancelled_max: u32,
-    /// Frames without a useful effect, such as PING, that a client may send in a row. A frame of a
-    /// request or a response resets the count. One more frame is allowed every 10 ms.
+    /// Limit for the count of received frames that neither start nor continue a request, such as PING. Above this, the
+    /// connection is closed. A frame of a request or a response resets the count. It also decreases by one every 10 ms.
     pub idle_frames_max: u32,
-    /// Limits how many connections produce parts of large responses at the same time.
+    /// Limits how many connections produce parts of large responses at the same time. The limit is shared by all
+    /// connections that use these options or a clone of them.
     pub turns: Turns,
     /// Names of the header fields that the handler reads with [`crate::Head::named`]: at most
-    /// eight, in lower case. The argument of that function is the position in this list.
+    /// eight, in lower case. The argument of that function is the position in this list. It does not
+    /// find names that this crate reads itself, such as `user-agent` (see `hpack/name.rs`).
     pub names: &'static [&'static str],
 }
 

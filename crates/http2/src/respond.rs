@@ -1,6 +1,6 @@
 //! The task of a request that is not a fast call (see `lib.rs`), and therefore goes to the
 //! `Service`. `driver/service.rs` starts the task. It waits for the response of the service, and
-//! sends its header fields, body and trailers.
+//! adds its header fields, body and trailers to the outbox, from which the connection's task sends them.
 //!
 //! - When the stream is closed, the task drops the service's future or the response's body, and
 //!   stops.
@@ -34,8 +34,8 @@ where
         let (parts, body) = response.into_parts();
         send_response(parts, body, &responder, omit_body).await;
     }
-    // A responder that is dropped without `release` resets the stream. That is intended if the
-    // service panics, because this line is then not reached.
+    // Without `release`, dropping the responder resets the stream. So a panic of the service, which skips this line,
+    // resets the stream.
     responder.release();
 }
 
@@ -57,6 +57,7 @@ async fn send_response<M, B>(
     }
     let (mut body, limit) = (pin!(body), WAITING_BODY_BYTES_MAX.get());
     loop {
+        // `wake_when_drained` returns true while more than `limit` bytes are queued and the stream is open.
         let drained = |cx: &mut Context<'_>| match responder.wake_when_drained(limit, cx.waker()) {
             true => Poll::Pending,
             false => Poll::Ready(()),
@@ -171,20 +172,20 @@ mod tests {
     #[test]
     fn a_body_is_not_polled_after_a_cancellation() {
         let (state, mut produced) = (call_state(), 0);
-        let closed = Arc::clone(&state);
+        let same_state = Arc::clone(&state);
         // All frames are ready at once. The client cancels the request after the third.
         let frames = stream::iter((1..1000).map(|number| {
             produced = number;
             if number == 3 {
-                closed.close();
+                same_state.close();
             }
             Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"x")))
         }));
         let response = std::future::ready(Response::new(StreamBody::new(frames)));
-        let mut sender = Box::pin(respond(response, Responder::new(state), false));
-        let result = sender.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let mut task = Box::pin(respond(response, Responder::new(state), false));
+        let result = task.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         assert!(result.is_ready());
-        drop(sender);
+        drop(task);
         assert_eq!(produced, 3);
     }
 
@@ -198,12 +199,12 @@ mod tests {
         }));
         let state = call_state();
         let response = std::future::ready(Response::new(body));
-        let mut sender = pin!(respond(response, Responder::new(Arc::clone(&state)), false));
-        // Each frame has one byte, and the task stops when 11 bytes are queued, one more than the limit. Each pair has
-        // the bytes that the client reads next, and the number of frames produced in total after that.
+        let mut task = pin!(respond(response, Responder::new(Arc::clone(&state)), false));
+        // Each frame has one byte, and the task stops when 11 bytes are queued, one more than the limit. In each step,
+        // the client reads `read` bytes, and the body must then have produced `total` frames since the start.
         for (read, total) in [(0, 11), (1, 12), (3, 15), (11, 26)] {
             state.remove_queued(read);
-            let result = sender.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            let result = task.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             assert!(result.is_pending());
             assert_eq!(produced.load(Ordering::Relaxed), total, "after {read} more bytes");
         }

@@ -7,8 +7,8 @@
 //! - The lock of the outbox is held only to add an entry or to take the list, never to encode.
 //! - Other threads read the state of a stream from its [`CallState`] without a lock: whether it is
 //!   closed, and how many bytes are queued.
-//! - If the last [`Responder`] of a call is dropped without a status, the connection ends the call.
-//!   So no client waits forever.
+//! - If the last [`Responder`] of a call is dropped without a status, the connection ends the call
+//!   with an error: the status `Unavailable`, or a reset of the stream. So no client waits forever.
 //!
 //! Both kinds of calls use the outbox: gRPC calls of the connection's `Handler`, and all other HTTP requests, which
 //! *the service* (`driver/service.rs`) handles.
@@ -31,14 +31,14 @@ use std::task::Waker;
 /// Responses after the end of the call are dropped; see [`Responder::is_closed`].
 pub struct Responder<M: ResponseMessage> {
     state: Arc<CallState<M>>,
-    /// This handle has sent the status, or does not have to send one.
-    has_status: bool,
+    /// This handle has ended the call with a status, or `release` was called.
+    status_handled: bool,
 }
 
 impl<M: ResponseMessage> Responder<M> {
     pub(crate) fn new(state: Arc<CallState<M>>) -> Self {
         state.handles.fetch_add(1, Ordering::Relaxed);
-        Self { state, has_status: false }
+        Self { state, status_handled: false }
     }
 
     /// Sends a message.
@@ -50,7 +50,7 @@ impl<M: ResponseMessage> Responder<M> {
 
     /// Sends a message and ends the call with success.
     pub fn send_last(mut self, message: M) {
-        self.has_status = true;
+        self.status_handled = true;
         let len = message.encoded_len();
         self.state.add_queued(PREFIX_LEN + len);
         self.state.add_entry(OutboxEntry::LastMessage { message, len });
@@ -58,13 +58,13 @@ impl<M: ResponseMessage> Responder<M> {
 
     /// Sends a message of `len` bytes, which is produced in parts, and ends the call with success.
     pub fn send_in_parts(mut self, parts: impl Parts, len: usize) {
-        self.has_status = true;
+        self.status_handled = true;
         self.state.add_entry(OutboxEntry::Parts(PendingParts::new(Box::new(parts), len)));
     }
 
     /// Ends the call with a status.
     pub fn finish(mut self, status: Status) {
-        self.has_status = true;
+        self.status_handled = true;
         self.state.add_entry(OutboxEntry::Finish(status));
     }
 
@@ -81,20 +81,21 @@ impl<M: ResponseMessage> Responder<M> {
         self.state.queued.load(Ordering::Relaxed)
     }
 
-    /// Wakes `waker` when at most `limit` bytes are queued, or when the call has ended. If one of the two is already
-    /// true, returns false and does not store the waker. The waker replaces one that this method has stored earlier for
-    /// the same call.
+    /// Wakes `waker` when at most `limit` bytes are queued, or when the call has ended. Returns true if the caller must
+    /// wait for that. If one of the two conditions already holds, returns false and does not store the waker. The waker
+    /// replaces one that this method has stored earlier for the same call.
     pub fn wake_when_drained(&self, limit: usize, waker: &Waker) -> bool {
         self.state.store_waker(Some(limit), waker)
     }
 
-    /// Wakes `waker` when the call has ended. Returns false if it already has.
+    /// Wakes `waker` when the call has ended. Returns true if the caller must wait for that, and false if the call has
+    /// already ended.
     pub fn wake_when_closed(&self, waker: &Waker) -> bool {
         self.state.store_waker(None, waker)
     }
 
-    /// Keeps the receive window of the stream closed until the returned guard is dropped. The
-    /// client can still send what the current window allows.
+    /// Stops reopening the flow-control window of the request until the returned guard is dropped. The
+    /// client can use up the current window, and must then wait.
     #[must_use]
     pub fn pause(&self) -> PauseGuard<M> {
         self.state.pauses.fetch_add(1, Ordering::Relaxed);
@@ -105,10 +106,10 @@ impl<M: ResponseMessage> Responder<M> {
         &self.state
     }
 
-    /// Records that this handle does not have to send the status: the connection or another handle
-    /// does it.
+    /// Records that the call needs no status from any of its handles, because it ends in another way. Dropping the last
+    /// handle then does not end the call with an error.
     pub(crate) fn release(&mut self) {
-        self.has_status = true;
+        self.status_handled = true;
     }
 }
 
@@ -120,11 +121,11 @@ impl<M: ResponseMessage> Clone for Responder<M> {
 
 impl<M: ResponseMessage> Drop for Responder<M> {
     fn drop(&mut self) {
-        if self.has_status {
-            self.state.has_status.store(true, Ordering::Relaxed);
+        if self.status_handled {
+            self.state.status_handled.store(true, Ordering::Relaxed);
         }
         let last = self.state.handles.fetch_sub(1, Ordering::AcqRel) == 1;
-        if last && !self.state.has_status.load(Ordering::Relaxed) {
+        if last && !self.state.status_handled.load(Ordering::Relaxed) {
             self.state.add_entry(OutboxEntry::Dropped);
         }
     }
@@ -136,7 +137,7 @@ impl<M: ResponseMessage> fmt::Debug for Responder<M> {
     }
 }
 
-/// Keeps the receive window of a stream closed until the guard is dropped.
+/// A guard that prevents the flow-control window of a request from being reopened until the guard is dropped.
 pub struct PauseGuard<M: ResponseMessage>(Arc<CallState<M>>);
 
 impl<M: ResponseMessage> Drop for PauseGuard<M> {
@@ -160,8 +161,8 @@ pub(crate) struct CallState<M> {
     key: Key,
     /// The number of `Responder`s.
     handles: AtomicU32,
-    /// A dropped `Responder` has sent the status, or none has to be sent.
-    has_status: AtomicBool,
+    /// A `Responder` with `status_handled` was dropped, so dropping the last one adds no `OutboxEntry::Dropped`.
+    status_handled: AtomicBool,
     /// The call has ended, so new entries are dropped.
     closed: AtomicBool,
     /// Bytes of responses that were added to the outbox and are not in the connection's output yet.
@@ -187,7 +188,7 @@ impl<M> CallState<M> {
             outbox,
             key,
             handles: AtomicU32::new(0),
-            has_status: AtomicBool::new(false),
+            status_handled: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             queued: AtomicUsize::new(0),
             pauses: AtomicU32::new(0),
@@ -200,7 +201,7 @@ impl<M> CallState<M> {
     /// exist.
     pub(crate) fn reset(&mut self, key: Key) {
         self.key = key;
-        *self.has_status.get_mut() = false;
+        *self.status_handled.get_mut() = false;
         *self.closed.get_mut() = false;
         *self.queued.get_mut() = 0;
         *self.has_waker.get_mut() = false;
@@ -357,7 +358,7 @@ impl<M> Outbox<M> {
 
     /// Moves all entries to `entries`, which must be empty.
     pub(crate) fn take_entries(&self, entries: &mut Vec<(Key, OutboxEntry<M>)>) {
-        debug_assert!(entries.is_empty(), "the entries of the last step were handled");
+        debug_assert!(entries.is_empty(), "the caller has handled the previous entries");
         std::mem::swap(&mut self.lock().entries, entries);
     }
 

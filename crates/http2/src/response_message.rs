@@ -33,7 +33,7 @@ pub trait Parts: fmt::Debug + Send + 'static {
     fn next(&mut self, out: &mut Buffer) -> Result<(), Status>;
 }
 
-/// An encoded message.
+/// A message that is already encoded.
 impl ResponseMessage for Bytes {
     fn encoded_len(&self) -> usize {
         self.len()

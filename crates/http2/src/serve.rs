@@ -16,9 +16,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves an HTTP/2 connection until it ends.
 ///
-/// `handler` receives each call first. The calls that it does not handle itself go to `service`, each in its own task.
+/// `handler` receives each valid gRPC call first. The calls that it does not handle itself, and all requests that are
+/// not gRPC, go to `service`, each in its own task.
 ///
-/// `already_read` contains the bytes that the caller has read from `stream` to detect the protocol.
+/// `already_read` contains the bytes that the caller has read from `transport` to detect the protocol.
 /// When `shutdown` completes, the client receives a GOAWAY, the open calls are finished, and the
 /// connection is closed. To close the connection earlier, drop the returned future. The future must
 /// run in a tokio runtime with time enabled.
@@ -28,7 +29,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Returns an error if the connection did not end gracefully. In this case, too, all calls are
 /// closed and all tasks of the connection have ended.
 pub async fn serve<S, H, F>(
-    stream: S,
+    transport: S,
     already_read: Bytes,
     options: Arc<Options>,
     handler: H,
@@ -41,15 +42,16 @@ where
     F: Service,
 {
     let input = BytesMut::from(already_read);
-    let mut driver = Driver::new(stream, input, options, handler, service);
+    let mut driver = Driver::new(transport, input, options, handler, service);
     let mut shutdown = pin!(shutdown);
     let shutdown_waker = Arc::new(ShutdownWaker {
         woken: AtomicBool::new(true),
         task_waker: Mutex::new(Waker::noop().clone()),
     });
+    // `task_waker` is a copy of the waker in `shutdown_waker`, so that each poll can compare it without the lock.
     let (waker, mut task_waker) = (Waker::from(Arc::clone(&shutdown_waker)), Waker::noop().clone());
     let mut is_shutting_down = false;
-    let served = poll_fn(|cx| {
+    let serving = poll_fn(|cx| {
         // Most wake-ups of this task are not caused by `shutdown`. So `shutdown` has a waker of its own, and is polled
         // only at the start and after that waker was called.
         if !is_shutting_down && !task_waker.will_wake(cx.waker()) {
@@ -64,13 +66,13 @@ where
         }
         driver.poll(cx)
     });
-    let result = served.await;
+    let result = serving.await;
     driver.close_all_calls();
     if !matches!(result, Err(Error::Io(_))) {
         driver.close().await;
     }
-    // The calls are closed already. `close_all_calls` is only called again to get the service's tasks, which `shutdown`
-    // aborts and awaits.
+    // The calls are closed already. `close_all_calls` is only called again because it returns the service's tasks.
+    // `JoinSet::shutdown` aborts them and waits until they have stopped.
     driver.close_all_calls().shutdown().await;
     result
 }

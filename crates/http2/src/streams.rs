@@ -38,10 +38,10 @@ pub(crate) struct Key {
 #[derive(Debug)]
 pub(crate) struct Stream<T> {
     pub(crate) id: u32,
-    /// The data that the user of the connection stores for the stream.
+    /// The state that the connection's driver (`driver/`) keeps for the stream. It is not the payload of DATA frames.
     pub(crate) data: T,
-    /// A cancellation before this time counts as a rapid reset, because the client did not wait for a response. Too
-    /// many rapid resets close the connection (`connection/flood.rs`).
+    /// A cancellation before this time, and before `head_sent`, counts as a rapid reset: the client did not wait for a
+    /// response. Too many rapid resets close the connection (`connection/flood.rs`).
     pub(crate) rapid_until: Instant,
     /// The client has sent END_STREAM.
     pub(crate) request_ended: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Stream<T> {
     pub(crate) is_scheduled: bool,
     pub(crate) send_window: SendWindow,
     pub(crate) receive_window: ReceiveWindow,
-    /// Received bytes of the request body that the user of the connection has not consumed yet.
+    /// Received bytes of the request body that the driver has not consumed yet.
     pub(crate) unconsumed: usize,
     /// Remaining bytes of the request body according to `content-length`; `None` if the request has no such header.
     pub(crate) remaining_body: Option<u64>,
@@ -99,7 +99,7 @@ impl PendingParts {
         let before = out.len();
         self.parts.next(out)?;
         let len = out.len() - before;
-        assert!((1..=self.remaining).contains(&len), "the message has the given length");
+        assert!((1..=self.remaining).contains(&len), "a part must have 1 to `remaining` bytes");
         self.remaining -= len;
         Ok((self.remaining > 0).then_some(self))
     }
@@ -146,10 +146,10 @@ impl<T> Streams<T> {
         let id = stream.id;
         debug_assert!(self.ids.last().is_none_or(|last| last.0 < id), "ids only grow");
         let slot = self.free.pop().unwrap_or_else(|| {
-            u32::try_from(self.slots.len()).expect("there are fewer streams than ids")
+            u32::try_from(self.slots.len()).expect("there are fewer than 2^31 streams")
         });
         match self.slots.get_mut(slot as usize) {
-            Some(free) => *free = Some(stream),
+            Some(empty_slot) => *empty_slot = Some(stream),
             None => self.slots.push(Some(stream)),
         }
         self.ids.push((id, slot));
@@ -177,7 +177,7 @@ impl<T> Streams<T> {
         let stream = self.slots[key.slot as usize].take();
         self.free.push(key.slot);
         let index = self.ids.binary_search_by_key(&key.id, |entry| entry.0);
-        self.ids[index.expect("a stream that has a slot is listed")].1 = CLOSED;
+        self.ids[index.expect("each open stream is in `ids`")].1 = CLOSED;
         self.closed += 1;
         while self.ids.last().is_some_and(|last| last.1 == CLOSED) {
             self.ids.pop();
@@ -243,6 +243,7 @@ mod tests {
             let mut id = 1;
             for step in steps {
                 if step % 2 == 0 || model.is_empty() {
+                    // Ids stay odd, and up to two of them are skipped.
                     id += 2 * u32::from(step / 2 % 3 + 1);
                     model.insert(id, streams.insert(stream(id)));
                 } else {

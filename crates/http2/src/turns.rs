@@ -1,8 +1,8 @@
 //! Limits how many connections produce parts of large responses at the same time.
 //!
 //! The threads that produce large responses also serve small calls. If 100 connections produced
-//! parts at once, each small call would wait for 100 parts. So only a few connections have a turn
-//! at a time. After each part, a connection waits for its next turn, in the order of arrival.
+//! parts at once, each small call would wait for 100 parts. So a connection needs a permit, called
+//! a turn, for each part, and only a few turns exist. Connections receive them in the order in which they request them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl Turns {
     /// # Panics
     /// Never: the semaphore is not closed.
     pub async fn next(self) -> Turn {
-        let permit = self.0.acquire_owned().await.expect("it is never closed");
+        let permit = self.0.acquire_owned().await.expect("the semaphore is never closed");
         // Let all tasks that are ready run first, and let the runtime poll for I/O, so that small calls are served
         // between two parts.
         tokio::task::yield_now().await;
@@ -54,8 +54,8 @@ pub(crate) enum TurnState {
 }
 
 impl TurnState {
-    /// Releases the current turn, if any, and requests the next one. Returns true if the next turn
-    /// was granted. Otherwise, the task is woken when this happens.
+    /// Releases the current turn, if any, and requests the next one, unless the connection already waits for it.
+    /// Returns true if the next turn was granted. Otherwise, the task is woken when this happens.
     pub(crate) fn poll(&mut self, turns: &Turns, cx: &mut Context<'_>) -> bool {
         let mut next: NextTurn = match std::mem::take(self) {
             Self::Waiting(next) => next,

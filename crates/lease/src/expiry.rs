@@ -1,10 +1,9 @@
-//! The expiry times of leases. Every member has an [`Expiry`], to which its apply stage reports all granted, revoked
-//! and checkpointed leases. Only the leader's [`Expiry`] measures time. The current time is an argument: the time since
-//! any fixed moment.
+//! The expiry times of leases. Every member has an [`Expiry`], and reports to it each grant, revocation and checkpoint
+//! that it applies. Only the leader's [`Expiry`] measures time. The argument `now` is the time since any fixed moment.
 //!
-//! Each lease has one timer in a min-heap. A renewal only changes the deadline; a timer that fires before it is set
-//! again. So a renewal costs one hash lookup, and a lease one heap operation per time to live, however often it is
-//! renewed. Timers of revoked leases remain in the heap until they fire, or until they are more than half of it.
+//! Each lease has one timer in a min-heap. A renewal only moves the deadline. If the timer fires before the deadline,
+//! it is set again. So a renewal costs one hash lookup, and the timer is set about once per time to live, however often
+//! the lease is renewed. Timers of revoked leases stay in the heap until they fire, or make up more than half of it.
 //!
 //! A hierarchical timer wheel would set a timer in constant time. But the heap's logarithmic cost is small
 //! (`benches/expiry.rs`), it supports times to live from 2 seconds to 285 years, and it returns the timers in order.
@@ -14,11 +13,12 @@
 //!
 //! - Positive: etcd's checkpoint, in seconds, for long leases with [`Options::checkpoints`]. Valid for all leaders.
 //! - Negative: a term checkpoint (`term_checkpoint.rs`), for all other leases. It encodes a term and a time, and is
-//!   only valid for the next leader after that term. A lease that was not renewed in this term gets one 0.5, 1, 2, 4
-//!   seconds and so on after the term's start; among many leases, not before half of its time. Any other lease gets one
-//!   after half of its time without a renewal. So clients that renew in time cause none, except after an election.
+//!   only valid for the next leader after that term. A lease that was granted or renewed in this term gets one after
+//!   half of its time to live without a renewal. Other leases get one at 0.5, 1, 2, 4 seconds and so on from the start
+//!   of the term; with many leases (`SPREAD_FROM`), the first one waits for half of the time to live. So clients that
+//!   renew in time cause no term checkpoints, except after an election.
 //!
-//! No lease is removed by itself: [`Expiry::due`] returns expired leases, and the caller revokes them through the log.
+//! Expired leases are not removed here: [`Expiry::due`] returns them, and the caller revokes them through the log.
 //! A lease that is not revoked is returned again some time later. Source: etcd `server/lease/lessor.go`.
 
 use crate::Lease;
@@ -40,15 +40,15 @@ pub struct Expiry {
     leases: HashMap<i64, LeaseState>,
     /// One timer for each lease. When it fires, the lease has expired or was renewed.
     timers: Timers,
-    /// The times at which remaining times are recorded.
+    /// The timers for the next checkpoint of each lease.
     checkpoint_timers: Timers,
 }
 
 /// Options for checkpoints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Whether the remaining time of long leases is recorded in the log at intervals, so that a new leader does not
-    /// give them their full time again (feature gate `LeaseCheckpoint`).
+    /// Whether long leases get etcd's checkpoints instead of term checkpoints (feature gate `LeaseCheckpoint`). A lease
+    /// is long if its time to live exceeds `CHECKPOINT_INTERVAL`, five minutes.
     pub checkpoints: bool,
 }
 
@@ -71,7 +71,7 @@ struct LeaseState {
     /// The `remaining_ttl` of the last checkpoint that was applied or proposed; negative for a term checkpoint.
     remaining_ttl: i64,
     /// The `remaining_ttl` of the last checkpoint that was applied.
-    last_applied: i64,
+    applied_remaining_ttl: i64,
     /// Whether the checkpoint with `remaining_ttl` was proposed but is not applied yet.
     in_flight: bool,
     /// The time at which the lease expires. This field and the following ones are only valid on the leader.
@@ -80,9 +80,9 @@ struct LeaseState {
     extension: Duration,
     /// Whether the lease was granted or renewed since this member became the leader.
     renewed: bool,
-    /// The time of the lease's valid timer.
+    /// The time of the lease's entry in `timers`. Entries with another time are outdated.
     timer: Duration,
-    /// The time of the lease's valid checkpoint timer.
+    /// The time of the lease's entry in `checkpoint_timers`, if any. Entries with another time are outdated.
     checkpoint_timer: Option<Duration>,
 }
 
@@ -192,8 +192,8 @@ impl Expiry {
     /// and 0 for the full time. Only the next leader uses it: the deadline does not change. Unknown ids are ignored.
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Duration) {
         let Some(state) = self.leases.get_mut(&id) else { return };
-        state.last_applied = remaining_ttl;
-        // A later checkpoint that is in flight will replace this one, so `state.remaining_ttl` then keeps its value.
+        state.applied_remaining_ttl = remaining_ttl;
+        // If a different checkpoint is in flight, it will replace this one, so keep its value in `state.remaining_ttl`.
         if !state.in_flight || state.remaining_ttl == remaining_ttl {
             (state.remaining_ttl, state.in_flight) = (remaining_ttl, false);
             self.schedule_checkpoint(id, now);
@@ -326,7 +326,7 @@ impl Expiry {
             (state.checkpoint_timer, state.in_flight) = (None, false);
             // A checkpoint that is still in flight was lost with the leadership. It must not shorten the lease if this
             // member leads again, because another leader may have renewed it.
-            state.remaining_ttl = state.last_applied;
+            state.remaining_ttl = state.applied_remaining_ttl;
         }
     }
 
@@ -362,14 +362,14 @@ impl Expiry {
     }
 
     /// Returns the ids of up to `max` leases whose checkpoint is due, each with the `remaining_ttl` to record; see
-    /// [`CHECKPOINT_BATCH`].
+    /// [`CHECKPOINT_BATCH`]. Like `due`, a call returns early after many renewed leases.
     ///
     /// The caller must propose these checkpoints before the next call of [`Expiry::renew`]: a renewal removes them
     /// through the log, and the removal must follow them there. If they do not enter the log, the caller reports them
     /// to [`Expiry::checkpoints_failed`].
     pub fn due_checkpoints(&mut self, now: Duration, max: usize) -> Vec<(i64, i64)> {
-        let (mut due, mut renewed) = (Vec::new(), 0);
-        while due.len() < max && renewed < RENEWED_BATCH.get() {
+        let (mut due, mut rescheduled) = (Vec::new(), 0);
+        while due.len() < max && rescheduled < RENEWED_BATCH.get() {
             let Some((at, id)) = pop_timer(&mut self.checkpoint_timers, now) else { break };
             let is_valid = |state: &&mut LeaseState| state.checkpoint_timer == Some(at);
             let Some(state) = self.leases.get_mut(&id).filter(is_valid) else { continue };
@@ -392,7 +392,7 @@ impl Expiry {
                 // The lease was renewed recently, or its time is too long for a term checkpoint. Check it again later.
                 None => {
                     self.schedule_checkpoint(id, now);
-                    renewed += 1;
+                    rescheduled += 1;
                 }
             }
         }
@@ -435,8 +435,9 @@ impl Expiry {
 
     /// Spreads the deadlines of leases after a change of leader. `order` is sorted by deadline.
     fn spread(&mut self, order: &[(Duration, i64)], extend: Duration, now: Duration) {
-        // A window starts with a lease that expires after the end of the previous window. Compat: as in etcd, each
-        // moved lease sets `end` from its delay, so a window can also shrink, and the rate is only approximate.
+        // Leases are counted in time windows, from `begin` to `end`, and those beyond the limit are delayed. A deadline
+        // after `end` starts a new window of one second. Compat: as in etcd, each delayed lease sets `end` from its
+        // delay, so a window can grow or shrink, and the rate is only approximate.
         let (mut begin, _) = order[0];
         let mut end = begin + Duration::from_secs(1);
         // The number of leases in the window so far.
@@ -464,7 +465,7 @@ impl Expiry {
     }
 
     fn schedule_checkpoint(&mut self, id: i64, now: Duration) {
-        let are_many = self.leases.len() >= SPREAD_FROM.get();
+        let has_many_leases = self.leases.len() >= SPREAD_FROM.get();
         let Some(state) = self.leases.get_mut(&id).filter(|_| self.primary) else { return };
         let at = if state.uses_etcd_checkpoints(self.options) {
             // Compat: no checkpoint follows one whose remaining time is at most the interval. Do not continue with term
@@ -480,7 +481,7 @@ impl Expiry {
             // Most clients renew their leases soon after a change of leader, and a renewal that must remove a term
             // checkpoint needs a log entry. So if there are many leases, wait for the renewals.
             let halfway = self.promoted_at + duration(state.ttl) / 2;
-            if are_many && !state.renewed { at.max(halfway) } else { at }
+            if has_many_leases && !state.renewed { at.max(halfway) } else { at }
         } else {
             return;
         };
@@ -510,7 +511,7 @@ impl LeaseState {
         Self {
             ttl: lease.ttl,
             remaining_ttl: lease.remaining_ttl,
-            last_applied: lease.remaining_ttl,
+            applied_remaining_ttl: lease.remaining_ttl,
             in_flight: false,
             deadline: Duration::ZERO,
             extension: Duration::ZERO,
@@ -552,7 +553,8 @@ impl LeaseState {
         TermCheckpoint::new(term, remaining).filter(|_| is_idle)
     }
 
-    /// Returns the time of the next term checkpoint.
+    /// Returns the time of the next term checkpoint. For a renewed lease, this is when half of its time to live
+    /// remains. After that point, each checkpoint follows after half of the remaining time.
     fn next_term_checkpoint(&self, promoted_at: Duration, now: Duration) -> Duration {
         let wait = if self.renewed {
             let (remaining, half) = (self.deadline.saturating_sub(now), duration(self.ttl) / 2);
@@ -565,7 +567,7 @@ impl LeaseState {
     }
 }
 
-/// Converts a time to live in seconds.
+/// Converts a time to live from seconds to a `Duration`.
 fn duration(seconds: i64) -> Duration {
     // Clamp the value, because checkpoints are not limited as grants are.
     Duration::from_secs(seconds.clamp(0, crate::MAX_TTL).unsigned_abs())

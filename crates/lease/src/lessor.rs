@@ -1,4 +1,4 @@
-//! The replicated leases and the keys attached to them. Only the apply stage changes them.
+//! The replicated leases and the keys attached to them. They change only when a committed log entry is applied.
 //!
 //! Each lease is stored as a record in the bucket `lease`. That record does not list the attached keys. Instead, each
 //! key is stored with the id of its lease, and the lists are rebuilt at startup (etcd `server/lease/lessor.go`,
@@ -27,8 +27,9 @@ pub struct Lease {
     /// The granted time to live in seconds.
     pub ttl: i64,
     /// The last checkpoint: the remaining time that a leader has recorded in the log, so that the next leader does not
-    /// give the lease its full time again. 0 means no checkpoint, and a positive number is in seconds. A negative
-    /// number encodes a term and milliseconds (`term_checkpoint.rs`), and is ignored by members that run etcd.
+    /// give the lease its full time again. 0 means that there is no checkpoint, or that a renewal has removed it. A
+    /// positive number is in seconds. A negative number is a term checkpoint: it encodes a term and milliseconds
+    /// (`term_checkpoint.rs`), and is ignored by members that run etcd.
     pub remaining_ttl: i64,
 }
 
@@ -38,8 +39,8 @@ struct LeaseWithKeys {
     keys: BTreeSet<Bytes>,
 }
 
-/// The reason why a lease request is rejected, or why the stored leases cannot be loaded. Every member rejects a
-/// request with the same error.
+/// The reason why a lease request is rejected, or why the stored leases cannot be loaded. All members reject the
+/// same requests, with the same errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The lease does not exist. Also returned for a grant with the invalid id 0.
@@ -158,7 +159,7 @@ impl Lessor {
     /// Records that a key was put with the given lease; 0 detaches the key.
     ///
     /// # Panics
-    /// If the lease does not exist. Puts with an unknown lease must be rejected before.
+    /// If the lease does not exist. Puts with an unknown lease must be rejected before they write anything.
     pub fn attach(&mut self, key: &[u8], lease: i64) {
         if self.lease_of(key) == lease {
             return;
@@ -184,8 +185,8 @@ impl Lessor {
         }
     }
 
-    /// Records the remaining seconds of a lease; 0 removes the checkpoint. An unknown id is ignored, because the lease
-    /// could have been revoked before the checkpoint was applied.
+    /// Sets the checkpoint of a lease (`Lease::remaining_ttl`); 0 removes it. An unknown id is ignored, because the
+    /// lease could have been revoked before the checkpoint was applied.
     ///
     /// With `persist`, the checkpoint is also written to the store; otherwise, it is only kept in memory. Compat: etcd
     /// persists checkpoints from cluster version 3.6 on, or if its feature gate `LeaseCheckpointPersist` is enabled.
@@ -227,8 +228,8 @@ impl Lessor {
     }
 }
 
-/// Removes checkpoints that another cluster has written, from a store that was imported from a database. `term` is the
-/// term of the last entry in the database.
+/// Removes the checkpoints that another cluster has written. `store` was imported from a database in etcd's format, and
+/// `term` is the term of the last log entry that was applied to that database.
 ///
 /// A backup contains the checkpoints of the cluster in which it was made. They are outdated if clients have renewed
 /// their leases in that cluster since then. A new leader uses a term checkpoint if the previous leader's term equals
@@ -236,7 +237,7 @@ impl Lessor {
 /// that term. Without this removal, its next leader would then shorten the lease.
 ///
 /// A restored cluster has no leader in term 1, and only leaders write checkpoints. So if `term` is at most 1, all
-/// checkpoints are foreign. Otherwise, only term checkpoints of terms after `term` are.
+/// checkpoints are from another cluster. Otherwise, only the term checkpoints with a term above `term` are removed.
 pub fn remove_foreign_checkpoints(store: &mut Store, term: u64) {
     let leases = store.buckets().bucket(Bucket::Lease).values();
     // Invalid entries are reported when the leases are loaded.

@@ -6,8 +6,8 @@ use super::{integer, table};
 /// Appends a field: as an index if the static table contains it (RFC 7541, section 6.1), otherwise as a literal without
 /// indexing (section 6.2.2). These sections define the bit patterns and the lengths of the prefixes.
 pub(crate) fn field(block: &mut Vec<u8>, name: &[u8], value: &[u8]) {
-    let (name_index, full_index) = table::find_static(name, value);
-    if let Some(index) = full_index {
+    let (name_index, field_index) = table::find_static(name, value);
+    if let Some(index) = field_index {
         integer::encode(0x80, 7, index, block);
         return;
     }

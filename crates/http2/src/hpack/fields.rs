@@ -55,7 +55,8 @@ impl Fields {
         self.has_regular_field = false;
     }
 
-    /// Discards the fields and frees their buffers, if a large request has grown one beyond [`IDLE_HEADER_BYTES_MAX`].
+    /// Discards the fields and frees both buffers, if one of the buffers is larger than [`IDLE_HEADER_BYTES_MAX`]. So
+    /// one large request does not increase the memory of a connection permanently.
     pub(crate) fn shrink(&mut self) {
         let list_bytes = self.list.capacity() * size_of::<Field>();
         if self.texts.capacity().max(list_bytes) > IDLE_HEADER_BYTES_MAX.get() {
@@ -64,7 +65,7 @@ impl Fields {
         }
     }
 
-    /// Adds a copy of a field. `legal` is false if the value contains invalid characters.
+    /// Adds a copy of a field, unless the size limit is exceeded. `legal` is false if the value has invalid characters.
     pub(super) fn push(&mut self, name: Name, legal: bool, name_text: &[u8], value: &[u8]) {
         self.size = self.size.saturating_add(name_text.len() + value.len() + FIELD_OVERHEAD);
         self.check_field(name, legal, value);
@@ -77,7 +78,7 @@ impl Fields {
         let first_position = &mut self.first_positions[usize::from(name.0)];
         if *first_position == NONE {
             *first_position =
-                u16::try_from(self.list.len()).expect("the limit allows no more fields");
+                u16::try_from(self.list.len()).expect("`SIZE_MAX` limits the number of fields");
         }
         let (name_len, value_len) = (name_text.len(), value.len());
         self.list.push(Field { name, start, name_len, value_len });
@@ -126,9 +127,10 @@ impl Fields {
         self.list.iter().filter(|field| field.name == name).count() > 1
     }
 
-    /// Returns the first value of a name.
+    /// Returns the value of the first field with this name.
     pub(crate) fn value(&self, name: Name) -> Option<&[u8]> {
         let index = self.first_positions[usize::from(name.0)];
+        // `NONE` is always beyond the end of the list.
         let field = self.list.get(usize::from(index))?;
         Some(self.value_of(field))
     }
@@ -166,12 +168,12 @@ mod tests {
     fn the_memory_of_a_large_request_is_freed() {
         let _limit = IDLE_HEADER_BYTES_MAX.set(200);
         let mut fields = Fields::new(1 << 16);
-        // With the name of one byte, `texts` has 200 bytes, which are kept, and then 201, which are freed.
-        for (len, kept) in [(199, 200), (200, 0)] {
+        // The name adds one byte to the value. A buffer of 200 bytes is kept, and one of 201 bytes is freed.
+        for (value_len, capacity) in [(199, 200), (200, 0)] {
             fields = Fields::new(1 << 16);
-            fields.push(Name::OTHER, true, b"a", &vec![b'v'; len]);
+            fields.push(Name::OTHER, true, b"a", &vec![b'v'; value_len]);
             fields.shrink();
-            assert_eq!(fields.texts.capacity(), kept);
+            assert_eq!(fields.texts.capacity(), capacity);
         }
         for _ in 0..10 {
             fields.push(Name::OTHER, true, b"a", b"");

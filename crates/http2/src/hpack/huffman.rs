@@ -12,6 +12,7 @@ pub(super) fn decode(encoded: &[u8], text: &mut Vec<u8>) -> Result<(), Undecodab
     // these bits.
     let (mut bits, mut count) = (0_u64, 0_u32);
     loop {
+        // Refill `bits` while it has space for a whole byte.
         while count <= 56 {
             let Some(&byte) = remaining.next() else { break };
             bits |= u64::from(byte) << (56 - count);
@@ -50,7 +51,7 @@ fn find_long_code(window: u64) -> (u16, u32) {
     unreachable!("the code is complete: every window begins with a symbol");
 }
 
-/// Appends the code of `text`.
+/// Encodes `text` and appends the result to `encoded`.
 #[cfg(test)]
 pub(super) fn encode(text: &[u8], encoded: &mut Vec<u8>) {
     let (mut bits, mut count) = (0_u64, 0_u32);
@@ -79,7 +80,7 @@ const BITS_MAX: u32 = 30;
 /// Codes up to this length are found with one table lookup. Most header fields have no longer ones.
 const SHORT_BITS: u32 = 10;
 
-/// The code, grouped by length.
+/// The codes of all symbols, grouped by length. The index of the first three arrays is a length in bits.
 struct Canonical {
     /// The first code of each length.
     first: [u32; BITS_MAX as usize + 1],
@@ -135,9 +136,10 @@ const fn short_code_table() -> [u16; 1 << SHORT_BITS] {
         let mut offset = 0;
         while offset < code.count[len as usize] {
             let symbol = code.sorted[(code.shorter_codes[len as usize] + offset) as usize];
-            let free = SHORT_BITS - len;
-            let mut index = (code.first[len as usize] + offset) << free;
-            let end = index + (1 << free);
+            // The code has an entry for each value of the bits that follow it.
+            let following_bits = SHORT_BITS - len;
+            let mut index = (code.first[len as usize] + offset) << following_bits;
+            let end = index + (1 << following_bits);
             while index < end {
                 short[index as usize] = symbol << 4 | len as u16;
                 index += 1;
@@ -191,14 +193,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decoding_reverts_encoding(text in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_reverses_encoding(text in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut encoded = Vec::new();
             encode(&text, &mut encoded);
             prop_assert_eq!(decoded(&encoded), Ok(text));
         }
 
         #[test]
-        fn only_canonical_encodings_are_decoded(encoded in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn each_text_has_only_one_valid_encoding(encoded in prop::collection::vec(any::<u8>(), 0..64)) {
             if let Ok(text) = decoded(&encoded) {
                 let mut again = Vec::new();
                 encode(&text, &mut again);

@@ -24,8 +24,8 @@ impl Name {
     /// Invalid in HTTP/2: connection-specific fields, pseudo-header fields that a request cannot
     /// have, and names with invalid characters.
     pub(crate) const ILLEGAL: Self = Self(12);
-    /// The identifier of the first name in [`crate::Options::names`], the further fields that the application reads.
-    /// The other names of that list have the following numbers.
+    /// The identifier of the first name in [`crate::Options::names`], the list of additional header fields that the
+    /// application reads. The name at position `i` of that list has the identifier `LISTED + i`.
     const LISTED: Self = Self(16);
 
     /// Returns the identifier of the name at position `index` of [`crate::Options::names`].
@@ -78,7 +78,7 @@ fn is_name_byte(byte: u8) -> bool {
         | b'^'..=b'`' | b'|' | b'~')
 }
 
-/// The number of identifiers.
+/// The length of an array that has an element for each identifier.
 pub(crate) const NAMES: usize = (Name::LISTED.0 + LISTED_MAX) as usize;
 
 /// The maximum length of [`crate::Options::names`].

@@ -57,6 +57,7 @@ fn single_fields_are_decoded() {
     Reader::new().check("82", ":method: GET", "", 0);
 }
 
+/// The fields of the three requests in C.3 and C.4.
 const REQUESTS: [&str; 3] = [
     ":method: GET\n:scheme: http\n:path: /\n:authority: www.example.com",
     ":method: GET\n:scheme: http\n:path: /\n:authority: www.example.com\ncache-control: no-cache",
@@ -64,6 +65,7 @@ const REQUESTS: [&str; 3] = [
      custom-key: custom-value",
 ];
 
+/// The rows of the dynamic table and its size in bytes, after each of the `REQUESTS`.
 const REQUEST_TABLES: [(&str, usize); 3] = [
     (":authority: www.example.com", 57),
     ("cache-control: no-cache\n:authority: www.example.com", 110),
@@ -78,12 +80,12 @@ fn requests_are_decoded_with_and_without_huffman_codes() {
         "8286 84be 5808 6e6f 2d63 6163 6865",
         "8287 85bf 400a 6375 7374 6f6d 2d6b 6579 0c63 7573 746f 6d2d 7661 6c75 65",
     ];
-    let coded = [
+    let huffman_coded = [
         "8286 8441 8cf1 e3c2 e5f2 3a6b a0ab 90f4 ff",
         "8286 84be 5886 a8eb 1064 9cbf",
         "8287 85bf 4088 25a8 49e9 5ba9 7d7f 8925 a849 e95b b8e8 b4bf",
     ];
-    for blocks in [plain, coded] {
+    for blocks in [plain, huffman_coded] {
         let mut reader = Reader::new();
         for (index, block) in blocks.iter().enumerate() {
             let (table, size) = REQUEST_TABLES[index];
@@ -104,7 +106,7 @@ fn old_fields_are_removed_from_the_table() {
          677a 6970 7738 666f 6f3d 4153 444a 4b48 514b 425a 584f 5157 454f 5049 5541 5851 5745 4f49
          553b 206d 6178 2d61 6765 3d33 3630 303b 2076 6572 7369 6f6e 3d31",
     ];
-    let coded = [
+    let huffman_coded = [
         "4882 6402 5885 aec3 771a 4b61 96d0 7abe 9410 54d4 44a8 2005 9504 0b81 66e0 82a6 2d1b ff6e
          919d 29ad 1718 63c7 8f0b 97c8 e9ae 82ae 43d3",
         "4883 640e ffc1 c0bf",
@@ -116,7 +118,7 @@ fn old_fields_are_removed_from_the_table() {
         ("date: Mon, 21 Oct 2013 20:13:21 GMT", "date: Mon, 21 Oct 2013 20:13:22 GMT");
     let (private, site) = ("cache-control: private", "location: https://www.example.com");
     let cookie = "set-cookie: foo=ASDJKHQKBZXOQWEOPIUAXQWEOIU; max-age=3600; version=1";
-    for blocks in [plain, coded] {
+    for blocks in [plain, huffman_coded] {
         let mut reader = Reader::new();
         reader.decoder.table().resize(256).unwrap();
         reader.check(
@@ -199,16 +201,18 @@ fn fields_above_the_size_limit_are_not_stored() {
 fn repeated_names_keep_their_identifier() {
     let mut decoder = Decoder::new(&["token", "authorization"]);
     let mut fields = Fields::new(1 << 16);
+    // 0x40 starts a literal field that is added to the dynamic table.
     let mut block = vec![0x40];
     for text in ["token", "secret"] {
         integer::encode(0, 7, text.len(), &mut block);
         block.extend_from_slice(text.as_bytes());
     }
-    // `authorization`, by its index in the static table.
+    // Adds `authorization: b` to the dynamic table. 0x57 is 0x40 plus 23, the index of the name in the static table.
     block.extend_from_slice(&[0x57, 1, b'b']);
     decoder.decode(&block, &mut fields).unwrap();
     for is_repeated in [false, true] {
         if is_repeated {
+            // The indexes of the two rows of the dynamic table.
             decoder.decode(&[0xbe, 0xbf], &mut fields).unwrap();
         }
         assert_eq!(fields.value(Name::listed(0)), Some(&b"secret"[..]));
@@ -268,10 +272,10 @@ fn encode_field(block: &mut Vec<u8>, encoding: Encoding, name: &str, value: &str
     });
     for text in [name, value] {
         if matches!(encoding, Encoding::Huffman | Encoding::IndexedHuffman) {
-            let mut coded = Vec::new();
-            huffman::encode(text.as_bytes(), &mut coded);
-            integer::encode(0x80, 7, coded.len(), block);
-            block.extend_from_slice(&coded);
+            let mut huffman_coded = Vec::new();
+            huffman::encode(text.as_bytes(), &mut huffman_coded);
+            integer::encode(0x80, 7, huffman_coded.len(), block);
+            block.extend_from_slice(&huffman_coded);
         } else {
             integer::encode(0, 7, text.len(), block);
             block.extend_from_slice(text.as_bytes());

@@ -1,5 +1,7 @@
 //! Tests responders that other threads use while the connection's task runs. The crate `schedules` (`tests/schedules`)
 //! runs the threads in many interleavings. Each message must reach the client once, and no thread may wait forever.
+//!
+//! From `support`, `call` encodes the header block of a gRPC call, and `message` adds the gRPC prefix to a text.
 
 use super::{PauseGuard, Responder};
 use crate::support::{
@@ -16,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::oneshot;
 
 /// The number of thread interleavings that the test tries.
-const ORDERS: u64 = 1000;
+const INTERLEAVINGS: u64 = 1000;
 
 /// Responds to each message on a thread of its own.
 #[derive(Clone, Default)]
@@ -60,14 +62,14 @@ fn respond(responder: Responder<Bytes>, pause: PauseGuard<Bytes>, message: &Byte
         }
     }
     drop(pause);
-    let observer = responder.clone();
+    let second_handle = responder.clone();
     if message == "drop" {
-        let thread = Builder::new().spawn(move || drop(observer));
+        let thread = Builder::new().spawn(move || drop(second_handle));
         drop(responder);
         return thread.expect("the thread starts").join().expect("the thread does not panic");
     }
     responder.finish(Status::OK);
-    block_on(poll_fn(|cx| match observer.wake_when_closed(cx.waker()) {
+    block_on(poll_fn(|cx| match second_handle.wake_when_closed(cx.waker()) {
         true => Poll::Pending,
         false => Poll::Ready(()),
     }));
@@ -121,7 +123,7 @@ async fn acknowledge_shutdown(mut stream: DuplexStream) {
 
 #[test]
 fn responses_of_other_threads_reach_the_client() {
-    schedules::check(ORDERS, || {
+    schedules::check(INTERLEAVINGS, || {
         let (mut client_end, server_end) = duplex(1 << 12);
         let handler = ThreadedHandler::default();
         let threads = Arc::clone(&handler.threads);
@@ -142,6 +144,7 @@ fn responses_of_other_threads_reach_the_client() {
         for (text, received) in texts.iter().zip(received) {
             assert_eq!(received, message(text.as_bytes()).repeat(2), "{text}");
         }
+        // Dropping the sender starts the server's graceful shutdown.
         drop(stop);
         block_on(acknowledge_shutdown(client_end));
         let server = server.expect("the thread starts").join();

@@ -151,8 +151,8 @@ fn leader_of(terms: Terms, leases: impl IntoIterator<Item = Lease>) -> Expiry {
     expiry
 }
 
-/// Returns the time, without `EXTENSION`, that a new leader gives a lease with a TTL of 10 seconds and the encoded term
-/// checkpoint `remaining_ttl`.
+/// Returns the time, without `EXTENSION`, that the leader of `terms.current` gives a lease with the encoded term
+/// checkpoint `remaining_ttl`. If that leader ignores the checkpoint, the result is the lease's TTL of 10 seconds.
 fn left_after(remaining_ttl: i64, terms: Terms) -> Duration {
     let expiry = leader_of(terms, [Lease { id: 1, ttl: 10, remaining_ttl }]);
     expiry.deadlines()[0].0.unwrap() - EXTENSION
@@ -257,6 +257,7 @@ fn a_renewed_lease_does_not_expire_while_its_checkpoint_is_removed() {
 fn a_renewal_still_requires_a_checkpoint_removal_after_a_failed_proposal() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10)]);
     assert_eq!(expiry.due_checkpoints(s(1), 9).len(), 1);
+    // The unknown id 2 is ignored.
     expiry.checkpoints_failed([1, 2], s(1));
     // The proposal has failed, but the log may contain an earlier checkpoint, which a renewal must still remove.
     assert_eq!(expiry.renew(1, s(1)), Ok(Renewal::RemoveCheckpointFirst));
@@ -281,7 +282,8 @@ fn a_new_leader_spreads_the_deadlines_of_many_leases() {
     let mut expiry = Expiry::new(Options::default());
     expiry.load((1..=10_000).map(|id| lease(id, 10)));
     expiry.promote(EXTENSION, s(0));
-    // 750 leases expire per second, so the last one expires 10,000 / 750 seconds after the first.
+    // 750 leases expire per second, from second 11 on (the TTL plus `EXTENSION`). So the last lease expires
+    // 10,000 / 750 = 13.3 seconds after the first.
     let per_second: Vec<_> = (11..=26)
         .map(|second| {
             let due = |expiry: &mut Expiry| expiry.due(s(second), usize::MAX);
@@ -322,7 +324,7 @@ fn timers_of_revoked_leases_are_removed() {
 }
 
 #[test]
-fn renewals_do_not_remove_timers() {
+fn a_renewal_adds_a_timer_only_if_the_deadline_becomes_earlier() {
     let mut expiry = Expiry::new(Options::default());
     expiry.load((1..=500).map(|id| lease(id, 10)));
     expiry.promote(EXTENSION, s(0));
@@ -334,9 +336,9 @@ fn renewals_do_not_remove_timers() {
     assert_eq!(expiry.timers.len(), 900, "an unchanged deadline needs no new timer");
 }
 
-/// A pass is one call of `due`. It stops early, so that it does not block grants and renewals for long.
+/// `due` returns early, so that it does not block grants and renewals for long.
 #[test]
-fn a_pass_stops_after_a_batch_of_renewed_leases() {
+fn due_returns_after_a_batch_of_renewed_leases() {
     let _limit = RENEWED_BATCH.set(2);
     let mut expiry = leader(false);
     for id in 1..=5 {
@@ -355,7 +357,7 @@ fn a_pass_stops_after_a_batch_of_renewed_leases() {
 }
 
 #[test]
-fn a_pass_for_checkpoints_stops_after_a_batch_of_renewed_leases() {
+fn due_checkpoints_returns_after_a_batch_of_renewed_leases() {
     let _limit = RENEWED_BATCH.set(2);
     let mut expiry = leader(true);
     for id in 1..=5 {
@@ -364,14 +366,14 @@ fn a_pass_for_checkpoints_stops_after_a_batch_of_renewed_leases() {
     for id in 1..=4 {
         expiry.renew(id, s(300)).expect("the lease has not expired");
     }
-    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "the first pass stops after leases 1 and 2");
+    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "the first call stops after leases 1 and 2");
     assert_eq!(expiry.next_checkpoint(), Some(s(300)));
-    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "the second pass stops after leases 3 and 4");
+    assert_eq!(expiry.due_checkpoints(s(300), 9), [], "the second call stops after leases 3 and 4");
     assert_eq!(expiry.due_checkpoints(s(300), 9), [(5, 700)]);
 }
 
 #[test]
-fn a_renewal_never_shortens_a_lease_whose_checkpoint_remains() {
+fn a_renewal_that_waits_for_a_checkpoint_removal_never_shortens_the_lease() {
     let mut expiry = Expiry::new(Options::default());
     expiry.load([Lease { id: 1, ttl: 10, remaining_ttl: 10 }]);
     expiry.promote(EXTENSION, s(0));
@@ -387,12 +389,12 @@ fn spreading_delays_a_later_deadline_only_by_the_missing_time() {
     expiry.promote(EXTENSION, s(0));
     let mut deadlines = expiry.deadlines();
     deadlines.sort_unstable();
-    // Without spreading, the deadlines would be 11, 11 and 12 seconds. The third lease is moved to 3 seconds after the
-    // first. It already expires one second after the first, so its delay is only 2 seconds.
+    // Without spreading, the deadlines would be 11, 11 and 12 seconds. Lease 2 is moved to 2 seconds after lease 1, and
+    // lease 3 to 3 seconds after it. Lease 3 already expires one second later, so its delay is only 2 seconds.
     assert_eq!(deadlines, [(Some(s(11)), 1), (Some(s(13)), 2), (Some(s(14)), 3)]);
 }
 
-/// Returns how many of `leases` leases with the same deadline expire at once under a new leader.
+/// Returns how many of `leases` leases with the same TTL keep their deadline when a new leader spreads deadlines.
 fn expiring_at_once(leases: i64) -> usize {
     let mut expiry = Expiry::new(Options::default());
     expiry.load((1..=leases).map(|id| lease(id, 10)));
@@ -459,7 +461,7 @@ enum Op {
     Promote,
     Demote,
     /// Collects up to this number of due leases.
-    Pass(usize),
+    CollectDue(usize),
     /// Advances the time by this number of milliseconds.
     Wait(u64),
 }
@@ -472,7 +474,7 @@ fn op() -> impl Strategy<Value = Op> {
         id.prop_map(Op::Renew),
         Just(Op::Promote),
         Just(Op::Demote),
-        (1usize..4).prop_map(Op::Pass),
+        (1usize..4).prop_map(Op::CollectDue),
         (1u64..6000).prop_map(Op::Wait),
     ]
 }
@@ -530,7 +532,7 @@ proptest! {
                     primary = false;
                     expiry.demote();
                 }
-                Op::Pass(max) => {
+                Op::CollectDue(max) => {
                     let mut due = expiry.due(now, max);
                     // A call returns early after many renewed leases.
                     while due.len() < max && expiry.next_expiry().is_some_and(|next| next <= now) {

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// The table keeps all names and values in one buffer, in which they move whenever the bytes of evicted fields are
-/// freed. After each random insertion or resize, the table must still equal `model`, a plain list of the fields.
+/// The table keeps all names and values in one buffer, and moves them to its start when it frees the bytes of evicted
+/// fields. After each random insertion or resize, the table must still equal `model`, a plain list of the fields.
 #[test]
 fn the_table_matches_a_model_after_random_insertions_and_resizes() {
     let (mut rng, mut table) = (testkit::Rng::new(1), Table::new());
@@ -33,9 +33,11 @@ fn the_memory_of_removed_fields_is_freed() {
     let (mut table, value) = (Table::new(), [b'v'; 1000]);
     for _ in 0..100 {
         table.insert(Name::OTHER, b"name", &value);
+        // The buffer contains the current fields, and up to `TABLE_BYTES_MAX` bytes of evicted ones.
         let bytes_max = 2 * TABLE_BYTES_MAX as usize + value.len() + FIELD_OVERHEAD;
         assert!(table.texts.len() <= bytes_max, "{}", table.texts.len());
     }
+    // Three of these fields fit into the table's 4096 bytes.
     let field = ("name".to_owned(), "v".repeat(1000));
     assert_eq!(table.rows(), [field.clone(), field.clone(), field]);
 }

@@ -6,7 +6,9 @@
 
 use super::*;
 
+/// The terms while the tested member leads.
 const TERMS: Terms = Terms { current: 5, previous: 3 };
+/// The terms after the next election.
 const NEXT: Terms = Terms { current: 6, previous: 5 };
 
 /// The interval of etcd's checkpoints is 300 s. A lease of at most 300 s gets a term checkpoint after half of its time.
@@ -29,8 +31,8 @@ fn only_leases_longer_than_the_interval_get_etcds_checkpoints() {
     }
 }
 
-/// Two members lead in turn. A lease whose client has failed must be recorded in each term, or it would never expire.
-/// So a grant or a renewal in term 5 does not count in term 7, where both leases are recorded after 500 ms.
+/// Two members lead in turn. A lease whose client has failed needs a checkpoint in each term, or it would never expire.
+/// So a grant or a renewal in term 5 does not count in term 7, where both leases get a checkpoint after 500 ms.
 #[test]
 fn renewals_of_an_earlier_term_do_not_delay_the_first_checkpoint() {
     let mut expiry = leader_of(TERMS, [lease(1, 60)]);

@@ -3,6 +3,8 @@
 //! The helpers are in `../tests.rs`: `lease(id, ttl)` creates a lease, `s` and `ms` are times since the member became
 //! the leader, and `leader(true)` enables the feature gate `LeaseCheckpoint`. A new leader extends existing leases by
 //! `EXTENSION`, one second. The 9 in calls of `due` and `due_checkpoints` is a batch size that no test reaches.
+//! `leader_of` creates a leader that writes term checkpoints (see `expiry.rs`), and `left_after` returns the time that
+//! the next leader gives a lease with such a checkpoint.
 
 use super::*;
 
@@ -19,9 +21,13 @@ fn a_renewed_lease_expires_after_outdated_timers_were_removed() {
     }
     // At most twice the number of leases, plus `OUTDATED_TIMERS_MAX`.
     assert!(expiry.timers.len() <= 6 && expiry.checkpoint_timers.len() <= 6);
-    assert_eq!(expiry.due_checkpoints(s(5), 9).len(), 1, "lease 2 is idle");
+    assert_eq!(
+        expiry.due_checkpoints(s(5), 9).len(),
+        1,
+        "lease 2 was not renewed for half of its TTL"
+    );
     assert_eq!(expiry.due(s(10), 9), [2]);
-    assert_eq!(expiry.due_checkpoints(s(10), 9).len(), 1, "lease 1 is idle too");
+    assert_eq!(expiry.due_checkpoints(s(10), 9).len(), 1, "now the same is true for lease 1");
     assert_eq!(expiry.due(s(14), 9), [2, 1], "lease 2 is returned again");
 }
 
@@ -59,7 +65,7 @@ fn rejected_checkpoints_are_due_again() {
 }
 
 /// With the feature gate, a checkpoint is due every 300 seconds, so a lease of 400 seconds has only one. If it fails,
-/// it must be retried after `REVOKE_RETRY` (3 seconds), because the lease expires before the next interval ends.
+/// it must be retried before the lease expires. The retry has the same delay as for revocations: `REVOKE_RETRY`, 3 s.
 #[test]
 fn a_rejected_last_checkpoint_of_a_long_lease_is_due_again() {
     let mut expiry = leader(true);
