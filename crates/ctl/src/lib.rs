@@ -1,4 +1,5 @@
 //! `quoratectl`: a command line with all commands of etcdctl 3.7 and some more, built on the client in `crates/client`.
+//! It does not depend on the server's code.
 //!
 //! Under the name `etcdctl`, its output equals that of etcdctl byte for byte, with two exceptions: the help pages have
 //! their own text, and `tests/commands`, which runs both programs, lists a few differences with their reasons.
@@ -63,7 +64,7 @@ pub struct Program {
     /// The name of the etcd program that this one replaces. Compat: under this name, the program behaves like etcd's,
     /// and its messages contain the name, as scripts expect.
     pub etcd_name: &'static str,
-    /// The root of the command tree.
+    /// The root of the table: the group that contains the program's top-level commands.
     pub root: &'static Command,
 }
 
@@ -108,7 +109,8 @@ impl Program {
     }
 
     /// Prints the possible completions of a command line for a shell, and returns the exit code. If the last word is a
-    /// key, the completions are read from the cluster. Errors are not printed, as they would disturb the prompt.
+    /// key, and no command, flag or value in the table completes it, the matching keys are read from the cluster.
+    /// Errors are not printed, as they would disturb the prompt.
     fn complete(
         self,
         program: &'static str,
@@ -116,14 +118,14 @@ impl Program {
         env: Vec<(String, String)>,
         mut io: Io,
     ) -> u8 {
-        let lines = commands::completion::complete(program, self.root, words);
+        let suggestions = commands::completion::complete(program, self.root, words);
         let result = match commands::completion::command_with_key(program, self.root, words) {
-            Some(parsed) if lines.is_empty() => {
+            Some(parsed) if suggestions.is_empty() => {
                 io.errors = Box::new(std::io::sink());
                 let typed = words.last().map_or(&[][..], |word| word);
                 commands::complete_key(&mut Call::new(program, parsed, env, io), typed)
             }
-            _ => io.print(lines.iter().map(|line| format!("{line}\n")).collect::<String>()),
+            _ => io.print(suggestions.iter().map(|line| format!("{line}\n")).collect::<String>()),
         };
         result.map_or_else(|exit| exit.code, |()| 0)
     }
@@ -144,8 +146,8 @@ impl Program {
     ) -> u8 {
         let program =
             if command_line.program == self.etcd_name { self.etcd_name } else { self.name };
-        let first = command_line.words.split_first().map(|(word, rest)| (&word[..], rest));
-        if let Some((COMPLETE, words)) = first {
+        let first_and_rest = command_line.words.split_first().map(|(word, rest)| (&word[..], rest));
+        if let Some((COMPLETE, words)) = first_and_rest {
             return self.complete(program, words, command_line.env, io);
         }
         let result = match parse::parse(program, self.root, &command_line.words) {

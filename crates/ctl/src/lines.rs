@@ -15,21 +15,21 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
     let mut rest = line;
     while let Some((&first, after)) = rest.split_first() {
         // The length of the word at the start of `rest`, including its quotes.
-        let end = match first {
+        let length = match first {
             b'\'' => after.iter().position(|byte| *byte == b'\'').map(|end| end + 2),
-            b'"' => quoted_end(after).map(|end| end + 1),
+            b'"' => after_closing_quote(after).map(|end| end + 1),
             _ if is_space(first) => None,
             _ => Some(rest.iter().position(|byte| is_space(*byte)).unwrap_or(rest.len())),
         };
         // No word starts here: skip the white space, or the opening quote that has no closing one.
-        let Some(end) = end else {
+        let Some(length) = length else {
             rest = after;
             continue;
         };
-        let (word, after) = rest.split_at(end);
+        let (word, after) = rest.split_at(length);
         rest = after;
         words.push(match first {
-            b'\'' => word[1..end - 1].to_vec(),
+            b'\'' => word[1..length - 1].to_vec(),
             b'"' => unquote(word).ok_or_else(|| Exit::invalid_input("invalid syntax"))?.0,
             _ => word.to_vec(),
         });
@@ -37,8 +37,8 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
     Ok(words)
 }
 
-/// Returns the position after the closing quote. `text` starts after the opening quote.
-fn quoted_end(text: &[u8]) -> Option<usize> {
+/// Returns the position after the first unescaped double quote, if any. `text` starts after the opening quote.
+fn after_closing_quote(text: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {
         match text.get(at)? {

@@ -37,7 +37,7 @@ impl Progress {
 }
 
 fn replace_line(terminal: &mut impl Write, text: &str) {
-    // Return to the start of the line, and delete its content. The terminal may have been closed.
+    // Return to the start of the line, and delete its content. Ignore errors: the terminal may have been closed.
     let _ = write!(terminal, "\r\x1b[K{text}").and_then(|()| terminal.flush());
 }
 
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn an_update_is_shown_after_exactly_the_interval() {
         let _limit = PROGRESS_UPDATE_INTERVAL.set(Duration::from_millis(70));
-        // Returns true if an update is shown `age` milliseconds after the previous one.
+        // Returns true if `show` writes a line when the previous update is `age` milliseconds old.
         let is_shown = |age: u64| {
             // The test uses the real clock. Repeat an attempt that took a millisecond or longer, because the age was
             // then not exact.

@@ -1,7 +1,7 @@
-//! A view that fills the terminal, and is updated in place. Keys arrive as they are pressed, without Enter.
+//! A view that fills the terminal, and is updated in place. The view receives each key press without waiting for Enter.
 //!
 //! The earlier content and settings of the terminal are restored when the [`Screen`] is dropped. The caller must handle
-//! SIGINT and SIGTERM with [`Stop`](crate::stop::Stop), because they would otherwise end the process without this drop.
+//! SIGINT and SIGTERM with [`Stop`](crate::stop::Stop). Otherwise, they would end the process before that drop.
 
 use crate::exit::Exit;
 use crate::io::Io;
@@ -17,11 +17,11 @@ const OPEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 /// Reverts [`OPEN`].
 const CLOSE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
-/// The size of a terminal that does not report one.
+/// The size that is assumed if the terminal does not report its size.
 pub(crate) const DEFAULT_SIZE: Size = Size { columns: 80, rows: 24 };
 
-/// The maximum number of pressed keys that wait until the view reads them.
-const KEYS_MAX: usize = 16;
+/// The maximum number of key presses that are queued for the view. The reading thread waits while the queue is full.
+const QUEUED_KEYS_MAX: usize = 16;
 
 /// The value that disables a special key of the terminal, such as Ctrl-Z.
 const DISABLED: u8 = 0;
@@ -34,7 +34,7 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// Returns the size of the terminal of standard output, or `None` if it is a file or a pipe.
+    /// Returns the size of the terminal, or `None` if standard output is not a terminal.
     pub(crate) fn of_terminal() -> Option<Size> {
         let stdout = std::io::stdout();
         if !stdout.is_terminal() {
@@ -53,14 +53,16 @@ impl Size {
 pub(crate) struct Screen {
     output: Box<dyn Write + Send>,
     /// The settings to restore, if standard input is a terminal.
-    settings: Option<Termios>,
+    original_settings: Option<Termios>,
 }
 
 impl Screen {
     /// Opens a view on standard output.
     pub(crate) fn open() -> Result<Screen, Exit> {
-        let mut screen =
-            Screen { output: Box::new(std::io::stdout()), settings: read_single_keys() };
+        let mut screen = Screen {
+            output: Box::new(std::io::stdout()),
+            original_settings: disable_line_buffering_and_echo(),
+        };
         screen.write(OPEN)?;
         Ok(screen)
     }
@@ -83,9 +85,9 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // The terminal may have been closed.
+        // Ignore errors: the terminal may have been closed.
         let _ = self.write(CLOSE);
-        if let Some(settings) = &self.settings {
+        if let Some(settings) = &self.original_settings {
             let _ = tcsetattr(std::io::stdin(), OptionalActions::Flush, settings);
         }
     }
@@ -94,8 +96,9 @@ impl Drop for Screen {
 /// Makes the terminal pass on each key immediately and without showing it. Returns the earlier settings, or `None` if
 /// standard input is not a terminal.
 ///
-/// Ctrl-C still sends a signal. Ctrl-Z and Ctrl-\ do not, because they would leave the terminal with these settings.
-fn read_single_keys() -> Option<Termios> {
+/// Ctrl-C still sends a signal. Ctrl-Z and Ctrl-\ are disabled, because they would suspend or end the process without
+/// restoring the settings.
+fn disable_line_buffering_and_echo() -> Option<Termios> {
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
         return None;
@@ -103,6 +106,7 @@ fn read_single_keys() -> Option<Termios> {
     let earlier = tcgetattr(&stdin).ok()?;
     let mut settings = earlier.clone();
     settings.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON);
+    // `VMIN` 1 and `VTIME` 0: a read returns as soon as one byte is available, and has no timeout.
     for (code, value) in [
         (SpecialCodeIndex::VMIN, 1),
         (SpecialCodeIndex::VTIME, 0),
@@ -115,7 +119,7 @@ fn read_single_keys() -> Option<Termios> {
     Some(earlier)
 }
 
-/// A key that a view can use.
+/// A key of the keyboard that a view can react to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Key {
     /// A printable ASCII character.
@@ -131,7 +135,8 @@ pub(crate) enum Key {
 pub(crate) struct Keys(Option<mpsc::Receiver<Key>>);
 
 impl Keys {
-    /// Reads the input of `io` on a separate thread. Without a terminal, there are no keys.
+    /// Moves the input of `io` to a thread that reads key presses, and leaves `io` with an empty input. If standard
+    /// input is not a terminal, `io` is unchanged, and no key ever arrives.
     pub(crate) fn of_terminal(io: &mut Io) -> Keys {
         if !std::io::stdin().is_terminal() {
             return Keys(None);
@@ -140,11 +145,11 @@ impl Keys {
     }
 
     fn read(mut input: Box<dyn BufRead + Send>) -> Keys {
-        let (sender, receiver) = mpsc::channel(KEYS_MAX);
+        let (sender, receiver) = mpsc::channel(QUEUED_KEYS_MAX);
         tokio::task::spawn_blocking(move || {
             let mut parser = Parser::default();
             while let Ok([first, ..]) = input.fill_buf() {
-                let key = parser.next(*first);
+                let key = parser.feed(*first);
                 input.consume(1);
                 if key.is_some_and(|key| sender.blocking_send(key).is_err()) {
                     return;
@@ -176,7 +181,8 @@ enum Parser {
 }
 
 impl Parser {
-    fn next(&mut self, byte: u8) -> Option<Key> {
+    /// Returns the key that `byte` completes, if any.
+    fn feed(&mut self, byte: u8) -> Option<Key> {
         let (state, key) = match (&self, byte) {
             (_, b'\x1b') => (Parser::Escape, None),
             (Parser::Escape, b'[' | b'O') => (Parser::Sequence, None),
@@ -199,9 +205,9 @@ mod tests {
     use std::io::{BufReader, Cursor};
 
     #[test]
-    fn the_terminal_is_restored_when_the_screen_is_dropped() {
+    fn the_alternate_screen_is_closed_on_drop() {
         let output = Output::default();
-        let mut screen = Screen { output: Box::new(output.clone()), settings: None };
+        let mut screen = Screen { output: Box::new(output.clone()), original_settings: None };
         screen.write(OPEN).expect("the output is in memory");
         screen.show(&["a".to_owned(), "b".to_owned()]).expect("the output is in memory");
         drop(screen);
@@ -210,7 +216,8 @@ mod tests {
 
     #[test]
     fn a_failed_write_to_the_terminal_is_reported() {
-        let mut screen = Screen { output: Box::new(Cursor::new([0_u8; 0])), settings: None };
+        let mut screen =
+            Screen { output: Box::new(Cursor::new([0_u8; 0])), original_settings: None };
         let error = screen.show(&[]).expect_err("the output buffer has no space");
         assert!(error.text.starts_with("could not write to the terminal: "), "{error:?}");
     }

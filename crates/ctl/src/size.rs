@@ -18,16 +18,16 @@ pub fn size(bytes: i64) -> String {
         unit *= 1000;
         name = names.next().copied().unwrap_or_default();
     }
-    // The number of tenths, with halves rounded up.
+    // The size in tenths of `unit`, rounded to the nearest tenth. A tie is rounded up.
     let tenths = (u128::from(bytes) * 20 / u128::from(unit)).div_ceil(2);
     if tenths < 100 {
         return format!("{}.{} {name}", tenths / 10, tenths % 10);
     }
-    // From 10 on, no decimal place is shown. Go rounds the tenths a second time for this, with halves to the even
-    // number.
-    let (whole, part) = (tenths / 10, tenths % 10);
-    let up = part > 5 || (part == 5 && whole % 2 == 1);
-    format!("{} {name}", whole + u128::from(up))
+    // A size of 10 units or more has no decimal place. As in Go, the rounded tenths are rounded again, and a tie is
+    // now rounded to the even number.
+    let (whole, last_digit) = (tenths / 10, tenths % 10);
+    let rounds_up = last_digit > 5 || (last_digit == 5 && whole % 2 == 1);
+    format!("{} {name}", whole + u128::from(rounds_up))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// A handle with which a command waits for the first of these signals. Clones wait for the same signal.
+/// A handle with which a command waits for SIGINT or SIGTERM, whichever arrives first. Clones wait for the same signal.
 #[derive(Debug, Clone)]
 pub(crate) struct Stop(watch::Receiver<Option<SignalKind>>);
 
@@ -45,11 +45,11 @@ impl Stop {
     }
 
     fn install() -> Result<Stop, Exit> {
-        let watched = |kind| {
+        let listen = |kind| {
             signal(kind).map_err(|error| Exit::error(format!("watching for signals: {error}")))
         };
-        let mut interrupt = watched(SignalKind::interrupt())?;
-        let mut terminate = watched(SignalKind::terminate())?;
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
         let (sender, receiver) = watch::channel(None);
         tokio::spawn(boxed(async move {
             let received = tokio::select! {
@@ -69,6 +69,7 @@ impl Stop {
         let received = stop.wait_for(Option::is_some).await.map(|received| *received);
         match received {
             Ok(Some(received)) => received,
+            // The task of `install` was dropped before a signal arrived.
             _ => std::future::pending().await,
         }
     }
@@ -79,12 +80,12 @@ impl Stop {
     }
 
     /// Ends the process as the signal would have done without a handler. Unlike after a normal exit, the shell can then
-    /// see that the command was interrupted, and also ends the script that runs it.
+    /// see that the command was interrupted, and also ends the script that runs it. Returns only if the signal does not
+    /// end the process.
     pub(crate) fn end(signal: SignalKind) -> Exit {
         let signal = signal.as_raw_value();
-        // This call normally does not return. If it does, the caller exits with the code that shells use for a signal:
-        // 128 plus the number of the signal.
         drop(signal_hook::low_level::emulate_default_handler(signal));
+        // Shells report a signal with the exit code 128 plus the number of the signal.
         Exit::silent(u8::try_from(128 + signal).unwrap_or(1))
     }
 }

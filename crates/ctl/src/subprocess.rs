@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 
-/// The failure of a program.
+/// The error for a program that could not be started, or did not exit with the code 0.
 #[derive(Debug)]
 pub(crate) struct SubprocessError {
     /// The program's exit code; 255 if a signal killed it, and 1 if it could not be started.
@@ -59,13 +59,13 @@ fn exit_status_text(status: ExitStatus) -> String {
     let Some(signal) = status.signal() else {
         return format!("exit status {}", status.code().unwrap_or_default());
     };
-    let name = usize::try_from(signal - 1).ok().and_then(|at| SIGNALS.get(at));
+    let name = usize::try_from(signal - 1).ok().and_then(|at| SIGNAL_NAMES.get(at));
     let name = name.map_or_else(|| format!("signal {signal}"), |name| (*name).to_owned());
     format!("signal: {name}{}", if status.core_dumped() { " (core dumped)" } else { "" })
 }
 
-/// The names of Linux's signals in Go's `syscall` package, starting with signal 1.
-const SIGNALS: [&str; 15] = [
+/// The names of Linux's signals 1 to 15 in Go's `syscall` package.
+const SIGNAL_NAMES: [&str; 15] = [
     "hangup",
     "interrupt",
     "quit",
@@ -95,15 +95,15 @@ mod tests {
 
     #[test]
     fn signals_are_named_as_in_go() {
-        // In a wait status, 128 is the flag for a core dump.
-        for (signal, name) in [
+        // The wait status of a killed process is the number of the signal, plus 128 for a core dump.
+        for (wait_status, name) in [
             (1, "hangup"),
             (9, "killed"),
             (128 + 11, "segmentation fault (core dumped)"),
             (15, "terminated"),
             (64, "signal 64"),
         ] {
-            let status = ExitStatus::from_raw(signal);
+            let status = ExitStatus::from_raw(wait_status);
             assert_eq!(exit_status_text(status), format!("signal: {name}"));
         }
     }

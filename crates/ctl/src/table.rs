@@ -16,7 +16,7 @@ pub use utility::{COMPLETION, GLOBAL};
 
 use crate::command::Command;
 
-/// The root of all commands.
+/// The group that contains all top-level commands. Its name is empty, and every command accepts its flags.
 pub static ROOT: Command = {
     let mut root = Command::group(
         "",

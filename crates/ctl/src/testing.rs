@@ -15,19 +15,19 @@ pub(crate) const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// An output whose content the test can read.
+/// An output whose content the test can read. Clones share the content.
 #[derive(Clone, Default)]
 pub(crate) struct Output(Arc<Mutex<Vec<u8>>>);
 
 impl Output {
     pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.0.lock().expect("no panic")).into_owned()
+        String::from_utf8_lossy(&self.0.lock().expect("the lock is not poisoned")).into_owned()
     }
 }
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().expect("no panic").write(bytes)
+        self.0.lock().expect("the lock is not poisoned").write(bytes)
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -40,7 +40,9 @@ impl Write for Output {
 pub(crate) struct CommandResult {
     /// The exit code.
     pub(crate) code: u8,
+    /// The text on standard output.
     pub(crate) output: String,
+    /// The text on standard error.
     pub(crate) errors: String,
 }
 
@@ -56,7 +58,7 @@ pub(crate) struct TestServer {
 impl TestServer {
     pub(crate) fn start() -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.expect("threads start");
+        let runtime = runtime.expect("the runtime starts");
         let server = FakeServer::default();
         let address = runtime.block_on(server.listen());
         Self { server, address, env: Vec::new(), _runtime: runtime }
@@ -76,6 +78,7 @@ impl TestServer {
         self.run_with_io(words, input, Output::default())
     }
 
+    /// Like `run`, but writes to `output`, so that a clone of it shows the output while the command runs.
     pub(crate) fn run_with_io(
         &self,
         words: &[&str],
@@ -94,7 +97,7 @@ impl TestServer {
         CommandResult { code, output: output.text(), errors: errors.text() }
     }
 
-    /// Runs a command line that must succeed, and returns its output.
+    /// Runs a command line that must succeed and write nothing to standard error. Returns its standard output.
     pub(crate) fn succeed(&self, words: &[&str], input: &str) -> String {
         let result = self.run(words, input);
         assert_eq!((result.code, &*result.errors), (0, ""), "{words:?}: {}", result.output);
@@ -102,11 +105,12 @@ impl TestServer {
     }
 }
 
-/// Parses a command line. Returns the command, ready to run, and the output to which it writes.
-pub(crate) fn call(words: &str) -> (Call, Output) {
-    let words: Vec<Vec<u8>> = words.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+/// Parses a command line without running it. Returns the command, ready to run, and the output to which it writes.
+pub(crate) fn call(line: &str) -> (Call, Output) {
+    let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     let (path, words) = find_command("quoratectl", &ROOT, &words).expect("the command exists");
-    let found = parse_arguments(path, &words).expect("valid arguments").expect("no --help");
+    let found =
+        parse_arguments(path, &words).expect("valid arguments").expect("the line has no --help");
     let output = Output::default();
     let io = Io { output: Box::new(output.clone()), ..Io::none() };
     (Call::new("quoratectl", found, Vec::new(), io), output)

@@ -27,11 +27,11 @@ pub(crate) fn mistyped_flag(word: &[u8], is_flag: impl Fn(&str) -> bool) -> Opti
         let name_and_value =
             part.trim_start_matches(|letter| letter == '-' || DASHES.contains(&letter));
         let dashes = &part[..part.len() - name_and_value.len()];
-        // A part after one of `SPACES` was meant as a separate word.
-        let is_replaced = at > 0 || dashes.contains(DASHES);
+        // Either the dashes are typographic, or one of `SPACES` has joined the flag to the previous word.
+        let is_mistyped = at > 0 || dashes.contains(DASHES);
         let name = name_and_value.split('=').next().unwrap_or_default();
         let hyphens = if name.len() == 1 { "-" } else { "--" };
-        (is_replaced && !dashes.is_empty() && is_flag(name)).then(|| format!("{hyphens}{name}"))
+        (is_mistyped && !dashes.is_empty() && is_flag(name)).then(|| format!("{hyphens}{name}"))
     })
 }
 
@@ -49,10 +49,10 @@ pub(crate) fn unusual_character(word: &[u8]) -> Option<&'static str> {
 /// can look correct. Returns `None` for other lines.
 pub(crate) fn replaced_character(line: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(line).ok()?;
-    let is_replaced = |letter: &char| [&DASHES[..], &QUOTES, &SPACES].concat().contains(letter);
-    let letter = u32::from(text.chars().find(is_replaced)?);
+    let is_typographic = |letter: &char| [&DASHES[..], &QUOTES, &SPACES].concat().contains(letter);
+    let code_point = u32::from(text.chars().find(is_typographic)?);
     Some(format!(
-        "the line contains the character U+{letter:04X}, which was probably copied from a web page: replace \
+        "the line contains the character U+{code_point:04X}, which was probably copied from a web page: replace \
          the character by a typed one"
     ))
 }
@@ -67,6 +67,7 @@ mod tests {
             let is_flag = |name: &str| ["prefix", "w"].contains(&name);
             assert_eq!(mistyped_flag(word.as_bytes(), is_flag).as_deref(), want, "{word}");
         };
+        // U+2014 is an em dash, U+2013 an en dash, U+2212 a minus sign, and U+00A0 a non-breaking space.
         check("\u{2014}prefix", Some("--prefix"));
         check("\u{2013}-prefix=true", Some("--prefix"));
         check("\u{2212}w", Some("-w"));
@@ -81,6 +82,7 @@ mod tests {
 
     #[test]
     fn typographic_quotes_and_invisible_characters_are_detected() {
+        // U+201C, U+201D and U+2019 are curved quotes, which are accepted within a word. U+FEFF has no width.
         for word in ["\u{201c}app\u{201d}", "it\u{2019}", "a\u{a0}b", "\u{feff}a"] {
             assert!(unusual_character(word.as_bytes()).is_some(), "{word}");
         }
@@ -89,7 +91,7 @@ mod tests {
         }
         assert!(
             replaced_character("put\u{a0}a 1".as_bytes())
-                .is_some_and(|cause| cause.contains("U+00A0"))
+                .is_some_and(|hint| hint.contains("U+00A0"))
         );
         assert_eq!(replaced_character(b"put a 1"), None);
     }

@@ -4,7 +4,7 @@
 //!   as `sleep("10ms")` (`terms.rs`).
 //! - `DELETE /name` disables a failpoint.
 //! - `GET /name` returns the terms of a failpoint, and `GET /` those of all failpoints.
-//! - `GET /name/count` returns how often the failpoint was triggered.
+//! - `GET /name/count` returns how often the failpoint has run an action since the last `PUT`.
 //!
 //! Source: gofail `runtime/http.go`.
 
@@ -13,19 +13,19 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-/// Maximum size of a request in bytes.
+/// Maximum number of bytes that are read from a request, including its headers.
 const BYTES_MAX: u64 = 64 << 10;
 
 /// Listens on `address`, and accepts requests on a thread until the process exits.
 pub(crate) fn serve(address: &str) -> std::io::Result<()> {
     let listener = TcpListener::bind(address)?;
-    let accepting = move || {
+    let accept_loop = move || {
         for stream in listener.incoming().flatten() {
             // Ignore errors: they affect only this client, which has usually disconnected.
             thread::spawn(move || drop(handle(stream)));
         }
     };
-    thread::Builder::new().name("failpoints".to_owned()).spawn(accepting).map(drop)
+    thread::Builder::new().name("failpoints".to_owned()).spawn(accept_loop).map(drop)
 }
 
 fn handle(stream: TcpStream) -> std::io::Result<()> {
@@ -65,7 +65,7 @@ type Response = (&'static str, String, Option<String>);
 /// the failpoint with `enable_and`, which keeps an action such as `panic` from stopping the process
 /// before the response is sent.
 fn route(method: &str, name: &str, body: &str) -> Response {
-    let bad = |text: String| ("400 Bad Request", text + "\n", None);
+    let bad_request = |text: String| ("400 Bad Request", text + "\n", None);
     match (method, name) {
         ("GET", "") => {
             let lines = NAMES.iter().map(|name| {
@@ -75,23 +75,23 @@ fn route(method: &str, name: &str, body: &str) -> Response {
             ("200 OK", lines.collect(), None)
         }
         ("GET", name) => {
-            let (point, counts) = match name.strip_suffix("/count") {
+            let (point, wants_count) = match name.strip_suffix("/count") {
                 Some(point) => (point, true),
                 None => (name, false),
             };
             match status(point) {
-                Ok((_, count)) if counts => ("200 OK", format!("{count}\n"), None),
+                Ok((_, count)) if wants_count => ("200 OK", format!("{count}\n"), None),
                 Ok((terms, _)) => ("200 OK", terms + "\n", None),
                 Err(error) => ("404 Not Found", format!("failed to GET: {error}\n"), None),
             }
         }
         ("PUT", name) if !NAMES.contains(&name) || crate::terms::Terms::parse(body).is_none() => {
-            bad(format!("failed to set failpoint {name}"))
+            bad_request(format!("failed to set failpoint {name}"))
         }
         ("PUT", _) => ("204 No Content", String::new(), Some(body.to_owned())),
         ("DELETE", name) => match disable(name) {
             Ok(()) => ("204 No Content", String::new(), None),
-            Err(error) => bad(format!("failed to delete failpoint {error}")),
+            Err(error) => bad_request(format!("failed to delete failpoint {error}")),
         },
         _ => ("405 Method Not Allowed", "Method not allowed\n".to_owned(), None),
     }
@@ -136,11 +136,12 @@ mod tests {
         assert!(post.starts_with("HTTP/1.1 405 Method Not Allowed\r\n"), "{post}");
         let delete = "DELETE /defragBeforeCopy HTTP/1.1\r\n\r\n";
         assert!(request(&address, delete).starts_with("HTTP/1.1 204"));
+        // The failpoint is now disabled, so a second `DELETE` and a `GET` fail.
         assert!(request(&address, delete).starts_with("HTTP/1.1 400"));
         assert!(
             request(&address, "GET /defragBeforeCopy HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404")
         );
-        let wrong = "PUT /defragBeforeCopy HTTP/1.1\r\nContent-Length: 4\r\n\r\nsoon";
-        assert!(request(&address, wrong).starts_with("HTTP/1.1 400"));
+        let invalid_terms = "PUT /defragBeforeCopy HTTP/1.1\r\nContent-Length: 4\r\n\r\nsoon";
+        assert!(request(&address, invalid_terms).starts_with("HTTP/1.1 400"));
     }
 }

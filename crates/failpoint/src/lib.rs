@@ -1,7 +1,7 @@
 //! Failpoints: locations in the server where tests can inject a delay, a panic or an error. The server calls [`hit`] or
 //! [`error`] there.
 //!
-//! Most names are those of etcd's failpoints. `wallClock` and the names that start with `disk` exist only in Quorate.
+//! The failpoints have etcd's names, except for Quorate's own: `wallClock`, and those that start with `disk`.
 //! Tests enable failpoints as in etcd, with the variables `GOFAIL_FAILPOINTS` and `GOFAIL_HTTP`
 //! ([gofail](https://github.com/etcd-io/gofail)). So etcd's robustness tests also work with Quorate.
 //!
@@ -37,7 +37,8 @@ fn add_offset(time: SystemTime, offset: Option<&str>) -> SystemTime {
     if offset < 0 { time - duration } else { time + duration }
 }
 
-/// Enables the failpoints in `GOFAIL_FAILPOINTS`, and starts the HTTP interface if `GOFAIL_HTTP` is set.
+/// Enables the failpoints in `GOFAIL_FAILPOINTS`, and starts the HTTP interface if `GOFAIL_HTTP` is set. Does nothing
+/// without the feature `on`.
 ///
 /// # Panics
 /// If one of the variables is invalid, because a test would otherwise run without its faults.
@@ -45,11 +46,11 @@ fn add_offset(time: SystemTime, offset: Option<&str>) -> SystemTime {
 pub fn start() {
     #[cfg(feature = "on")]
     {
-        let set = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
-        if let Some(text) = set("GOFAIL_FAILPOINTS") {
+        let non_empty_variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
+        if let Some(text) = non_empty_variable("GOFAIL_FAILPOINTS") {
             points::enable_all(&text).expect("GOFAIL_FAILPOINTS");
         }
-        if let Some(address) = set("GOFAIL_HTTP") {
+        if let Some(address) = non_empty_variable("GOFAIL_HTTP") {
             http::serve(&address).expect("GOFAIL_HTTP");
         }
     }
@@ -81,8 +82,8 @@ pub fn hit(name: &'static str) {
     let _ = error(name);
 }
 
-/// Runs the action of a failpoint like [`hit`]. If the action is `return(text)`, returns the text of this injected
-/// error.
+/// Runs the action of a failpoint like [`hit`]. If the action is `return(text)`, returns `text`, which the caller
+/// usually reports as an error.
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "there must be nothing left of it")]
 #[must_use]

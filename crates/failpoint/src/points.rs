@@ -63,7 +63,7 @@ struct Enabled {
     /// The terms as text, for the response to `GET`.
     text: String,
     terms: Terms,
-    /// Number of times that an action was run.
+    /// Number of times that an action other than `off` was run.
     count: u64,
 }
 
@@ -72,7 +72,7 @@ static WAS_EVER_ENABLED: AtomicBool = AtomicBool::new(false);
 
 static ENABLED: Mutex<BTreeMap<&str, Enabled>> = Mutex::new(BTreeMap::new());
 
-fn enabled() -> MutexGuard<'static, BTreeMap<&'static str, Enabled>> {
+fn lock_enabled() -> MutexGuard<'static, BTreeMap<&'static str, Enabled>> {
     ENABLED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn enable_and<T>(
 ) -> Result<T, String> {
     let name = find(name)?;
     let terms = Terms::parse(text).ok_or_else(|| format!("failpoint: no terms: {text:?}"))?;
-    let mut enabled = enabled();
+    let mut enabled = lock_enabled();
     enabled.insert(name, Enabled { text: text.trim().to_owned(), terms, count: 0 });
     WAS_EVER_ENABLED.store(true, Ordering::Relaxed);
     Ok(respond())
@@ -114,13 +114,16 @@ pub(crate) fn enable_all(text: &str) -> Result<(), String> {
 /// Disables a failpoint.
 pub(crate) fn disable(name: &str) -> Result<(), String> {
     let name = find(name)?;
-    enabled().remove(name).map(drop).ok_or_else(|| "failpoint: failpoint is disabled".to_owned())
+    lock_enabled()
+        .remove(name)
+        .map(drop)
+        .ok_or_else(|| "failpoint: failpoint is disabled".to_owned())
 }
 
 /// Returns the terms of an enabled failpoint, and the number of times that an action was run.
 pub(crate) fn status(name: &str) -> Result<(String, u64), String> {
     let name = find(name)?;
-    let enabled = enabled();
+    let enabled = lock_enabled();
     let found = enabled.get(name).map(|point| (point.text.clone(), point.count));
     found.ok_or_else(|| "failpoint: failpoint is disabled".to_owned())
 }
@@ -132,18 +135,18 @@ pub(crate) fn eval(name: &str) -> Option<String> {
         return None;
     }
     let action = {
-        let mut enabled = enabled();
-        let enabled = enabled.get_mut(name)?;
-        let action = enabled.terms.next(random_percent());
-        enabled.count += u64::from(action != Action::Nothing);
+        let mut enabled = lock_enabled();
+        let point = enabled.get_mut(name)?;
+        let action = point.terms.next(random_percent());
+        point.count += u64::from(action != Action::Nothing);
         action
     };
     match action {
         Action::Nothing => None,
-        Action::Sleep(time) => {
-            let _guard = SleepGuard::new(name);
+        Action::Sleep(duration) => {
+            let _guard = RaftSleepGuard::new(name);
             // `park_timeout` can return early.
-            let until = Instant::now() + time;
+            let until = Instant::now() + duration;
             while let Some(rest) = until.checked_duration_since(Instant::now()) {
                 std::thread::park_timeout(rest);
             }
@@ -166,9 +169,9 @@ static RAFT_SLEEPERS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts a sleeping thread in [`RAFT_SLEEPERS`] until the guard is dropped. The field is the amount that was added: 1
 /// for a failpoint of raft, and 0 for any other.
-struct SleepGuard(usize);
+struct RaftSleepGuard(usize);
 
-impl SleepGuard {
+impl RaftSleepGuard {
     fn new(name: &str) -> Self {
         let guard = Self(name.starts_with("raft").into());
         RAFT_SLEEPERS.fetch_add(guard.0, Ordering::AcqRel);
@@ -176,7 +179,7 @@ impl SleepGuard {
     }
 }
 
-impl Drop for SleepGuard {
+impl Drop for RaftSleepGuard {
     fn drop(&mut self) {
         RAFT_SLEEPERS.fetch_sub(self.0, Ordering::AcqRel);
     }
@@ -187,7 +190,7 @@ pub(crate) fn is_raft_delayed() -> bool {
     RAFT_SLEEPERS.load(Ordering::Acquire) > 0
 }
 
-/// Returns a random number below 100.
+/// Returns a random number from 0 to 99.999. Each `RandomState` has different keys, so the hash of no input is random.
 fn random_percent() -> f64 {
     let random = RandomState::new().build_hasher().finish();
     f64::from(u32::try_from(random >> 32).unwrap_or_default()) / f64::from(u32::MAX) * 99.999
@@ -214,7 +217,7 @@ mod tests {
         assert_eq!(status("beforeCommit"), Ok(("print".to_owned(), 1)));
         enable("beforeCommit", "panic").expect("the failpoint exists");
         std::panic::catch_unwind(|| eval("beforeCommit")).expect_err("the failpoint panics");
-        // The panic does not affect other failpoints.
+        // The failpoint can still be disabled after its panic.
         disable("beforeCommit").expect("the failpoint is enabled");
         assert!(NAMES.is_sorted());
     }
@@ -223,14 +226,14 @@ mod tests {
     fn raft_is_reported_as_delayed_while_a_raft_failpoint_sleeps() {
         enable("raftAfterSave", r#"sleep("300ms")"#).expect("the failpoint exists");
         // On a busy machine, this thread may not run during the sleep of the other thread, so try up to 100 times.
-        let is_counted = (0..100).any(|_| {
+        let saw_delay = (0..100).any(|_| {
             let sleeper = std::thread::spawn(|| eval("raftAfterSave"));
             while !sleeper.is_finished() && !is_raft_delayed() {}
-            let is_counted = is_raft_delayed();
+            let saw_delay = is_raft_delayed();
             sleeper.join().expect("the sleeping thread does not panic");
-            is_counted
+            saw_delay
         });
-        assert!(is_counted && !is_raft_delayed());
+        assert!(saw_delay && !is_raft_delayed());
         disable("raftAfterSave").expect("the failpoint is enabled");
     }
 }

@@ -35,10 +35,10 @@ impl Terms {
         text.trim().split("->").map(Term::parse).collect::<Option<_>>().map(Terms)
     }
 
-    /// Returns the action for the next time the failpoint is reached, and counts this use of the selected term.
+    /// Returns the action of the first term that applies, or `Action::Nothing`, and decrements that term's `remaining`.
     /// `random_percent` is a random number below 100. The same number is compared with the probability of each term.
     pub(crate) fn next(&mut self, random_percent: f64) -> Action {
-        let applies = |term: &mut Term| {
+        let try_use = |term: &mut Term| {
             let is_selected = term.percent.is_none_or(|percent| random_percent < percent);
             let applies = is_selected && term.remaining != Some(0);
             if let (true, Some(remaining)) = (applies, &mut term.remaining) {
@@ -46,7 +46,7 @@ impl Terms {
             }
             applies
         };
-        let term = self.0.iter_mut().find_map(|term| applies(term).then_some(&term.action));
+        let term = self.0.iter_mut().find_map(|term| try_use(term).then_some(&term.action));
         term.cloned().unwrap_or(Action::Nothing)
     }
 }
@@ -57,8 +57,9 @@ impl Term {
     fn parse(mut text: &str) -> Option<Term> {
         let (mut percent, mut remaining) = (None, None);
         loop {
-            let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-            let (number, rest) = text.split_at(digits);
+            let number_end =
+                text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+            let (number, rest) = text.split_at(number_end);
             match rest.chars().next() {
                 _ if number.is_empty() => break,
                 Some('%') => percent = Some(number.parse().ok()?),
@@ -98,6 +99,7 @@ mod tests {
     fn terms_are_parsed_and_the_first_matching_one_is_used() {
         let mut terms = Terms::parse(r#"50%1*sleep("1m2.5s")->2*return("no space")->print"#);
         let terms = terms.as_mut().expect("the terms are valid");
+        // The random number 99 skips the first term, which has 50 %. With 0, each term applies until it is used up.
         assert_eq!(terms.next(99.0), Action::Return("no space".to_owned()));
         assert_eq!(terms.next(0.0), Action::Sleep(Duration::from_millis(62_500)));
         assert_eq!(terms.next(0.0), Action::Return("no space".to_owned()));
@@ -115,7 +117,7 @@ mod tests {
             Terms::parse("off->panic").expect("both terms are valid").next(0.0),
             Action::Nothing
         );
-        for wrong in [
+        for invalid_terms in [
             "",
             "explode",
             "5panic",
@@ -125,7 +127,7 @@ mod tests {
             "panic->",
             "return(",
         ] {
-            assert_eq!(Terms::parse(wrong), None, "{wrong}");
+            assert_eq!(Terms::parse(invalid_terms), None, "{invalid_terms}");
         }
     }
 }

@@ -34,8 +34,8 @@ pub fn http_method_not_allowed(allowed: &'static str) -> Response<Bytes> {
 }
 
 /// Returns the response to an HTTP/1 request whose `Host` header is missing, repeated or malformed, and `None` if the
-/// request is valid. Requests before HTTP/1.1 and CONNECT requests may omit the header. The server closes the
-/// connection after this response.
+/// request is valid. CONNECT requests and requests of versions older than HTTP/1.1 may omit the header. The response
+/// has `Connection: close`, so the server closes the connection after it.
 #[must_use]
 pub fn http_invalid_host<B>(request: &Request<B>) -> Option<Response<Bytes>> {
     let mut hosts = request.headers().get_all(header::HOST).iter();

@@ -36,11 +36,11 @@ pub fn quote_char(letter: char) -> String {
 }
 
 fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
-    text.write_fmt(part).expect("a string takes any text");
+    text.write_fmt(part).expect("writing to a string does not fail");
 }
 
-/// Appends a character, as an escape sequence if necessary. The callers escape the enclosing
-/// quotation mark.
+/// Appends a character, as an escape sequence if necessary. Does not escape quotation marks, as each caller needs a
+/// different one escaped.
 fn push_escaped(text: &mut String, letter: char) {
     match letter {
         '\\' => text.push_str("\\\\"),
@@ -52,9 +52,9 @@ fn push_escaped(text: &mut String, letter: char) {
         '\t' => text.push_str("\\t"),
         '\x0b' => text.push_str("\\v"),
         '\0'..' ' | '\x7f' => push(text, format_args!("\\x{:02x}", u32::from(letter))),
-        // Printable characters are not escaped. `escape_debug` serves as the test, because it escapes invisible
-        // characters as Go does. It would also escape a combining accent at the start of a text, so an `a` is put
-        // before the character.
+        // Printable characters are not escaped. A character counts as printable if `escape_debug` leaves it unchanged,
+        // because that function escapes invisible characters as Go does. It would also escape a combining accent at the
+        // start of a text, so an `a` is put before the character.
         _ if letter.is_ascii() || !format!("a{letter}").escape_debug().any(|l| l == '\\') => {
             text.push(letter);
         }
@@ -65,15 +65,16 @@ fn push_escaped(text: &mut String, letter: char) {
 
 /// Parses a quoted string at the start of `text`, in double quotes or backquotes
 /// (`strconv.Unquote`). Returns its content and the rest of `text`, or `None` if `text` does not start with a valid
-/// quoted string. Unlike Go, this keeps bytes that are not UTF-8, and carriage returns between backquotes.
+/// quoted string. Unlike Go, this does not replace invalid UTF-8, and does not remove carriage returns from text in
+/// backquotes.
 #[must_use]
 pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let (&mark, mut rest) = text.split_first()?;
-    if mark == b'`' {
+    let (&opening_quote, mut rest) = text.split_first()?;
+    if opening_quote == b'`' {
         let end = rest.iter().position(|byte| *byte == b'`')?;
         return Some((rest[..end].to_vec(), &rest[end + 1..]));
     }
-    if mark != b'"' {
+    if opening_quote != b'"' {
         return None;
     }
     let mut unquoted = Vec::new();
@@ -95,28 +96,29 @@ pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 /// Returns the text after the sequence, or `None` if the sequence is invalid.
 fn unescape<'a>(text: &'a [u8], unquoted: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (&escape, after) = text.split_first()?;
-    let number = |digits: &[u8], base| {
+    let parse_number = |digits: &[u8], base| {
         // `from_str_radix` would accept a sign.
         let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
         u32::from_str_radix(digits, base).ok()
     };
-    let digits = match escape {
+    let hex_digit_count = match escape {
         b'0'..=b'7' => {
             let (octal, after) = text.split_at_checked(3)?;
-            unquoted.push(u8::try_from(number(octal, 8)?).ok()?);
+            unquoted.push(u8::try_from(parse_number(octal, 8)?).ok()?);
             return Some(after);
         }
         b'x' => 2,
         b'u' => 4,
         b'U' => 8,
         _ => {
+            // The second list has the byte for each escape letter in the first list.
             let index = b"abfnrtv\\\"".iter().position(|letter| *letter == escape)?;
             unquoted.push(b"\x07\x08\x0c\n\r\t\x0b\\\""[index]);
             return Some(after);
         }
     };
-    let (code, after) = after.split_at_checked(digits)?;
-    let code = number(code, 16)?;
+    let (code, after) = after.split_at_checked(hex_digit_count)?;
+    let code = parse_number(code, 16)?;
     match escape {
         b'x' => unquoted.push(u8::try_from(code).ok()?),
         _ => unquoted.extend(char::from_u32(code)?.to_string().as_bytes()),

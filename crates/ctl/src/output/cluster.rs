@@ -1,7 +1,8 @@
 //! Formats the responses of the commands `member`, `endpoint` and `alarm`. The `endpoint` commands list one response
-//! for each contacted member. Commands for users and roles also use [`Summary`].
+//! for each contacted member. [`Summary`] also serves other commands, such as `move-leader` and `user list`.
 //!
-//! [`Printable`] has a method for each format of `--write-out`. `fields` returns true if that format is supported.
+//! [`Printable`] has a method for each format of `--write-out`; `rows` is for the format `table`. `fields` returns true
+//! if that format is supported. `Rows::simple` writes a table as comma-separated lines without headings.
 
 use super::json::Value;
 use super::{Json, Printable, Rows, TextOutput};
@@ -17,7 +18,7 @@ pub(crate) struct Summary<M> {
     /// The output in the format `simple`. It is written unchanged, so it must include its final newline.
     pub(crate) text: String,
     pub(crate) response: M,
-    /// Whether `--hex` changes the ids in JSON to hexadecimal text. Set for responses about members.
+    /// Whether `--hex` changes the ids in JSON to hexadecimal text. Set by `member remove`, `update` and `promote`.
     pub(crate) has_hex_ids: bool,
 }
 
@@ -43,6 +44,7 @@ impl<M: Message + Value> Printable for Summary<M> {
 /// starts, so the command adds the name here.
 pub(crate) struct AddedMember<'a> {
     pub(crate) name: &'a str,
+    /// The value of `--peer-urls`: URLs separated by commas.
     pub(crate) peer_urls: &'a str,
     pub(crate) response: pb::MemberAddResponse,
 }
@@ -54,13 +56,13 @@ impl Printable for AddedMember<'_> {
         let member = self.response.member.clone().unwrap_or_default();
         let learner = if member.is_learner { " as learner" } else { "" };
         out.line(format_args!("Member {:16x} added{learner} to cluster {cluster:16x}", member.id));
-        let members = self.response.members.iter().flat_map(|each| {
+        let named_urls = self.response.members.iter().flat_map(|each| {
             let name = if each.id == member.id { self.name } else { &each.name };
             each.peer_urls.iter().map(move |url| format!("{name}={url}"))
         });
-        let members = members.collect::<Vec<_>>().join(",");
+        let initial_cluster = named_urls.collect::<Vec<_>>().join(",");
         out.line(format_args!("\nETCD_NAME={}", quote(self.name)));
-        out.line(format_args!("ETCD_INITIAL_CLUSTER={}", quote(members)));
+        out.line(format_args!("ETCD_INITIAL_CLUSTER={}", quote(initial_cluster)));
         let urls = quote(self.peer_urls);
         out.line(format_args!("ETCD_INITIAL_ADVERTISE_PEER_URLS={urls}"));
         out.line(format_args!("ETCD_INITIAL_CLUSTER_STATE=\"existing\""));
@@ -143,7 +145,7 @@ impl MemberList {
 struct WithEndpoint<'a, M> {
     endpoint: &'a str,
     /// The name of the JSON field that contains the response.
-    name: &'static str,
+    field_name: &'static str,
     response: &'a M,
 }
 
@@ -151,14 +153,21 @@ impl<M: Value> Value for WithEndpoint<'_, M> {
     fn write(&self, json: &mut Json) {
         json.object(|object| {
             object.field("Endpoint", &self.endpoint);
-            object.field(self.name, self.response);
+            object.field(self.field_name, self.response);
         });
     }
 }
 
-fn write_list<M: Value>(json: &mut Json, name: &'static str, responses: &[(String, M)]) {
-    let responses =
-        responses.iter().map(|(endpoint, response)| WithEndpoint { endpoint, name, response });
+fn write_with_endpoints<M: Value>(
+    json: &mut Json,
+    field_name: &'static str,
+    responses: &[(String, M)],
+) {
+    let responses = responses.iter().map(|(endpoint, response)| WithEndpoint {
+        endpoint,
+        field_name,
+        response,
+    });
     responses.collect::<Vec<_>>().write(json);
 }
 
@@ -174,7 +183,8 @@ impl Printable for StatusList {
         for (endpoint, status) in &self.0 {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
             let quoted = |text: &str| quote(text);
-            // Compat: `RaftTerm` is only printed once, with the header, and `--hex` does not apply to `Leader`.
+            // Compat: `status.raft_term` is not printed, as the header already has a line `RaftTerm`. `Leader` is
+            // decimal even with `--hex`.
             out.header(status.header.as_ref());
             out.line(format_args!("\"Version\" : {}", quoted(&status.version)));
             out.line(format_args!("\"StorageVersion\" : {}", quoted(&status.storage_version)));
@@ -195,7 +205,7 @@ impl Printable for StatusList {
     }
 
     fn json(&self, json: &mut Json) {
-        write_list(json, "Status", &self.0);
+        write_with_endpoints(json, "Status", &self.0);
     }
 
     fn rows(&self) -> Option<Rows> {
@@ -206,21 +216,21 @@ impl Printable for StatusList {
 impl StatusList {
     fn table(&self) -> Rows {
         let row = |(endpoint, status): &(String, pb::StatusResponse)| {
-            let member = status.header.unwrap_or_default().member_id;
+            let member_id = status.header.unwrap_or_default().member_id;
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
-            // A database of size 0 is shown without unused space.
+            // A database of size 0 counts as 100% used.
             let used_percent =
                 (status.db_size_in_use * 100).checked_div(status.db_size).unwrap_or(100);
             vec![
                 endpoint.clone(),
-                format!("{member:x}"),
+                format!("{member_id:x}"),
                 status.version.clone(),
                 status.storage_version.clone(),
                 size(status.db_size),
                 size(status.db_size_in_use),
                 format!("{}%", 100 - used_percent),
                 size(status.db_size_quota),
-                (status.leader == member).to_string(),
+                (status.leader == member_id).to_string(),
                 status.is_learner.to_string(),
                 status.raft_term.to_string(),
                 status.raft_index.to_string(),
@@ -271,7 +281,7 @@ impl Printable for HashList {
     }
 
     fn json(&self, json: &mut Json) {
-        write_list(json, "HashKV", &self.0);
+        write_with_endpoints(json, "HashKV", &self.0);
     }
 
     fn rows(&self) -> Option<Rows> {
@@ -315,6 +325,8 @@ pub(crate) struct HealthList(pub(crate) Vec<Health>);
 
 impl Printable for HealthList {
     /// Lists healthy members only. The caller reports the others on standard error.
+    ///
+    /// Compat: etcdctl's text mentions a proposal, although the health check only reads.
     fn simple(&self, out: &mut TextOutput) {
         for Health { endpoint, took, .. } in self.0.iter().filter(|each| each.error.is_empty()) {
             out.line(format_args!(

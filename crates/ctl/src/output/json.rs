@@ -48,25 +48,26 @@ impl Json {
         self.text.write_fmt(text).expect("writing to memory does not fail");
     }
 
-    /// Writes an object. `members` adds its fields.
-    pub fn object(&mut self, members: impl FnOnce(&mut Object<'_>)) {
+    /// Writes an object. `write_fields` writes its fields.
+    pub fn object(&mut self, write_fields: impl FnOnce(&mut Object<'_>)) {
         self.text.push(b'{');
-        members(&mut Object { json: self, is_first: true });
+        write_fields(&mut Object { json: self, is_first: true });
         self.text.push(b'}');
     }
 
-    /// Writes a list, even if it is empty.
-    pub fn list<T>(&mut self, list: &[T], mut item: impl FnMut(&mut Json, &T)) {
+    /// Writes a list. An empty list is written as `[]`, whereas `Value::write` writes an empty `Vec` as `null`.
+    pub fn list<T>(&mut self, list: &[T], mut write_item: impl FnMut(&mut Json, &T)) {
         self.text.push(b'[');
         for (at, each) in list.iter().enumerate() {
             if at > 0 {
                 self.text.push(b',');
             }
-            item(self, each);
+            write_item(self, each);
         }
         self.text.push(b']');
     }
 
+    /// Writes a string in quotes. As in Go, characters that are unsafe in HTML are escaped.
     fn quote(&mut self, text: &str) {
         self.text.extend(go::quote_json(text).bytes());
     }
@@ -102,8 +103,8 @@ impl Object<'_> {
         write(self.json);
     }
 
-    /// Writes the fields of a header directly into this object, as Go does for an embedded struct. The ids are always
-    /// numbers here.
+    /// Writes the fields of a header directly into this object, as Go does for an embedded struct. The ids are
+    /// numbers even with `--hex`.
     pub fn header(&mut self, header: Option<&pb::ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.omit_empty("cluster_id", &header.cluster_id);
@@ -113,7 +114,7 @@ impl Object<'_> {
     }
 }
 
-macro_rules! numbers {
+macro_rules! numbers_and_bool {
     ($($type:ty)*) => { $(
         impl Value for $type {
             fn is_zero(&self) -> bool {
@@ -127,7 +128,7 @@ macro_rules! numbers {
     )* };
 }
 
-numbers! { bool f64 i32 i64 u32 u64 }
+numbers_and_bool! { bool f64 i32 i64 u32 u64 }
 
 impl Value for &str {
     fn is_zero(&self) -> bool {

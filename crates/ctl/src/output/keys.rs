@@ -1,4 +1,7 @@
 //! Formats responses about keys and events.
+//!
+//! `Printable` has a method for each format of `--write-out`. `fields` returns true if that format is supported.
+//! `TextOutput::pair` writes a key and its value on a line each.
 
 use super::json::Value as _;
 use super::{Json, Printable, TextOutput};
@@ -10,8 +13,8 @@ use go::quote;
 use prost::Message as _;
 
 impl TextOutput {
-    /// Writes all fields of a key. The names of the fields start with `prefix`.
-    fn key(&mut self, prefix: &str, kv: &KeyValue) {
+    /// Writes a key-value in the format `fields`. `prefix` is put before each field name, as in `PrevKey`.
+    fn key_fields(&mut self, prefix: &str, kv: &KeyValue) {
         self.line(format_args!("\"{prefix}Key\" : {}", quote(&kv.key)));
         self.line(format_args!("\"{prefix}CreateRevision\" : {}", kv.create_revision));
         self.line(format_args!("\"{prefix}ModRevision\" : {}", kv.mod_revision));
@@ -31,7 +34,7 @@ impl Printable for pb::RangeResponse {
     fn fields(&self, out: &mut TextOutput) -> bool {
         out.header(self.header.as_ref());
         for kv in &self.kvs {
-            out.key("", kv);
+            out.key_fields("", kv);
         }
         out.line(format_args!("\"More\" : {}", self.more));
         out.line(format_args!("\"Count\" : {}", self.count));
@@ -58,7 +61,7 @@ impl Printable for pb::PutResponse {
     fn fields(&self, out: &mut TextOutput) -> bool {
         out.header(self.header.as_ref());
         if let Some(kv) = &self.prev_kv {
-            out.key("Prev", kv);
+            out.key_fields("Prev", kv);
         }
         true
     }
@@ -84,7 +87,7 @@ impl Printable for pb::DeleteRangeResponse {
         out.header(self.header.as_ref());
         out.line(format_args!("\"Deleted\" : {}", self.deleted));
         for kv in &self.prev_kvs {
-            out.key("Prev", kv);
+            out.key_fields("Prev", kv);
         }
         true
     }
@@ -140,8 +143,8 @@ impl Printable for WatchEvents<'_> {
     fn simple(&self, out: &mut TextOutput) {
         for event in &self.0.events {
             out.line(format_args!("{}", event.r#type().as_str_name()));
-            if let Some(before) = &event.prev_kv {
-                out.pair(before);
+            if let Some(previous) = &event.prev_kv {
+                out.pair(previous);
             }
             out.pair(event.kv.as_ref().unwrap_or(&KeyValue::default()));
         }
@@ -151,10 +154,10 @@ impl Printable for WatchEvents<'_> {
         out.header(self.0.header.as_ref());
         for event in &self.0.events {
             out.line(format_args!("\"Type\" : {}", event.r#type().as_str_name()));
-            if let Some(before) = &event.prev_kv {
-                out.key("Prev", before);
+            if let Some(previous) = &event.prev_kv {
+                out.key_fields("Prev", previous);
             }
-            out.key("", event.kv.as_ref().unwrap_or(&KeyValue::default()));
+            out.key_fields("", event.kv.as_ref().unwrap_or(&KeyValue::default()));
         }
         true
     }
@@ -173,7 +176,7 @@ impl Printable for WatchEvents<'_> {
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        // Compat: etcdctl omits the fields that are reset here.
+        // Compat: etcdctl always encodes a header, and omits `watch_id`, `cancel_reason` and `fragment`.
         let shown = pb::WatchResponse {
             header: Some(self.0.header.unwrap_or_default()),
             watch_id: 0,
@@ -185,7 +188,8 @@ impl Printable for WatchEvents<'_> {
     }
 }
 
-/// The changes of a key. The format `simple` has one line for each change. All other formats equal `WatchEvents`.
+/// The output of `history`. The format `simple` has one line for each change of the key. The other formats are the same
+/// as for `WatchEvents`.
 pub(crate) struct KeyHistory<'a>(pub(crate) &'a pb::WatchResponse);
 
 impl Printable for KeyHistory<'_> {

@@ -1,4 +1,4 @@
-//! The output formats (`--write-out`). Responses that etcdctl also prints are equal to its output byte for byte.
+//! The output formats (`--write-out`). For the commands that etcdctl has, the output equals etcdctl's byte for byte.
 //!
 //! Each type of response implements [`Printable`], with a method for each format. `Call::show` prints a response. If
 //! etcdctl does not support a format for a response, the format is rejected with etcdctl's error.
@@ -38,7 +38,7 @@ pub enum Format {
     Simple,
     /// One line for each field.
     Fields,
-    /// For programs.
+    /// One line of JSON.
     Json,
     /// The encoded protocol message.
     Protobuf,
@@ -61,8 +61,8 @@ impl Format {
         Format::ALL.iter().find(|(_, known)| *known == name).map(|(format, _)| *format)
     }
 
-    /// Returns a response in this format, or an error if the response does not support the format. `out` is an empty
-    /// text with the output options.
+    /// Returns the formatted response without printing it, or an error if the response does not support this format.
+    /// `out` must be empty, and has the options `hex` and `values_only`.
     pub(crate) fn show(
         self,
         response: &impl Printable,
@@ -107,12 +107,12 @@ pub trait Printable {
         false
     }
 
-    /// Returns the encoded message, if the response supports this format.
+    /// Returns the encoded message, or `None` if the response does not support the format `protobuf`.
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
 
-    /// Returns the rows of the table, if the response supports this format.
+    /// Returns the headings and rows, or `None` if the response does not support the format `table`.
     fn rows(&self) -> Option<Rows> {
         None
     }
@@ -140,7 +140,7 @@ impl TextOutput {
         self.text.push(b'\n');
     }
 
-    /// Writes a part of a line.
+    /// Writes text without adding a newline.
     pub fn part(&mut self, part: Arguments<'_>) {
         self.text.write_fmt(part).expect("writing to memory does not fail");
     }
@@ -157,12 +157,12 @@ impl TextOutput {
         self.text.push(b'\n');
     }
 
-    /// Writes a key or value within a line. It is never hexadecimal.
+    /// Writes a key or value unchanged, even with `hex`, and without adding a newline.
     fn raw(&mut self, bytes: &[u8]) {
         self.text.extend(bytes);
     }
 
-    /// Writes a key and its value.
+    /// Writes a key and its value on a line each. With `values_only`, omits the key.
     fn pair(&mut self, kv: &KeyValue) {
         if !self.values_only {
             self.bytes(&kv.key);
@@ -170,7 +170,7 @@ impl TextOutput {
         self.bytes(&kv.value);
     }
 
-    /// Writes the id of a member or the cluster as a field.
+    /// Writes the id of a member or the cluster as a line of the format `fields`.
     fn id(&mut self, name: &str, id: u64) {
         if self.hex {
             self.line(format_args!("\"{name}\" : {id:x}"));
@@ -179,7 +179,7 @@ impl TextOutput {
         }
     }
 
-    /// Writes the id of a lease as a field.
+    /// Writes the id of a lease as a line of the format `fields`.
     fn lease(&mut self, name: &str, id: i64) {
         if self.hex {
             self.line(format_args!("\"{name}\" : {id:016x}"));
@@ -188,7 +188,7 @@ impl TextOutput {
         }
     }
 
-    /// Writes the header of a response as fields. A revision of 0 is omitted.
+    /// Writes the header of a response in the format `fields`. A revision of 0 is omitted.
     fn header(&mut self, header: Option<&ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);

@@ -46,8 +46,8 @@ fn an_added_learner_is_shown_as_text_json_and_protobuf() {
     let encoded = response.encode_to_vec();
     let added = AddedMember { name: "d", peer_urls: "http://d:1", response };
     let simple = text(&added, Format::Simple, false);
-    let first = "Member abcdef0123456789 added as learner to cluster               10\n\n";
-    assert!(simple.starts_with(first), "{simple}");
+    let first_line = "Member abcdef0123456789 added as learner to cluster               10\n\n";
+    assert!(simple.starts_with(first_line), "{simple}");
     let json = text(&added, Format::Json, true);
     assert!(json.contains("\"ID\":\"abcdef0123456789\""), "{json}");
     assert_eq!(show(&added, Format::Protobuf, false), encoded);
@@ -72,6 +72,7 @@ fn previous_key_values_are_shown_for_deletions_and_watch_events() {
     assert_eq!(text(&WatchEvents(&response), Format::Simple, false), "PUT\na\n1\na\n2\n");
     let fields = text(&WatchEvents(&response), Format::Fields, false);
     assert!(fields.contains("\"Type\" : PUT\n\"PrevKey\" : \"a\"\n"), "{fields}");
+    // The format `protobuf` adds a header, and omits `watch_id` and `cancel_reason`.
     let encoded = show(&WatchEvents(&response), Format::Protobuf, false);
     let header = Some(ResponseHeader::default());
     let expected =
@@ -79,8 +80,8 @@ fn previous_key_values_are_shown_for_deletions_and_watch_events() {
     assert_eq!(pb::WatchResponse::decode(&*encoded), Ok(expected));
 }
 
-/// The command `txn` sends no nested transactions. Their results, and those of operations that this version does not
-/// know, are left out.
+/// The command `txn` sends no nested transactions. The result of a nested transaction or of an unknown operation is an
+/// empty line in the format `simple`, nothing in `fields`, and an empty `Response` in JSON.
 #[test]
 fn unknown_results_of_a_transaction_are_empty() {
     let nested = Response::ResponseTxn(pb::TxnResponse::default());
@@ -97,20 +98,20 @@ fn unknown_results_of_a_transaction_are_empty() {
 }
 
 #[test]
-fn the_role_root_has_all_permissions() {
-    let show = |name| {
+fn the_role_root_without_listed_permissions_is_shown_with_access_to_all_keys() {
+    let role_text = |name| {
         let response = pb::AuthRoleGetResponse::default();
         text(&RolePermissions { name, response }, Format::Simple, false)
     };
     let all = "Role root\nKV Read:\n\t[, <open ended>\nKV Write:\n\t[, <open ended>\n";
-    assert_eq!(show("root"), all);
-    assert_eq!(show("other"), "Role other\nKV Read:\nKV Write:\n");
+    assert_eq!(role_text("root"), all);
+    assert_eq!(role_text("other"), "Role other\nKV Read:\nKV Write:\n");
 }
 
 /// A remaining TTL of 0 means less than a second. The server reports an expired lease with a TTL of -1.
 #[test]
 fn a_lease_has_not_expired_in_its_last_second() {
-    let show = |granted_ttl, ttl| {
+    let lease_text = |granted_ttl, ttl| {
         let response = pb::LeaseTimeToLiveResponse {
             id: 0x1f,
             ttl,
@@ -122,8 +123,8 @@ fn a_lease_has_not_expired_in_its_last_second() {
     };
     let lease = "lease 000000000000001f";
     let remaining = "granted with TTL(60s), remaining(0s), attached keys([a b])";
-    assert_eq!(show(60, 0), format!("{lease} {remaining}\n"));
-    assert_eq!(show(0, -1), format!("{lease} already expired\n"));
+    assert_eq!(lease_text(60, 0), format!("{lease} {remaining}\n"));
+    assert_eq!(lease_text(0, -1), format!("{lease} already expired\n"));
 }
 
 /// Tests `-w protobuf`. For `lease timetolive`, the output contains only the response header, as in etcdctl.
@@ -177,6 +178,7 @@ fn the_member_table_has_a_row_for_each_member() {
     let members = vec![member(16, "m"), member(17, "")];
     let list = MemberList(pb::MemberListResponse { members, ..pb::MemberListResponse::default() });
     let table = text(&list, Format::Table, false);
+    // The table shows the ids 16 and 17 in hexadecimal. U+2502 is the vertical line between its cells.
     for row in [["10", "started", "m", "false"], ["11", "unstarted", "", "true"]] {
         let has_cells = |line: &str| {
             let cells: Vec<&str> = line.split('\u{2502}').map(str::trim).collect();

@@ -9,18 +9,19 @@ use api::quoratepb::{Storage, StorageResponse};
 #[derive(Debug)]
 pub(crate) struct StorageList(pub(crate) StorageResponse);
 
-const HEAD: [&str; 5] = ["size", "keys", "old-size", "old-revisions", "prefix"];
+/// `old-size` and `old-revisions` count the older revisions and deletions that no compaction has removed yet.
+const HEADINGS: [&str; 5] = ["size", "keys", "old-size", "old-revisions", "prefix"];
 
-fn cells(row: &Storage, name: String) -> Vec<String> {
+fn row_cells(row: &Storage, label: String) -> Vec<String> {
     let Storage { keys, bytes, old_revisions, old_bytes, .. } = row;
-    vec![size(*bytes), keys.to_string(), size(*old_bytes), old_revisions.to_string(), name]
+    vec![size(*bytes), keys.to_string(), size(*old_bytes), old_revisions.to_string(), label]
 }
 
 impl StorageList {
-    /// Returns the cells of all rows. Two sums follow the rows of the response: "(other)" for the prefixes that the
-    /// server has omitted because of the request's limit, if there are any, and "(total)" for all prefixes.
+    /// Returns the cells of all rows. The last row, "(total)", is the sum of all prefixes. If the server has omitted
+    /// prefixes because of the request's limit, the row before it, "(other)", is their sum.
     fn cells(&self) -> Vec<Vec<String>> {
-        let rows = self.0.rows.iter().map(|row| cells(row, key_text(&row.prefix)));
+        let rows = self.0.rows.iter().map(|row| row_cells(row, key_text(&row.prefix)));
         let mut all: Vec<Vec<String>> = rows.collect();
         if let Some(total) = &self.0.total {
             let other = self.0.rows.iter().fold(total.clone(), |mut other, row| {
@@ -31,9 +32,9 @@ impl StorageList {
                 other
             });
             if other.keys > 0 || other.old_revisions > 0 {
-                all.push(cells(&other, "(other)".to_owned()));
+                all.push(row_cells(&other, "(other)".to_owned()));
             }
-            all.push(cells(total, "(total)".to_owned()));
+            all.push(row_cells(total, "(total)".to_owned()));
         }
         all
     }
@@ -41,10 +42,10 @@ impl StorageList {
 
 impl Printable for StorageList {
     fn simple(&self, out: &mut TextOutput) {
-        let head = HEAD.iter().map(|name| name.to_uppercase()).collect();
+        let head = HEADINGS.iter().map(|name| name.to_uppercase()).collect();
         let rows: Vec<Vec<String>> = std::iter::once(head).chain(self.cells()).collect();
         // All columns except the last one are numbers, which are aligned to the right.
-        align(&rows, HEAD.len() - 1).iter().for_each(|line| out.line(format_args!("{line}")));
+        align(&rows, HEADINGS.len() - 1).iter().for_each(|line| out.line(format_args!("{line}")));
     }
 
     fn json(&self, json: &mut Json) {
@@ -52,6 +53,6 @@ impl Printable for StorageList {
     }
 
     fn rows(&self) -> Option<Rows> {
-        Some(Rows { head: &HEAD, rows: self.cells() })
+        Some(Rows { head: &HEADINGS, rows: self.cells() })
     }
 }

@@ -35,11 +35,13 @@ fn flags_are_accepted_before_and_after_the_command() {
         assert_eq!(found.flags.value("write-out"), &Value::Text("json".into()), "{line}");
         assert!(found.flags.is_set("limit") && !found.flags.is_set("rev"));
     }
+    // The values of a repeated list flag are joined.
     let Parsed::Run(found) = parsed("get a --endpoints a,b --endpoints c") else {
         panic!("the command line is rejected")
     };
     let endpoints = ["a", "b", "c"].map(str::to_owned).into();
     assert_eq!(found.flags.value("endpoints"), &Value::List(endpoints));
+    // After `--`, `-c` is an argument. So there are four arguments, and only `name` is before the `--`.
     let Parsed::Run(found) = parsed("lock name -- sh -c x") else {
         panic!("the command line is rejected")
     };
@@ -57,6 +59,7 @@ fn the_value_of_a_flag_can_contain_equals_signs() {
 
 #[test]
 fn help_pages_are_shown_for_help_flags_and_groups() {
+    // `user nothing` is an unknown command of a group, for which etcdctl shows the group's help page.
     for line in ["get -h", "get -h=true", "get a --help", "user", "user nothing", "--help", ""] {
         assert!(matches!(parsed(line), Parsed::Help(_)), "{line}");
     }
@@ -83,14 +86,14 @@ fn invalid_arguments_are_rejected() {
 }
 
 #[test]
-fn flag_names_are_unique() {
+fn the_flags_of_each_command_have_unique_names_and_valid_defaults() {
     fn walk(path: &mut Vec<&'static Command>) {
         let mut seen = std::collections::BTreeSet::new();
         for flag in accepted_flags(path) {
             assert!(seen.insert(flag.name.to_owned()), "{path:?}: {}", flag.name);
             assert!(flag.short.is_none_or(|short| seen.insert(short.to_string())), "{}", flag.name);
         }
-        // `Flags::new` parses the default of each flag, so this also checks that all defaults are valid.
+        // `Flags::new` parses the default of each flag, and panics if it is invalid.
         assert_eq!(Flags::new(accepted_flags(path)).values().count(), accepted_flags(path).count());
         for command in path.last().expect("the path starts with the root command").commands {
             path.push(command);

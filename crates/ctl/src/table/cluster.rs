@@ -2,6 +2,7 @@
 //!
 //! The arguments of `Command::leaf` are the function that runs the command, its name, the synopsis of its arguments
 //! (empty if it has none), and its description. A `shared` flag of a group is also accepted by the group's commands.
+//! In an example, the text after ` # ` is its explanation.
 
 use super::requests::CONSISTENCY;
 use crate::command::Command;

@@ -1,5 +1,8 @@
 //! The commands `get`, `put` and `del`. The command `txn` reads its operations as lines in the
 //! syntax of these commands.
+//!
+//! The arguments of `Command::leaf` are the function to run, the name, the synopsis of the arguments, and the summary
+//! for the help page. In an example, the text after ` # ` is its explanation.
 
 use crate::command::Command;
 use crate::commands::{block_on, keys};

@@ -1,4 +1,7 @@
 //! The commands for users, roles and permissions.
+//!
+//! The arguments of `Command::leaf` are the function to run, the name, the synopsis of the arguments, and the summary
+//! for the help page. In an example, the text after ` # ` is its explanation.
 
 use crate::command::Command;
 use crate::commands::{block_on, roles, users};
