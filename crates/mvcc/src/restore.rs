@@ -14,7 +14,7 @@ use bytes::Bytes;
 /// The parts of a store that [`restore`] has read.
 #[derive(Debug)]
 pub struct RestoredMvcc {
-    /// The writing part, for the apply stage.
+    /// The writing part, for the state machine, which applies the log.
     pub mvcc: Mvcc,
     /// The reading part, for all threads.
     pub views: Views,
@@ -24,8 +24,8 @@ pub struct RestoredMvcc {
 
 /// Builds the index from the content of the store.
 ///
-/// The store can still have records that a compaction made unused. They are left out of the index, and counted as
-/// unused again. If a crash interrupted a compaction, the next [`Mvcc::compaction_step`] finishes it.
+/// The store can still have records that a compaction made unused. They are left out of the index, and reported to the
+/// store as unused again. If a crash interrupted a compaction, [`Mvcc::compaction_step`] finishes it.
 ///
 /// # Errors
 /// [`crate::Error::BadMeta`], and errors of the store.
@@ -38,23 +38,25 @@ pub fn restore(mut restored: Restored, reader: Reader, buckets: &Buckets) -> Res
     // The revisions arrive sorted by key, and by revision within a key.
     while let Some(found) = restored.next()? {
         if found.key != loader.key {
-            loader.end_key(&reader);
+            loader.finish_key(&reader);
             loader.key.clear();
             loader.key.extend_from_slice(found.key);
         }
-        loader.last = loader.last.max(found.revision.main);
+        loader.max_revision = loader.max_revision.max(found.revision.main);
         loader.items.push(Item::restored(&found));
         loader.lease = found.lease;
     }
-    loader.end_key(&reader);
-    let KeyLoader { builder, last, leases, .. } = loader;
+    loader.finish_key(&reader);
+    let KeyLoader { builder, max_revision, leases, .. } = loader;
     let index = builder.finish();
-    // The current revision can be higher than that of any record, if the last change was a deletion that a compaction
-    // has removed. An empty store has revision 1.
-    let mut revision = last.max(compact_revision).max(1);
+    // The compact revision can be higher than the revision of any record, for example because older versions of etcd
+    // removed a tombstone at the compact revision. An empty store has revision 1.
+    let mut revision = max_revision.max(compact_revision).max(1);
+    // `planted` injects bugs for tests. In other builds, `planted::is` returns false.
     if planted::is(Bug::RevisionFromRemainingChanges) {
-        revision = last.max(1);
+        revision = max_revision.max(1);
     }
+    // Resume an interrupted compaction. Its request is already durable, so it needs no raft index to wait for.
     let compaction = (scheduled > finished)
         .then(|| Compaction::without_hash(Target { revision: scheduled, raft_index: 0 }));
     let mvcc = new_mvcc(index, (revision, compact_revision), compaction, reader);
@@ -63,7 +65,8 @@ pub fn restore(mut restored: Restored, reader: Reader, buckets: &Buckets) -> Res
 
 impl Mvcc {
     /// Replaces the content by that of another store, in the same way as [`restore`], after a snapshot was received
-    /// from the leader. New views show the new store, and existing ones stay valid. Returns the keys with leases.
+    /// from the leader. New views show the new store, and existing ones stay valid. Returns the keys that are
+    /// attached to a lease, each with the ID of the lease.
     ///
     /// # Errors
     /// The same as [`restore`]. After an error, nothing has changed.
@@ -118,25 +121,27 @@ struct KeyLoader {
     compact_revision: i64,
     builder: IndexBuilder,
     key: Vec<u8>,
+    /// The revisions of `key` so far, in ascending order.
     items: Vec<Item>,
     /// Lease of the last revision of the key.
     lease: i64,
     /// The highest main revision of all keys so far.
-    last: i64,
+    max_revision: i64,
     leases: Vec<(Bytes, i64)>,
 }
 
 impl KeyLoader {
-    /// Adds the key to the index, without the revisions that the last compaction made unused.
-    fn end_key(&mut self, reader: &Reader) {
+    /// Adds `key` to the index, without the revisions that the last compaction made unused. Does nothing if `items` is
+    /// empty.
+    fn finish_key(&mut self, reader: &Reader) {
         if planted::is(Bug::StartDropsDeletion) {
             self.items.pop_if(|last| last.is_tombstone() && last.main() <= self.compact_revision);
         }
         // Of the revisions up to the compact revision, at most the newest one is kept.
-        let kept = History::new(&self.items, None).kept(self.compact_revision).is_some();
+        let keeps_newest = History::new(&self.items, None).kept(self.compact_revision).is_some();
         let compacted_count =
             self.items.partition_point(|item| item.main() <= self.compact_revision);
-        let unused_count = compacted_count - usize::from(kept);
+        let unused_count = compacted_count - usize::from(keeps_newest);
         if unused_count > 0 {
             reader.mark_unused(self.items.drain(..unused_count).map(|item| item.location()));
         }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 
 limits::limit! {
-    /// Maximum size in bytes of a name in the result. A row with a longer name is omitted and only counts in the total,
-    /// so that the result needs little memory.
+    /// Maximum size in bytes of the name of a row (`KeySizes::name`). A row with a longer name is omitted and only
+    /// counts in the total, so that the result needs little memory.
     const SIZE_NAME_BYTES_MAX: usize = 4 << 10, random_min 1;
 }
 
@@ -18,7 +18,8 @@ pub struct SizeQuery {
     /// Only keys with this prefix.
     pub prefix: Bytes,
     /// Keys form one row if they are equal up to this number of slashes after `prefix`. A key with fewer slashes is a
-    /// row of its own. With 0, each key is a row.
+    /// row of its own. With 0, each key is a row. For example, with the prefix `/` and the depth 1, the keys `/a/x` and
+    /// `/a/y` form the row `/a/`.
     pub depth: usize,
     /// Maximum number of rows, at least 1.
     pub rows: usize,
@@ -33,9 +34,9 @@ pub struct KeySizes {
     pub keys: u64,
     /// Bytes of their newest records. A record contains the key, the value, and numbers such as the revisions.
     pub bytes: u64,
-    /// Number of replaced revisions and of tombstones.
+    /// Number of revisions that were overwritten or deleted, plus the number of tombstones.
     pub old_revisions: u64,
-    /// Bytes of the records of the older revisions and deletions.
+    /// Bytes of the records that `old_revisions` counts.
     pub old_bytes: u64,
 }
 
@@ -93,7 +94,7 @@ impl View {
             return None;
         }
         rows.add(row);
-        rows.remove_surplus();
+        rows.sort_and_truncate();
         Some((rows.rows, KeySizes { name: query.prefix.to_vec(), ..rows.total }))
     }
 }
@@ -106,7 +107,7 @@ fn folder<'a>(key: &'a [u8], query: &SizeQuery) -> Option<&'a [u8]> {
     Some(&key[..=last])
 }
 
-/// The rows that need the most space.
+/// Collects the `max` rows that need the most space, and the total of all rows.
 struct Rows {
     rows: Vec<KeySizes>,
     max: usize,
@@ -119,13 +120,13 @@ impl Rows {
         if row.keys + row.old_revisions > 0 && row.name.len() <= SIZE_NAME_BYTES_MAX.get() {
             self.rows.push(row);
         }
-        // Sort only from time to time: when there are twice as many rows as requested, and more than 64.
+        // Sort only from time to time: when there are more than twice as many rows as requested, and more than 64.
         if self.rows.len() > self.max.saturating_mul(2).max(64) {
-            self.remove_surplus();
+            self.sort_and_truncate();
         }
     }
 
-    fn remove_surplus(&mut self) {
+    fn sort_and_truncate(&mut self) {
         self.rows.sort_by_key(|row| std::cmp::Reverse(row.bytes + row.old_bytes));
         self.rows.truncate(self.max);
     }
@@ -136,9 +137,9 @@ mod tests {
     use super::*;
     use crate::testing::Member;
 
-    /// Returns each row, and then the total, as `<name> <keys> <old revisions>`.
-    fn sizes(member: &Member, prefix: &'static str, depth: usize, rows: usize) -> Vec<String> {
-        let query = SizeQuery { prefix: prefix.into(), depth, rows };
+    /// Returns each row, and then the total, as `<name> <keys> <old revisions>`. The name of the total is `prefix`.
+    fn sizes(member: &Member, prefix: &'static str, depth: usize, rows_max: usize) -> Vec<String> {
+        let query = SizeQuery { prefix: prefix.into(), depth, rows: rows_max };
         let (rows, total) = member.mvcc.views().latest().key_sizes(&query, || false).unwrap();
         let text = |row: &KeySizes| {
             let KeySizes { name, keys, old_revisions, bytes, old_bytes } = row;

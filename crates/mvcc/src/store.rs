@@ -55,14 +55,15 @@ impl Mvcc {
             return Err(Error::FutureRev);
         }
         store.set(Bucket::Meta, SCHEDULED.as_bytes(), &meta_value(revision));
-        let previous = std::mem::replace(&mut self.compact_revision, revision);
+        let previous_compact_revision = std::mem::replace(&mut self.compact_revision, revision);
         // The raft index of the current log entry is unknown here, but is higher than the consistent index. So use the
         // lowest possible value. That is sufficient, because all changes since the last commit become durable together:
         // a store that is synced beyond the consistent index contains this compaction.
         let target = Target { revision, raft_index: store.consistent_index() + 1 };
         match &mut self.compaction {
+            // The new compaction runs after the current one, and replaces any other one that is waiting.
             Some(compaction) => compaction.follow_with(target),
-            None => self.compaction = Some(Compaction::new(previous, target)),
+            None => self.compaction = Some(Compaction::new(previous_compact_revision, target)),
         }
         Ok(())
     }
@@ -74,8 +75,8 @@ impl Mvcc {
     }
 
     /// Does one step of the compaction in progress, with at most the work in `budget`. The first steps compute the hash
-    /// of the keys, if the compaction has one, and later steps remove revisions. The caller decides how long to pause
-    /// between steps.
+    /// of the keys, and later steps remove revisions. A compaction computes no hash if it had to wait for another one,
+    /// or was interrupted by a crash. The caller decides how long to pause between steps.
     ///
     /// # Errors
     /// Errors of the store, if a record cannot be read for the hash.
@@ -106,6 +107,8 @@ impl Mvcc {
 
     /// Makes all changes visible to readers. The caller must have committed `Store` since the last change.
     pub fn publish(&mut self) {
+        // A new compaction first computes a hash. `pin` keeps the records for that hash readable, so it must be called
+        // before the store's compactor sees the new compact revision.
         if let Some(compaction) = &mut self.compaction {
             compaction.pin(&self.index, &self.reader);
         }

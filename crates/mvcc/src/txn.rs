@@ -18,14 +18,14 @@ pub struct Txn<'a> {
     mvcc: &'a mut Mvcc,
     store: &'a mut Store,
     /// The revision before the transaction.
-    begin: i64,
+    start_revision: i64,
     changes: Vec<Change>,
 }
 
 impl Mvcc {
     /// Starts a write transaction. Its changes become part of the next commit of `store`.
     pub fn begin<'a>(&'a mut self, store: &'a mut Store) -> Txn<'a> {
-        Txn { begin: self.revision, mvcc: self, store, changes: Vec::new() }
+        Txn { start_revision: self.revision, mvcc: self, store, changes: Vec::new() }
     }
 }
 
@@ -33,14 +33,15 @@ impl Txn<'_> {
     /// Puts `key`, and returns the revision of the transaction. The caller must already have handled the request's
     /// flags `ignore_value`, `ignore_lease` and `prev_kv`, by reading first.
     pub fn put(&mut self, key: Bytes, value: &[u8], lease: i64) -> i64 {
-        let revision = self.next();
+        let revision = self.next_revision();
         let history = self.mvcc.index.get(&key);
-        // `live` includes the earlier changes of this transaction. `previous`, which watchers receive as `prev_kv`, is
-        // the state before the transaction.
-        let live = history.and_then(|history| history.at(revision.main));
+        // `current` is the key's state including the earlier changes of this transaction. `previous`, which watchers
+        // receive as `prev_kv`, is its state before the transaction. Each is `None` if the key does not exist then.
+        let current = history.and_then(|history| history.at(revision.main));
         let (create, version) =
-            live.map_or((revision.main, 1), |item| (item.create(), item.version() + 1));
-        let previous = history.and_then(|history| history.at(self.begin)).map(Item::location);
+            current.map_or((revision.main, 1), |item| (item.create(), item.version() + 1));
+        let previous =
+            history.and_then(|history| history.at(self.start_revision)).map(Item::location);
         let record = KeyValue {
             key: &key,
             create_revision: create,
@@ -68,12 +69,12 @@ impl Txn<'_> {
     /// Deletes `key`, or all keys of a range, with `range_end` as in requests. The keys are deleted in ascending order.
     /// Returns the number of deleted keys.
     pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) -> i64 {
-        let at = self.mvcc.revision;
+        let current_revision = self.mvcc.revision;
         let mut deleted = Vec::new();
-        // 0 visits all keys of the range, regardless of when they have changed.
+        // The argument 0 makes `visit` include all keys of the range, regardless of when they last changed.
         let _ = self.mvcc.index.visit(KeyRange::new(key, range_end), 0, |key, history| {
-            if history.at(at).is_some() {
-                let previous = history.at(self.begin).map(Item::location);
+            if history.at(current_revision).is_some() {
+                let previous = history.at(self.start_revision).map(Item::location);
                 deleted.push((Bytes::copy_from_slice(key), previous));
             }
             ControlFlow::Continue(())
@@ -87,27 +88,27 @@ impl Txn<'_> {
 
     /// Deletes a live key. `previous` is the location of its record before the transaction, if it existed then.
     fn delete(&mut self, key: Bytes, previous: Option<Location>) {
-        let revision = self.next();
+        let revision = self.next_revision();
         // The stored tombstone contains only the key. The record for watchers also has the revision of the deletion.
         let stored = KeyValue { key: &key, ..KeyValue::default() };
         let location = self.store.put(revision, true, &stored.encode());
-        let sent = KeyValue { mod_revision: revision.main, ..stored };
-        let record = Bytes::from(sent.encode());
+        let for_watchers = KeyValue { mod_revision: revision.main, ..stored };
+        let record = Bytes::from(for_watchers.encode());
         self.mvcc.index.push(&key, Item::tombstone(revision, location));
         let (tombstone, version, lease) = (true, 0, 0);
         self.changes.push(Change { key, revision, tombstone, record, version, lease, previous });
     }
 
     /// Returns the revision of the next change, and advances the current revision to that of the transaction.
-    fn next(&mut self) -> Revision {
-        self.mvcc.revision = self.begin + 1;
+    fn next_revision(&mut self) -> Revision {
+        self.mvcc.revision = self.start_revision + 1;
         let sub = i64::try_from(self.changes.len()).expect("counts fit into 63 bits");
-        Revision { main: self.begin + 1, sub }
+        Revision { main: self.start_revision + 1, sub }
     }
 
     /// Finishes the transaction. Returns its changes, or `None` if there are none.
     pub fn end(self) -> Option<Changes> {
-        let revision = self.begin + 1;
+        let revision = self.start_revision + 1;
         (!self.changes.is_empty()).then_some(Changes { revision, list: self.changes })
     }
 }
@@ -121,18 +122,18 @@ impl Read for Txn<'_> {
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {
         // The reader does not see records that are not committed yet, so these come from `store`.
         let mut records = vec![Bytes::new(); locations.len()];
-        let (mut rest, mut positions) = (Vec::new(), Vec::new());
+        let (mut committed_locations, mut positions) = (Vec::new(), Vec::new());
         for (position, location) in locations.iter().enumerate() {
             match self.store.uncommitted(*location) {
                 Some(value) => records[position] = Bytes::copy_from_slice(value),
                 None => {
-                    rest.push(*location);
+                    committed_locations.push(*location);
                     positions.push(position);
                 }
             }
         }
-        if !rest.is_empty() {
-            let committed = read::gather(&self.mvcc.reader, &rest)?;
+        if !committed_locations.is_empty() {
+            let committed = read::gather(&self.mvcc.reader, &committed_locations)?;
             positions
                 .into_iter()
                 .zip(committed)

@@ -2,9 +2,9 @@
 //! has made visible.
 //!
 //! A view consists of a root of the index, the current revision and the compact revision, and never changes. To publish
-//! a new state, the writer replaces a pointer. Only then do readers wait for the writer. The records with the values
-//! are read from the store when they are needed. If a later compaction has removed such a record from the files, the
-//! read returns [`Error::Compacted`].
+//! a new state, the writer replaces a pointer. Readers wait for the writer only during this replacement. The records
+//! with the values are read from the store when they are needed. If a later compaction has removed such a record from
+//! the files, the read returns [`Error::Compacted`].
 
 use crate::hash::{HashJob, KeyHash, Parameters};
 use crate::index::Index;
@@ -17,8 +17,8 @@ use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 limits::limit! {
-    /// Maximum number of hashes of compactions that a member keeps, to compare them with those of other members. It is
-    /// etcd's value.
+    /// Maximum number of hashes that a member keeps. Compactions compute these hashes of the keys, and members compare
+    /// them with each other. The value is etcd's.
     const COMPACTION_HASHES_MAX: usize = 10, random_min 1;
 }
 
@@ -80,7 +80,7 @@ impl Views {
 
     /// Returns a [`LiveRevisions`] with the current state. The store's compactor, which frees disk space, uses it to
     /// find unused revisions. Get a new one for each step of the compactor, because an older one treats more revisions
-    /// as live.
+    /// as live. That is safe, but frees less space.
     #[must_use]
     pub fn live_revisions(&self) -> LiveRevisions {
         LiveRevisions { snapshot: self.snapshot() }
@@ -94,7 +94,7 @@ impl Views {
 
     #[inline]
     fn snapshot(&self) -> Arc<Snapshot> {
-        // The pointer is valid even if a thread has panicked while it held the lock.
+        // No thread panics while it holds the lock. Even after such a panic, the pointer would be valid.
         Arc::clone(&self.published.latest.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -103,12 +103,12 @@ impl Views {
     }
 
     pub(crate) fn publish(&self, snapshot: Snapshot) {
-        let mut next = Arc::new(snapshot);
+        let mut swapped = Arc::new(snapshot);
         let mut latest = self.published.latest.write().unwrap_or_else(PoisonError::into_inner);
-        std::mem::swap(&mut *latest, &mut next);
+        std::mem::swap(&mut *latest, &mut swapped);
         drop(latest);
-        // Free the old state after the lock is released, unless a reader still uses it.
-        drop(next);
+        // `swapped` is now the old state. Free it after the lock is released, unless a reader still uses it.
+        drop(swapped);
     }
 
     pub(crate) fn add_hash(&self, hash: KeyHash) {
@@ -164,8 +164,9 @@ impl View {
     /// this view. All records of this view existed when it was created, so only such a compaction explains a missing
     /// one. Returns other errors unchanged.
     pub(crate) fn read_error(&self, error: Error) -> Error {
-        let compacted = self.views.snapshot().compact_revision > self.snapshot.compact_revision;
-        if error.is_compacted() && compacted { Error::Compacted } else { error }
+        let has_later_compaction =
+            self.views.snapshot().compact_revision > self.snapshot.compact_revision;
+        if error.is_compacted() && has_later_compaction { Error::Compacted } else { error }
     }
 }
 
@@ -177,6 +178,7 @@ impl Read for View {
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {
         let found = read::gather(&self.snapshot.reader, locations);
+        // `planted` injects bugs for tests. In other builds, `planted::is` returns false.
         if planted::is(Bug::CompactedReadsAreEmpty) && found.is_err() {
             return Ok(Vec::new());
         }
@@ -202,6 +204,7 @@ impl Liveness for LiveRevisions {
     }
 
     fn is_live(&self, key: &[u8], revision: Revision) -> bool {
+        // The index of this snapshot lacks the revisions that were written after it.
         if revision.main > self.snapshot.revision {
             return true;
         }
@@ -236,9 +239,9 @@ mod tests {
         member.put("a", "2");
         let view = member.mvcc.views().latest();
         let removed = backend::Error::Compacted { segment: 0, offset: 0 };
-        let other = backend::Error::Later { path: "/store/1.seg".into() };
+        let unrelated = backend::Error::Later { path: "/store/1.seg".into() };
         let are_compacted = || {
-            let errors = [&removed, &other].map(|error| view.read_error(error.clone().into()));
+            let errors = [&removed, &unrelated].map(|error| view.read_error(error.clone().into()));
             errors.map(|error| matches!(error, Error::Compacted))
         };
         assert_eq!(are_compacted(), [false, false], "there was no compaction");

@@ -10,7 +10,7 @@ use crate::stream::Socket;
 use crate::verify::Verifier;
 use crate::{ClientCertificate, Error, PortKind, Stream, TlsOptions};
 use rustls::ServerConfig;
-use rustls::server::{Acceptor as Hello, NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{Acceptor as HelloReader, NoServerSessionStorage, WebPkiClientVerifier};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) struct Rejected {
 }
 
 impl Acceptor {
-    /// Reads the files that the options name.
+    /// Creates an acceptor, and reads the certificate and key files that `options` specifies.
     ///
     /// # Errors
     /// [`Error`], if a file or an option is not valid.
@@ -51,7 +51,7 @@ impl Acceptor {
         let provider = Arc::new(options.provider()?);
         let algorithms = provider.signature_verification_algorithms;
         let pair = KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?;
-        // The acceptor does not use the client key pair. It is opened only to report invalid files at the start.
+        // The acceptor does not use the client key pair. It is opened only to report invalid files at startup.
         if options.client_cert_file.is_some() {
             KeyPairFiles::open(options.client_pair()?, Arc::clone(&provider))?;
         }
@@ -100,11 +100,11 @@ impl Acceptor {
             certificate: None,
             socket: None,
         };
-        let mut starting = LazyConfigAcceptor::new(Hello::default(), socket);
-        let hello = match (&mut starting).await {
+        let mut lazy_acceptor = LazyConfigAcceptor::new(HelloReader::default(), socket);
+        let hello = match (&mut lazy_acceptor).await {
             Ok(hello) => hello,
             Err(error) => {
-                let socket = starting.take_io();
+                let socket = lazy_acceptor.take_io();
                 return Err(Rejected { socket, ..rejected(error) });
             }
         };
@@ -141,8 +141,9 @@ impl Acceptor {
         }
     }
 
-    /// Checks the client's address and the revocation list. Compat: as in etcd, this happens after the handshake, so a
-    /// rejected client receives no alert.
+    /// Checks the client's address and the revocation list. `presented` is the client's certificate chain, leaf first.
+    /// A client without a certificate passes. Compat: as in etcd, this happens after the handshake, so a rejected
+    /// client receives no alert.
     async fn check_client(
         &self,
         presented: &[Certificate],
@@ -152,6 +153,7 @@ impl Acceptor {
         if self.checks_origin
             && let Some(from) = from
         {
+            // `names_of` needs the crypto provider for the random IDs of its DNS queries.
             let reverse_lookup = |address| names_of(address, self.config.crypto_provider());
             verify_origin(leaf, from, addresses_of, reverse_lookup).await?;
         }

@@ -41,27 +41,27 @@ impl Endpoint {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{url:?}: {expected}")]
 pub struct AddressError {
-    /// The text, without user name and password.
+    /// The invalid text, with `...` in place of a user name and password.
     pub url: String,
-    /// How to correct it.
+    /// The rule that the text violates, such as "must not contain a path".
     pub expected: &'static str,
 }
 
 impl Address {
-    /// Parses a URL. The host name is not verified; connecting or listening fails if it is wrong.
+    /// Parses a URL. The host name is not resolved, so an unknown host only fails when connecting or listening.
     ///
     /// # Errors
     /// [`AddressError`].
     pub fn parse(url: &str) -> Result<Address, AddressError> {
-        let error = |expected| AddressError { url: without_user(url), expected };
-        let schemes = "must start with http://, https://, unix:// or unixs://";
-        let (scheme, rest) = url.split_once(':').ok_or_else(|| error(schemes))?;
+        let error = |expected| AddressError { url: redact_credentials(url), expected };
+        let scheme_rule = "must start with http://, https://, unix:// or unixs://";
+        let (scheme, rest) = url.split_once(':').ok_or_else(|| error(scheme_rule))?;
         let (secure, unix) = match scheme {
             "http" => (false, false),
             "https" => (true, false),
             "unix" => (false, true),
             "unixs" => (true, true),
-            _ => return Err(error(schemes)),
+            _ => return Err(error(scheme_rule)),
         };
         let after_slashes = rest.strip_prefix("//");
         if unix {
@@ -71,7 +71,7 @@ impl Address {
             }
             return Ok(Address { endpoint: Endpoint::Unix(path.into()), secure });
         }
-        let authority = after_slashes.ok_or_else(|| error(schemes))?;
+        let authority = after_slashes.ok_or_else(|| error(scheme_rule))?;
         if authority.contains(['/', '?', '#']) {
             return Err(error("must not contain a path"));
         }
@@ -91,8 +91,8 @@ impl Address {
     }
 
     /// Parses an endpoint as etcd's clients do: a URL such as `https://host:2379` or `unix:///run/etcd.sock`, or
-    /// `host:2379`. The scheme is case-insensitive, and a path after host and port is ignored. `is_secure` is true if
-    /// an endpoint without a scheme uses TLS.
+    /// `host:2379`. The scheme is case-insensitive, and a path after host and port is ignored. An endpoint without a
+    /// scheme uses TLS if `is_secure` is true.
     ///
     /// # Errors
     /// [`AddressError`].
@@ -131,7 +131,8 @@ impl Address {
         }
     }
 
-    /// Returns the name without the port, which the server's certificate must contain.
+    /// Returns the result of `name` without the port and without the brackets of an IPv6 address. The server's
+    /// certificate must be valid for this host.
     #[must_use]
     pub fn host(&self) -> &str {
         let authority = self.name();
@@ -150,11 +151,11 @@ impl Address {
     }
 }
 
-/// Removes the user name and the password from a URL, so that errors do not show them.
-fn without_user(url: &str) -> String {
+/// Replaces the user name and the password in a URL with `...`, so that errors do not show them.
+fn redact_credentials(url: &str) -> String {
     let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
     match before.split_once("://") {
-        // After a colon, `://` is a part of the password.
+        // If a colon precedes `://`, as in `user:pass://word@host`, then `://` is a part of the password.
         Some((scheme, _)) if !scheme.contains(':') => format!("{scheme}://...@{host}"),
         _ => format!("...@{host}"),
     }

@@ -39,8 +39,8 @@ pub(crate) struct Certificate {
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
     pub(crate) is_v3: bool,
-    /// The basic constraints: whether this is a CA certificate, and how many intermediate CAs can follow it (`None` for
-    /// no limit). The whole field is `None` if the certificate lacks this extension.
+    /// The basic constraints: whether this is a CA certificate, and the maximum number of intermediate CAs between it
+    /// and a leaf certificate (`None` for no limit). The whole field is `None` if the certificate lacks this extension.
     pub(crate) basic_constraints: Option<(bool, Option<u32>)>,
     /// Whether the key may sign certificates. True if the certificate does not restrict the usage of its key.
     pub(crate) can_sign_certificates: bool,
@@ -63,7 +63,7 @@ pub(crate) enum Purpose {
     Client,
 }
 
-/// The permitted usages of a key.
+/// The roles in which a certificate may be presented, according to its extended key usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Purposes {
     pub(crate) server: bool,
@@ -143,7 +143,7 @@ impl Certificate {
                 for name in &names.general_names {
                     match name {
                         GeneralName::DNSName(name) => self.dns_names.push((*name).to_owned()),
-                        GeneralName::IPAddress(bytes) => self.ip_addresses.push(ip(bytes)?),
+                        GeneralName::IPAddress(bytes) => self.ip_addresses.push(parse_ip(bytes)?),
                         GeneralName::Invalid(..) => return None,
                         _ => {}
                     }
@@ -176,12 +176,13 @@ impl Certificate {
     }
 }
 
+/// Returns `None` if the extension permits any usage.
 fn permitted_purposes(usage: &ExtendedKeyUsage<'_>) -> Option<Purposes> {
     let is_any = usage.any;
     (!is_any).then_some(Purposes { server: usage.server_auth, client: usage.client_auth })
 }
 
-fn ip(bytes: &[u8]) -> Option<IpAddr> {
+fn parse_ip(bytes: &[u8]) -> Option<IpAddr> {
     if let Ok(bytes) = <[u8; 4]>::try_from(bytes) {
         return Some(bytes.into());
     }
@@ -190,28 +191,31 @@ fn ip(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// PEM block types that contain a certificate. The block of a DER file has an empty type.
-const LABELS: [&str; 3] = ["CERTIFICATE", "X509 CERTIFICATE", ""];
+const CERTIFICATE_LABELS: [&str; 3] = ["CERTIFICATE", "X509 CERTIFICATE", ""];
 
 /// Returns the certificates in a file, at least one.
 pub(crate) fn read_certificates(path: &Path, file: &[u8]) -> Result<Vec<Certificate>, Error> {
-    let content = |reason: String| Error::Content { path: path.to_owned(), reason };
-    let blocks = pem_blocks(file).map_err(content)?;
+    let content_error = |reason: String| Error::Content { path: path.to_owned(), reason };
+    let blocks = pem_blocks(file).map_err(content_error)?;
     let mut certificates = Vec::new();
-    for block in blocks.iter().filter(|block| LABELS.contains(&&*block.label)) {
+    for block in blocks.iter().filter(|block| CERTIFICATE_LABELS.contains(&&*block.label)) {
         match Certificate::parse(&block.der) {
             Ok(certificate) => certificates.push(certificate),
-            // A file without PEM blocks is tried as DER. If it is no certificate, the error below reports that.
+            // A file without PEM blocks is tried as DER. If it is not a certificate, the error below reports that.
             Err(_) if block.label.is_empty() => {}
             Err(_) => {
                 let number = certificates.len() + 1;
-                return Err(content(format!("x509: malformed certificate (number {number})")));
+                return Err(content_error(format!(
+                    "x509: malformed certificate (number {number})"
+                )));
             }
         }
     }
     if certificates.is_empty() {
-        let found = pem::content(file, &blocks);
-        let reason = format!("tls: failed to find any PEM data in certificate input ({found})");
-        return Err(content(reason));
+        let description = pem::content(file, &blocks);
+        let reason =
+            format!("tls: failed to find any PEM data in certificate input ({description})");
+        return Err(content_error(reason));
     }
     Ok(certificates)
 }

@@ -71,7 +71,8 @@ impl Dialer {
         Dialer { in_process: Some(InProcess(Arc::new(open))), ..Dialer::default() }
     }
 
-    /// Sets the local address of the connections. It does not apply to remote addresses of the other IP version.
+    /// Sets the source address of TCP connections. An IPv4 source address is ignored for an IPv6 destination, and vice
+    /// versa.
     #[must_use]
     pub fn from_address(self, local_address: Option<IpAddr>) -> Dialer {
         Dialer { local_address, ..self }
@@ -104,6 +105,7 @@ impl Dialer {
         let builder = builder.map_err(|error| Error::Options(error.to_string()))?;
         let verifier = Arc::new(Verifier::new(options, algorithms)?);
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        // `is_empty` means that `cert_file` and `key_file` are not set, regardless of the other options.
         let mut config = match options.is_empty() {
             true => builder.with_no_client_auth(),
             false => {
@@ -193,7 +195,7 @@ mod tests {
         // With a backlog of 0, the system queues one connection for the listener, and ignores all further attempts.
         let listener = socket.listen(0).expect("the socket can listen");
         let address = listener.local_addr().expect("the listener is bound");
-        let _first = std::net::TcpStream::connect(address)
+        let _fills_backlog = std::net::TcpStream::connect(address)
             .expect("the backlog has space for one connection");
         let address = Address { endpoint: Endpoint::Tcp(address.to_string()), secure: false };
         let dialer = Dialer::plain();

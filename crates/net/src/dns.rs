@@ -21,8 +21,9 @@ use tokio::time::timeout;
 
 limits::limit! {
     /// Timeout of one query for the names of a client's address, which the server compares with the names in the
-    /// client's certificate. This check counts towards the handshake timeout. Two attempts at each of three name
-    /// servers take less than that timeout, so that the server can log the reason for a rejection, and not a timeout.
+    /// client's certificate. This check counts towards the handshake timeout. A lookup has at most six queries: two
+    /// attempts at each of three name servers. Together they must take less than the handshake timeout, so that the
+    /// server can log the real reason for a rejection instead of a timeout.
     const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), random_min Duration::from_millis(1);
 }
 
@@ -42,7 +43,7 @@ pub(crate) enum Record {
     Service(Service),
 }
 
-/// A server of a service.
+/// An SRV record: one of the servers that provide a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
     /// The host name.
@@ -51,12 +52,12 @@ pub struct Service {
     pub port: u16,
     /// Servers with the lowest number are used first.
     pub priority: u16,
-    /// The share of requests among servers with the same priority.
+    /// The relative share of requests among servers with the same priority. Lookups return higher weights first.
     pub weight: u16,
 }
 
 impl Service {
-    /// Returns the client endpoints of the members from the SRV records of `domain`, each with its URL
+    /// Looks up the client endpoints of the members in the SRV records of `domain`, and returns each with its URL
     /// scheme. Unless `suffix` is empty, it is appended to the service name to select one of several clusters, as in
     /// `etcd-client-ssl-<suffix>`. Endpoints without TLS are omitted unless `allow_insecure` is set.
     ///
@@ -70,26 +71,26 @@ impl Service {
         Self::of_clients_from(&ResolvConf::read(), domain, suffix, allow_insecure).await
     }
 
-    /// Same as [`Service::of_clients`], with other DNS settings than those of this machine.
+    /// Same as [`Service::of_clients`], but uses `conf` instead of the DNS settings of this machine.
     async fn of_clients_from(
         conf: &ResolvConf,
         domain: &str,
         suffix: &str,
         allow_insecure: bool,
     ) -> io::Result<Vec<(&'static str, Service)>> {
-        let (mut found, mut failed) = (Vec::new(), Vec::new());
-        let kinds = [("https", "etcd-client-ssl"), ("http", "etcd-client")];
-        for (scheme, service) in &kinds[..if allow_insecure { 2 } else { 1 }] {
+        let (mut found, mut errors) = (Vec::new(), Vec::new());
+        let secure_and_insecure = [("https", "etcd-client-ssl"), ("http", "etcd-client")];
+        for (scheme, service) in &secure_and_insecure[..if allow_insecure { 2 } else { 1 }] {
             let dash = if suffix.is_empty() { "" } else { "-" };
             match services_from(conf, &format!("{service}{dash}{suffix}"), domain).await {
                 Ok(services) => {
                     found.extend(services.into_iter().map(|service| (*scheme, service)))
                 }
-                Err(error) => failed.push(error.to_string()),
+                Err(error) => errors.push(error.to_string()),
             }
         }
         if found.is_empty() {
-            let text = format!("dns lookup errors: {}", failed.join(" and "));
+            let text = format!("dns lookup errors: {}", errors.join(" and "));
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         Ok(found)
@@ -102,8 +103,9 @@ impl Service {
     }
 }
 
-/// Returns the servers in the SRV records of `domain` for a service over TCP, the preferred ones first. A
-/// short domain is completed from this machine's search list, as in a Kubernetes pod.
+/// Returns the servers in the SRV records of `domain` for a service over TCP, by ascending priority and then by
+/// descending weight. Unless `domain` ends with a dot, it is also tried with each of this machine's search domains
+/// appended, so that a short domain works in a Kubernetes pod.
 ///
 /// # Errors
 /// If no name server replies, or there is no such service.
@@ -111,16 +113,16 @@ pub async fn services(service: &str, domain: &str) -> io::Result<Vec<Service>> {
     services_from(&ResolvConf::read(), service, domain).await
 }
 
-/// Same as [`services`], with other DNS settings than those of this machine.
+/// Same as [`services`], but uses `conf` instead of the DNS settings of this machine.
 async fn services_from(conf: &ResolvConf, service: &str, domain: &str) -> io::Result<Vec<Service>> {
     let name = format!("_{service}._tcp.{domain}");
-    let mut failed = no_such_host();
-    for full in conf.full_names(&name) {
-        let query = Query { name: &full, kind: TYPE::SRV };
+    let mut last_error = no_such_host();
+    for full_name in conf.full_names(&name) {
+        let query = Query { name: &full_name, kind: TYPE::SRV };
         let found = match query_servers(conf, query, &default_provider()).await {
             Ok(found) => found,
             Err(error) => {
-                failed = error;
+                last_error = error;
                 continue;
             }
         };
@@ -133,9 +135,9 @@ async fn services_from(conf: &ResolvConf, service: &str, domain: &str) -> io::Re
             services.sort_by_key(|service| (service.priority, u16::MAX - service.weight));
             return Ok(services);
         }
-        failed = no_such_host();
+        last_error = no_such_host();
     }
-    Err(io::Error::new(failed.kind(), format!("lookup {name}: {failed}")))
+    Err(io::Error::new(last_error.kind(), format!("lookup {name}: {last_error}")))
 }
 
 fn no_such_host() -> io::Error {
@@ -143,19 +145,19 @@ fn no_such_host() -> io::Error {
 }
 
 /// Returns the records of a fully qualified name, or an empty list if the name does not exist. The caller is in a TLS
-/// handshake, so the timeout and the attempts of `conf` are limited. `random` provides the ids of the queries.
+/// handshake, so the timeout and the attempts of `conf` are capped. `crypto` generates the random IDs of the queries.
 pub(crate) async fn records(
     conf: ResolvConf,
     query: Query<'_>,
-    random: &CryptoProvider,
+    crypto: &CryptoProvider,
 ) -> io::Result<Vec<Record>> {
-    let found = query_servers(&for_handshake(conf), query, random).await;
+    let found = query_servers(&for_handshake(conf), query, crypto).await;
     found.map_err(|error| {
         io::Error::new(error.kind(), format!("looking up {}: {error}", query.name))
     })
 }
 
-/// Limits the time of lookups during a handshake.
+/// Caps the timeout and the number of attempts, so that a lookup ends before the TLS handshake times out.
 fn for_handshake(mut conf: ResolvConf) -> ResolvConf {
     conf.timeout = conf.timeout.min(ORIGIN_QUERY_TIMEOUT.get());
     conf.attempts = conf.attempts.min(2);
@@ -167,23 +169,23 @@ fn for_handshake(mut conf: ResolvConf) -> ResolvConf {
 async fn query_servers(
     conf: &ResolvConf,
     query: Query<'_>,
-    random: &CryptoProvider,
+    crypto: &CryptoProvider,
 ) -> io::Result<Vec<Record>> {
-    let mut failed = io::Error::other("no name server");
+    let mut last_error = io::Error::other("no name server");
     for _ in 0..conf.attempts {
         for server in &conf.servers {
             let mut id = [0; 2];
-            let filled = random.secure_random.fill(&mut id);
+            let filled = crypto.secure_random.fill(&mut id);
             filled.map_err(|_| io::Error::other("no random number"))?;
             let reply =
                 timeout(conf.timeout, query_server(*server, query, u16::from_ne_bytes(id))).await;
             match reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(records) => return Ok(records),
-                Err(error) => failed = error,
+                Err(error) => last_error = error,
             }
         }
     }
-    Err(failed)
+    Err(last_error)
 }
 
 /// Queries one name server. If the reply is too long for a datagram, repeats the query over TCP.
@@ -192,7 +194,7 @@ pub(crate) async fn query_server(
     query: Query<'_>,
     id: u16,
 ) -> io::Result<Vec<Record>> {
-    let question = question(query, id).map_err(io::Error::other)?;
+    let question = encode_query(query, id).map_err(io::Error::other)?;
     let local_address: IpAddr = match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
@@ -221,7 +223,7 @@ pub(crate) async fn query_server(
     }
 }
 
-fn question(query: Query<'_>, id: u16) -> simple_dns::Result<Vec<u8>> {
+fn encode_query(query: Query<'_>, id: u16) -> simple_dns::Result<Vec<u8>> {
     let mut packet = Packet::new_query(id);
     packet.set_flags(PacketFlag::RECURSION_DESIRED);
     let (record_type, class) = (QTYPE::TYPE(query.kind), QCLASS::CLASS(CLASS::IN));
@@ -277,7 +279,8 @@ mod tests {
     use simple_dns::ResourceRecord;
     use simple_dns::rdata::{A, PTR, SRV};
 
-    /// Returns the reply to a question: two names, or a service.
+    /// Returns the reply to a question: two names for a PTR question, and otherwise one SRV record. A `truncated` reply
+    /// has no records.
     fn reply(question: &[u8], truncated: bool) -> Vec<u8> {
         let mut packet = Packet::parse(question).unwrap().into_reply();
         packet.set_flags(PacketFlag::RESPONSE);
@@ -325,13 +328,17 @@ mod tests {
     #[test]
     fn lookups_during_a_handshake_have_shorter_timeouts() {
         let _limit = ORIGIN_QUERY_TIMEOUT.set(Duration::from_millis(1200));
-        for (options, timeout, attempts) in [
+        for (options, timeout_ms, attempts) in [
             ("timeout:1 attempts:1", 1000, 1),
             ("timeout:2 attempts:2", 1200, 2),
             ("timeout:30 attempts:5", 1200, 2),
         ] {
             let conf = for_handshake(ResolvConf::parse(&format!("options {options}"), "host"));
-            assert_eq!((conf.timeout.as_millis(), conf.attempts), (timeout, attempts), "{options}");
+            assert_eq!(
+                (conf.timeout.as_millis(), conf.attempts),
+                (timeout_ms, attempts),
+                "{options}"
+            );
         }
     }
 
@@ -377,22 +384,21 @@ mod tests {
 
     #[tokio::test]
     async fn all_records_are_returned_over_udp_or_after_a_fallback_to_tcp() {
-        // If `long` is set, the reply over UDP is truncated, and the records arrive over TCP. The query id 4711 is
-        // arbitrary.
-        for long in [false, true] {
+        // If the reply over UDP is truncated, the records arrive over TCP. The query ID 4711 is arbitrary.
+        for is_truncated in [false, true] {
             let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
-            let names = query_server(serve([long, false]).await, query, 4711)
+            let names = query_server(serve([is_truncated, false]).await, query, 4711)
                 .await
                 .expect("the name server replies");
             let want = ["one.test", "two.test"].map(|name| Record::Name(name.to_owned()));
-            assert_eq!(names, want, "long: {long}");
+            assert_eq!(names, want, "truncated: {is_truncated}");
             let query = Query { name: "_etcd-server._tcp.test", kind: TYPE::SRV };
-            let services = query_server(serve([long, false]).await, query, 4711)
+            let services = query_server(serve([is_truncated, false]).await, query, 4711)
                 .await
                 .expect("the name server replies");
             let host = "a.test".to_owned();
             let want = Service { host, port: 2380, priority: 1, weight: 2 };
-            assert_eq!(services, [Record::Service(want)], "long: {long}");
+            assert_eq!(services, [Record::Service(want)], "truncated: {is_truncated}");
         }
     }
 
@@ -483,7 +489,8 @@ mod tests {
         {
             let found = Service::of_clients_from(&conf, "test", "one", allow_insecure).await;
             let found = found.expect("the service has SRV records");
-            let urls = found.iter().map(|(scheme, at)| format!("{scheme} {}", at.authority()));
+            let urls =
+                found.iter().map(|(scheme, server)| format!("{scheme} {}", server.authority()));
             assert_eq!(urls.collect::<Vec<_>>(), expected);
         }
         let error = Service::of_clients_from(&conf, "test", "", true)
@@ -500,9 +507,9 @@ mod tests {
             (name == "7.0.0.10.in-addr.arpa")
                 .then(|| vec![ptr("one.test"), srv("a.test", 0, 0), ptr("two.test")])
         });
-        let (conf, random) = (conf.await, default_provider());
+        let (conf, crypto) = (conf.await, default_provider());
         let names = async |hosts: &str, address: [u8; 4]| {
-            let names = names_from(hosts, || conf.clone(), address.into(), &random).await;
+            let names = names_from(hosts, || conf.clone(), address.into(), &crypto).await;
             names.map_err(|error| error.to_string())
         };
         assert_eq!(names("10.0.0.7 three.test", [10, 0, 0, 7]).await.unwrap(), ["three.test"]);

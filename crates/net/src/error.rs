@@ -1,4 +1,4 @@
-//! Errors in the configuration of listeners and connections. Texts that etcd's users know are the same as in etcd.
+//! Errors in the configuration of listeners and connections. Errors that etcd also has use etcd's texts.
 //!
 //! The text of an error includes its cause. The errors therefore return no `source`: a log line with the chain of
 //! sources would contain the cause twice.

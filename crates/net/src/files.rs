@@ -50,6 +50,7 @@ impl KeyPairFiles {
         let loaded = Mutex::default();
         let files = KeyPairFiles { cert: cert.to_owned(), key: key.to_owned(), provider, loaded };
         let leaf = Certificate::parse(&files.load()?.cert[0]).expect("it was parsed before");
+        // An expired or not yet valid certificate, or an unsupported critical extension, only causes a warning.
         warn_if_invalid(&leaf, cert);
         Ok(files)
     }
@@ -68,13 +69,13 @@ impl KeyPairFiles {
     }
 
     fn parse(&self, cert: &[u8], key: &[u8]) -> Result<CertifiedKey, Error> {
-        let content = |reason: String| Error::Content { path: self.key.clone(), reason };
+        let key_error = |reason: String| Error::Content { path: self.key.clone(), reason };
         let certificates = read_certificates(&self.cert, cert)?;
-        let key = private_key(key).map_err(content)?;
-        rsa::check_private(&key).map_err(content)?;
+        let key = private_key(key).map_err(key_error)?;
+        rsa::check_private(&key).map_err(key_error)?;
         let key = self.provider.key_provider.load_private_key(key);
         let key =
-            key.map_err(|error| content(format!("tls: failed to parse private key ({error})")))?;
+            key.map_err(|error| key_error(format!("tls: failed to parse private key ({error})")))?;
         let has_this_key = |leaf: &Certificate| {
             key.public_key().is_none_or(|public| *leaf.public_key_info == *public)
         };
@@ -87,7 +88,7 @@ impl KeyPairFiles {
                     position + 1
                 );
             }
-            return Err(content(reason));
+            return Err(key_error(reason));
         }
         let chain = certificates.into_iter().map(|certificate| certificate.der).collect();
         Ok(CertifiedKey::new(chain, key))
@@ -111,8 +112,8 @@ impl KeyPairFiles {
     }
 }
 
-const ENCRYPTED: &str = "the private key is encrypted, which is not supported: decrypt it, for \
-                         example with `openssl pkey`";
+const ENCRYPTED_KEY_ERROR: &str = "the private key is encrypted, which is not supported: decrypt it, for \
+                                   example with `openssl pkey`";
 
 /// Returns the first private key of a file.
 ///
@@ -124,7 +125,7 @@ fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
         let der = block.der.clone();
         return Ok(match &*block.label {
             label if label.ends_with("PRIVATE KEY") && block.is_encrypted => {
-                return Err(ENCRYPTED.to_owned());
+                return Err(ENCRYPTED_KEY_ERROR.to_owned());
             }
             "PRIVATE KEY" => PrivateKeyDer::Pkcs8(der.into()),
             "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(der.into()),
@@ -137,8 +138,8 @@ fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
             _ => continue,
         });
     }
-    let found = pem::content(file, &blocks);
-    Err(format!("tls: failed to find any PEM data in key input ({found})"))
+    let description = pem::content(file, &blocks);
+    Err(format!("tls: failed to find any PEM data in key input ({description})"))
 }
 
 impl ResolvesServerCert for KeyPairFiles {
@@ -176,8 +177,8 @@ mod tests {
         };
         let encrypted = pair.key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
         check(&encrypted, "`openssl pkey`");
-        let older = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n";
-        check(&pair.key.replacen("KEY-----\n", older, 1), "`openssl pkey`");
+        let legacy_headers = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n";
+        check(&pair.key.replacen("KEY-----\n", legacy_headers, 1), "`openssl pkey`");
         check(&pair.cert, "(the file has only: CERTIFICATE)");
         private_key(format!("{}{}", pair.cert, pair.key).as_bytes())
             .expect("a key after a certificate is found");
@@ -261,6 +262,7 @@ mod tests {
         let files = KeyPairFiles::open((&cert, &key), Arc::new(default_provider()))
             .expect("the certificate and the key are valid");
         let text = format!("{files:?}");
+        // A part of the key file, as `Debug` would print it in a `Vec<u8>`.
         let bytes = format!("{:?}", &pair.key.as_bytes()[30..60]);
         assert!(!text.contains(bytes.trim_matches(['[', ']'])), "{text}");
     }
@@ -282,13 +284,13 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let (cert, key) = (folder.path().join("cert"), folder.path().join("key"));
         let pair = Authority::new("root").sign("leaf", &[]);
-        let saved: [fn(&str) -> Vec<u8>; 2] = [
+        let encodings: [fn(&str) -> Vec<u8>; 2] = [
             |text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes(),
             |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         ];
-        for save in saved {
-            std::fs::write(&cert, save(&pair.cert)).expect("the file can be written");
-            std::fs::write(&key, save(&pair.key)).expect("the file can be written");
+        for encode in encodings {
+            std::fs::write(&cert, encode(&pair.cert)).expect("the file can be written");
+            std::fs::write(&key, encode(&pair.key)).expect("the file can be written");
             let files = KeyPairFiles::open((&cert, &key), Arc::new(default_provider()));
             assert_eq!(
                 files

@@ -40,9 +40,13 @@ pub(crate) async fn addresses_of(name: String) -> io::Result<Vec<IpAddr>> {
     Ok(found.map(|found| found.ip().to_canonical()).collect())
 }
 
-/// Checks whether a client connects from an address that its certificate permits. `lookup` returns the addresses of a
-/// name, and `reverse_lookup` the names of an address. As in etcd, one matching name is sufficient. A certificate
-/// without IP addresses and DNS names permits every address.
+/// Checks whether a client connects from an address that its certificate permits. As in etcd, one of these is
+/// sufficient:
+///
+/// - The certificate has neither IP addresses nor DNS names.
+/// - The certificate contains the address.
+/// - `lookup` resolves one of the certificate's DNS names to the address.
+/// - Any of the names that `reverse_lookup` returns for the address matches one of the certificate's DNS names.
 pub(crate) async fn verify_origin<L, R>(
     certificate: &Certificate,
     address: IpAddr,
@@ -66,7 +70,7 @@ where
         return Err(format!("x509: certificate is valid for {valid}, not {address}"));
     }
     let (lookup_error, reverse_error) = (OnceLock::new(), OnceLock::new());
-    let has_address = async {
+    let forward_matches = async {
         for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
             match lookup(name.clone()).await {
                 Ok(addresses) if addresses.contains(&address) => return true,
@@ -76,7 +80,7 @@ where
         }
         false
     };
-    let has_name = async {
+    let reverse_matches = async {
         let is_listed =
             |found: &String| dns_names.iter().any(|name| matches_reverse_name(found, name));
         match reverse_lookup(address).await {
@@ -90,8 +94,8 @@ where
     // Both lookups run concurrently, and the first match is sufficient. If a name server is unreachable, one lookup can
     // take longer than the timeout of the handshake, while the other finds the name in the hosts file.
     let is_permitted = tokio::select! {
-        true = has_address => true,
-        true = has_name => true,
+        true = forward_matches => true,
+        true = reverse_matches => true,
         else => false,
     };
     if is_permitted {
@@ -168,6 +172,7 @@ mod tests {
                 _ => Err(io::Error::other("no name server")),
             }
         };
+        // The forward lookup fails for `b.test`. If the reverse lookup fails too, its error is reported instead.
         let check = async |address: [u8; 4], reverse_error: Option<&'static str>| {
             let names = reverse_error.map_or(Ok(Vec::new()), |text| Err(io::Error::other(text)));
             verify_origin(&certificate, address.into(), lookup, |_| std::future::ready(names)).await

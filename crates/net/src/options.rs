@@ -35,7 +35,8 @@ pub struct TlsOptions {
     /// The other side's certificate must be valid for one of these host names; empty if any is permitted. Cannot be
     /// combined with `allowed_cns`.
     pub allowed_hostnames: Vec<String>,
-    /// Whether to accept clients from an address that their certificate does not contain. Only peer ports check this.
+    /// Whether a peer port accepts clients from an address that their certificate does not contain. A client port never
+    /// checks the address.
     pub skip_client_san_verify: bool,
     /// The permitted cipher suites of TLS 1.2, with Go's names; empty if all are permitted.
     pub cipher_suites: Vec<String>,
@@ -47,7 +48,7 @@ pub struct TlsOptions {
     pub insecure_skip_verify: bool,
 }
 
-/// The kind of port, for the log and for rules that differ.
+/// The kind of port. It appears in the log, and selects the TLS rules that differ between client and peer ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PortKind {
     /// A port for clients.
@@ -82,7 +83,8 @@ impl Version {
 }
 
 impl TlsOptions {
-    /// Returns true if there is neither a certificate nor a key. A server then uses no TLS.
+    /// Returns true if neither `cert_file` nor `key_file` is set, regardless of the other options. A server then uses
+    /// no TLS.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.cert_file.is_none() && self.key_file.is_none()
@@ -100,8 +102,8 @@ impl TlsOptions {
             (Some(cert), Some(key)) => Ok((cert, key)),
             (cert, key) => Err(Error::Options(format!(
                 "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-                shown(key.as_deref()),
-                shown(cert.as_deref())
+                path_or_empty(key.as_deref()),
+                path_or_empty(cert.as_deref())
             ))),
         }
     }
@@ -113,14 +115,15 @@ impl TlsOptions {
             (None, None) => self.server_pair(),
             (_, key) => Err(Error::Options(format!(
                 "ClientKeyFile and ClientCertFile must both be present or both absent: key: {}, cert: {}]",
-                shown(key.as_deref()),
-                shown(self.client_cert_file.as_deref())
+                path_or_empty(key.as_deref()),
+                path_or_empty(self.client_cert_file.as_deref())
             ))),
         }
     }
 
-    /// Checks the options without reading files: each certificate has a key, the options do not exclude each other, and
-    /// the cipher suites are usable. The client's pair is checked only if `cert_file` or `key_file` is set.
+    /// Checks the options without reading files: each certificate has a key, `allowed_cns` and `allowed_hostnames` are
+    /// not both set, and the cipher suites are usable. `client_cert_file` and `client_key_file` are checked only if
+    /// `cert_file` or `key_file` is set.
     ///
     /// # Errors
     /// [`Error::Options`].
@@ -147,7 +150,7 @@ impl TlsOptions {
         }
         let mut permitted = Vec::new();
         for name in &self.cipher_suites {
-            match suite(name) {
+            match classify_suite(name) {
                 Suite::Tls12(suite) => permitted.push(suite),
                 Suite::Tls13 => {}
                 Suite::Insecure => {
@@ -181,7 +184,7 @@ impl TlsOptions {
     }
 }
 
-fn shown(path: Option<&Path>) -> String {
+fn path_or_empty(path: Option<&Path>) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }
 
@@ -196,7 +199,7 @@ enum Suite {
     Unknown,
 }
 
-fn suite(name: &str) -> Suite {
+fn classify_suite(name: &str) -> Suite {
     let has_name = |(suite_name, _): &&(&str, _)| *suite_name == name;
     match TLS12_SUITES.iter().find(has_name) {
         Some((_, suite)) => Suite::Tls12(*suite),
@@ -215,25 +218,34 @@ pub fn supported_suites() -> Vec<&'static str> {
 /// The supported suites of TLS 1.2, by their names in Go. Compat: etcd also accepts the two names that end in
 /// `POLY1305`, as aliases of those with `_SHA256`.
 const TLS12_SUITES: [(&str, SupportedCipherSuite); 8] = {
-    use cipher_suite as has;
+    use cipher_suite as suites;
     [
-        ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", has::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
-        ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", has::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384),
+        (
+            "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+            suites::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        ),
+        (
+            "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+            suites::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+        ),
         (
             "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
-            has::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+            suites::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
         ),
         (
             "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
-            has::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+            suites::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
         ),
-        ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", has::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256),
-        ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", has::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384),
+        ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", suites::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256),
+        ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", suites::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384),
         (
             "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
-            has::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+            suites::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
         ),
-        ("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", has::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256),
+        (
+            "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
+            suites::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+        ),
     ]
 };
 
@@ -269,35 +281,35 @@ mod tests {
             let error = options.check().expect_err(want).to_string();
             assert!(error.contains(want), "{error}");
         };
-        let cert = || Some(PathBuf::from("c"));
-        let both = TlsOptions { cert_file: cert(), key_file: cert(), ..TlsOptions::default() };
-        both.check().expect("a certificate with its key is valid");
+        let path = || Some(PathBuf::from("c"));
+        let with_pair = TlsOptions { cert_file: path(), key_file: path(), ..TlsOptions::default() };
+        with_pair.check().expect("a certificate with its key is valid");
         TlsOptions::default().check().expect("options without TLS are valid");
         check(
-            TlsOptions { cert_file: cert(), ..TlsOptions::default() },
+            TlsOptions { cert_file: path(), ..TlsOptions::default() },
             "KeyFile and CertFile must both be present[key: , cert: c]",
         );
         check(
-            TlsOptions { client_cert_file: cert(), ..both.clone() },
+            TlsOptions { client_cert_file: path(), ..with_pair.clone() },
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: , cert: c]",
         );
         check(
             TlsOptions {
                 allowed_cns: vec!["a".into(), "b".into()],
                 allowed_hostnames: vec!["h".into()],
-                ..both.clone()
+                ..with_pair.clone()
             },
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"a\" \"b\"], hostnames=[\"h\"])",
         );
         check(
-            TlsOptions { cipher_suites: vec!["TLS_NONE".into()], ..both.clone() },
+            TlsOptions { cipher_suites: vec!["TLS_NONE".into()], ..with_pair.clone() },
             "unexpected TLS cipher suite \"TLS_NONE\"",
         );
         check(
             TlsOptions {
                 cipher_suites: vec!["TLS_RSA_WITH_AES_128_CBC_SHA".into()],
                 max_version: Some(Version::Tls12),
-                ..both
+                ..with_pair
             },
             "none of the cipher suites",
         );

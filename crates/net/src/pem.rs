@@ -48,7 +48,7 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
             rest = after;
             continue;
         }
-        let line = 1 + lines(&text[..text.len() - rest.len() + before.len()]);
+        let line = 1 + count_line_breaks(&text[..text.len() - rest.len() + before.len()]);
         let (label, after) = after
             .split_once(DASHES)
             .filter(|(label, _)| is_label(label))
@@ -61,11 +61,12 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
         let is_encrypted = label.starts_with("ENCRYPTED") || body.contains("ENCRYPTED");
         // Only certificates, keys and CRLs must be valid base64. Other blocks, such as a PGP signature, can have any
         // content, because only their type is used.
-        let is_read = ["CERTIFICATE", "KEY", "CRL"].iter().any(|kind| label.ends_with(kind));
-        let der = if is_encrypted { None } else { decode(body) };
-        let der = der.or_else(|| (is_encrypted || !is_read).then(Vec::new)).ok_or_else(|| {
-            format!("the {label} that starts in line {line} is damaged: it is not valid base64")
-        })?;
+        let must_be_base64 = ["CERTIFICATE", "KEY", "CRL"].iter().any(|kind| label.ends_with(kind));
+        let der = if is_encrypted { None } else { decode_body(body) };
+        let der =
+            der.or_else(|| (is_encrypted || !must_be_base64).then(Vec::new)).ok_or_else(|| {
+                format!("the {label} that starts in line {line} is damaged: it is not valid base64")
+            })?;
         blocks.push(PemBlock { label: label.to_owned(), der, is_encrypted });
         rest = after;
     }
@@ -79,11 +80,11 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
 /// `file`.
 pub(crate) fn content(file: &[u8], blocks: &[PemBlock]) -> String {
     let text = String::from_utf8_lossy(file);
-    let has_other_hyphens =
+    let is_malformed_begin_line =
         |line: &str| !line.starts_with('#') && line.contains("BEGIN ") && !line.contains(BEGIN);
     match blocks {
         [] if text.trim().is_empty() => "the file is empty".to_owned(),
-        [] if text.lines().any(has_other_hyphens) => {
+        [] if text.lines().any(is_malformed_begin_line) => {
             format!(
                 "BEGIN and END must have five hyphens on each side, as in {BEGIN}<type>{DASHES}"
             )
@@ -105,14 +106,15 @@ pub(crate) fn content(file: &[u8], blocks: &[PemBlock]) -> String {
     }
 }
 
-/// Returns true if a DER file is a PKCS#12 archive: its first element is the version, which is 3.
+/// Returns true if a DER file is a PKCS#12 archive: its first element is the version, which is 3. In DER, that is the
+/// tag INTEGER (2), the length 1 and the value 3.
 pub(crate) fn is_pkcs12(der: &[u8]) -> bool {
     element(der).is_some_and(|(inside, _)| inside.starts_with(&[2, 1, 3]))
 }
 
 /// Returns true if a block that follows `before` starts a line, apart from indentation. An escaped line break (`\n`)
-/// also starts a line. Compat: Go ignores a block that does not start a line, so that `#` before a certificate disables
-/// it.
+/// also starts a line. `before` excludes the previous block, so a block directly after another one is accepted too.
+/// Compat: Go ignores a block that does not start a line, so that `#` before a certificate disables it.
 fn starts_line(before: &str) -> bool {
     let line = before.rsplit('\n').next().unwrap_or_default();
     let line = line.rsplit("\\n").next().unwrap_or_default();
@@ -125,12 +127,12 @@ fn is_label(text: &str) -> bool {
     text.len() <= 40 && text.chars().all(|c| matches!(c, 'A'..='Z' | '0'..='9' | ' '))
 }
 
-fn lines(text: &str) -> usize {
+fn count_line_breaks(text: &str) -> usize {
     text.bytes().filter(|byte| *byte == b'\n').count()
 }
 
 /// Decodes the base64 of a block, and skips header lines (`Name: value`). Returns `None` if it is invalid or empty.
-fn decode(body: &str) -> Option<Vec<u8>> {
+fn decode_body(body: &str) -> Option<Vec<u8>> {
     let body = body.replace("\\r", "").replace("\\n", "\n");
     let data = body.lines().filter(|line| !line.contains(':')).flat_map(str::chars);
     let data: String = data.filter(|c| !c.is_whitespace() && *c != '\u{feff}').collect();
@@ -181,8 +183,8 @@ mod tests {
         let (first, second) = (Authority::new("first"), Authority::new("second"));
         let disabled = format!("#{}{}", first.pem(), second.pem());
         assert_eq!(parse(&disabled), [("CERTIFICATE".to_owned(), second.der().to_vec())]);
-        let whole = first.pem().replace("\n", "\n#");
-        assert_eq!(parse(&format!("#{whole}\n{}", second.pem())).len(), 1);
+        let all_lines_disabled = first.pem().replace("\n", "\n#");
+        assert_eq!(parse(&format!("#{all_lines_disabled}\n{}", second.pem())).len(), 1);
         let signature =
             "-----BEGIN PGP SIGNATURE-----\n\niQ=\n=ab1?\n-----END PGP SIGNATURE-----\n";
         assert_eq!(parse(&format!("{}{signature}", first.pem()))[0].1, first.der());
@@ -191,6 +193,7 @@ mod tests {
     #[test]
     fn errors_have_the_position_and_no_text_of_the_file() {
         let key = Authority::new("ca").sign("leaf", &[]).key;
+        // The loop puts two lines before each damaged key, so the key starts in line 3.
         let secret = key.lines().nth(1).expect("the key has a base64 line");
         for (file, want) in [
             (
@@ -206,7 +209,7 @@ mod tests {
             let error = pem_blocks(format!("a\nb\n{file}{key}").as_bytes()).expect_err(want);
             assert!(error.starts_with(want) && !error.contains(secret), "{error}");
         }
-        // The text up to the next five dashes is short enough for a type, so only its characters show that it is none.
+        // The text up to the next five dashes is short enough for a type, so it is rejected only for its characters.
         let short = "-----BEGIN PRIVATE KEY---\nMIIBsecret\n-----END PRIVATE KEY-----\n";
         let error = pem_blocks(short.as_bytes()).expect_err("the first line is damaged");
         assert_eq!(error, "line 1 is damaged: it must be -----BEGIN <type>-----");
@@ -229,6 +232,7 @@ mod tests {
         check(b"MIIB", "no line -----BEGIN <type>-----");
         check(&[0x30, 4, 2, 1, 3, 0], "PKCS#12");
         check(&[0x30, 0], "DER data of another type");
+        // The length byte 0x80 (indefinite length) is not valid in DER.
         check(&[0x30, 0x80, 0, 0], "no line -----BEGIN <type>-----");
         check(b"-----BEGIN PKCS7-----\nMIIB\n-----END PKCS7-----", "only: PKCS7");
     }

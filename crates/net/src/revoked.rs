@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
-/// A revocation list.
+/// A file with certificate revocation lists, and a cache of its parsed content.
 #[derive(Debug)]
 pub(crate) struct Revoked {
     path: PathBuf,
-    /// The content of the file when it was read last, and the serial numbers in it.
+    /// The content of the file when it was last parsed successfully, and the serial numbers in it.
     last: Mutex<(Vec<u8>, BTreeSet<Vec<u8>>)>,
 }
 
@@ -28,7 +28,7 @@ impl Revoked {
 
     /// Returns an error text if one of the certificates is revoked, or if the file cannot be read or parsed.
     pub(crate) fn check(&self, certificates: &[Certificate]) -> Result<(), String> {
-        self.read().map_err(|error| error.to_string())?;
+        self.reload().map_err(|error| error.to_string())?;
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match certificates.iter().find(|certificate| last.1.contains(&certificate.serial)) {
             None => Ok(()),
@@ -39,13 +39,13 @@ impl Revoked {
         }
     }
 
-    fn read(&self) -> Result<(), Error> {
+    fn reload(&self) -> Result<(), Error> {
         let file = std::fs::read(&self.path).map_err(Error::of_file(&self.path))?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         // `last` starts with empty content, so an empty file would look unchanged. It must be parsed, and is rejected.
         if last.0 != file || file.is_empty() {
-            let content = |reason| Error::Content { path: self.path.clone(), reason };
-            let serials = serials(&file).map_err(content)?;
+            let content_error = |reason| Error::Content { path: self.path.clone(), reason };
+            let serials = parse_serials(&file).map_err(content_error)?;
             *last = (file, serials);
         }
         Ok(())
@@ -56,18 +56,18 @@ impl Revoked {
 /// logged, because it may be downloaded later. Compat: until then, all clients with certificates are rejected, as in
 /// etcd.
 pub(crate) fn check_file(path: &Path) -> Result<(), Error> {
-    match Revoked::new(path.to_owned()).read() {
+    match Revoked::new(path.to_owned()).reload() {
         Err(error @ Error::File { .. }) => {
             let error = error.to_string();
             tracing::warn!(error, "rejecting all certificates: cannot read the revocation list");
             Ok(())
         }
-        read => read,
+        result => result,
     }
 }
 
 /// Returns the serial numbers from all lists in a file, without leading zeros.
-fn serials(file: &[u8]) -> Result<BTreeSet<Vec<u8>>, String> {
+fn parse_serials(file: &[u8]) -> Result<BTreeSet<Vec<u8>>, String> {
     let blocks = pem_blocks(file)?;
     let malformed = || format!("x509: malformed crl ({})", pem::content(file, &blocks));
     // A file in DER results in one block with an empty label.
@@ -114,6 +114,7 @@ mod tests {
         };
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let path = folder.path().join("lists");
+        // The second list has another issuer than the certificates, and also contains the unrelated serial number 1.
         let lists = [list(&root, &[signed[1].serial]), list(&other, &[1, signed[2].serial])];
         std::fs::write(&path, lists.concat()).expect("the file can be written");
         let revoked = Revoked::new(path.clone());

@@ -1,8 +1,8 @@
 //! Creates a self-signed certificate for `--auto-tls` and `--peer-auto-tls`. Connections are then encrypted, but not
 //! authenticated.
 //!
-//! Source: etcd `client/pkg/transport/listener.go: SelfCert`. Compat: the next start uses the same files `cert.pem` and
-//! `key.pem`. Quorate can use files that etcd has created, and etcd can use files that Quorate has created.
+//! Source: etcd `client/pkg/transport/listener.go: SelfCert`. Compat: the files `cert.pem` and `key.pem` are reused
+//! after a restart. Quorate can use files that etcd has created, and etcd can use files that Quorate has created.
 
 use crate::{Error, TlsOptions};
 use rcgen::{
@@ -40,9 +40,9 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<TlsOpt
         made.map_err(Error::of_file(&folder))?;
         let (cert_text, key_text) = generate(hosts, years)
             .map_err(|error| Error::Options(format!("cannot generate cert: {error}")))?;
-        write(&cert, &cert_text, 0o644).map_err(Error::of_file(&cert))?;
+        write_atomically(&cert, &cert_text, 0o644).map_err(Error::of_file(&cert))?;
         tracing::info!(path = %cert.display(), "created cert file");
-        write(&key, &key_text, 0o600).map_err(Error::of_file(&key))?;
+        write_atomically(&key, &key_text, 0o600).map_err(Error::of_file(&key))?;
         tracing::info!(path = %key.display(), "created key file");
     }
     Ok(TlsOptions {
@@ -92,9 +92,10 @@ fn generate(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Err
 
 /// Writes a file with the permissions `mode`, atomically: after a power failure, `path` is complete or unchanged.
 #[allow(clippy::disallowed_methods, reason = "the directory is synced after the rename")]
-fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+fn write_atomically(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("pem.tmp");
-    // An existing file can be a link to another file, or have another mode. If it cannot be removed, `open` fails.
+    // Do not reuse an existing temporary file, because it can be a link or have other permissions. If it cannot be
+    // removed, `open` fails.
     drop(std::fs::remove_file(&temporary));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     file.write_all(text.as_bytes())?;

@@ -33,7 +33,7 @@ enum Kind {
     Tls(Box<TlsStream<Socket>>),
 }
 
-/// The connection without TLS.
+/// The underlying connection. If TLS is used, it carries the encrypted bytes.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
@@ -103,19 +103,19 @@ impl From<DuplexStream> for Stream {
     }
 }
 
-/// Evaluates the same expression for each kind of socket.
-macro_rules! each {
-    ($socket:expr, $stream:ident => $done:expr) => {
+/// Evaluates `$body` with `$stream` bound to the stream inside `$socket`, whichever variant that is.
+macro_rules! with_socket {
+    ($socket:expr, $stream:ident => $body:expr) => {
         match $socket {
-            Socket::Tcp($stream) => $done,
-            Socket::Unix($stream) => $done,
-            Socket::Memory($stream) => $done,
+            Socket::Tcp($stream) => $body,
+            Socket::Unix($stream) => $body,
+            Socket::Memory($stream) => $body,
         }
     };
 }
 
-// The methods are `#[inline]` so that they are compiled as part of the calling crate: quick builds do not optimize this
-// crate.
+// The methods are `#[inline]` so that they are compiled as part of the calling crate. `Cargo.toml` turns off
+// optimization for this crate, even in the release profile.
 impl AsyncRead for Socket {
     #[inline]
     fn poll_read(
@@ -123,7 +123,7 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        each!(self.get_mut(), stream => Pin::new(stream).poll_read(cx, buf))
+        with_socket!(self.get_mut(), stream => Pin::new(stream).poll_read(cx, buf))
     }
 }
 
@@ -134,16 +134,16 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        each!(self.get_mut(), stream => Pin::new(stream).poll_write(cx, buf))
+        with_socket!(self.get_mut(), stream => Pin::new(stream).poll_write(cx, buf))
     }
 
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        each!(self.get_mut(), stream => Pin::new(stream).poll_flush(cx))
+        with_socket!(self.get_mut(), stream => Pin::new(stream).poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        each!(self.get_mut(), stream => Pin::new(stream).poll_shutdown(cx))
+        with_socket!(self.get_mut(), stream => Pin::new(stream).poll_shutdown(cx))
     }
 
     #[inline]
@@ -152,12 +152,12 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        each!(self.get_mut(), stream => Pin::new(stream).poll_write_vectored(cx, bufs))
+        with_socket!(self.get_mut(), stream => Pin::new(stream).poll_write_vectored(cx, bufs))
     }
 
     #[inline]
     fn is_write_vectored(&self) -> bool {
-        each!(self, stream => stream.is_write_vectored())
+        with_socket!(self, stream => stream.is_write_vectored())
     }
 }
 

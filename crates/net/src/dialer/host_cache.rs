@@ -41,11 +41,12 @@ impl HostCache {
         if let Ok(address) = authority.parse::<SocketAddr>() {
             return Ok([address].into());
         }
-        self.addresses_by(authority, || async { Ok(lookup_host(authority).await?.collect()) }).await
+        self.cached_or_look_up(authority, || async { Ok(lookup_host(authority).await?.collect()) })
+            .await
     }
 
     /// Returns the cached result for `authority`, or calls `look_up` if there is none or it has expired.
-    async fn addresses_by<F>(
+    async fn cached_or_look_up<F>(
         &self,
         authority: &str,
         look_up: impl FnOnce() -> F,
@@ -73,19 +74,20 @@ impl HostCache {
         result.map_err(|(kind, text)| io::Error::new(kind, text))
     }
 
+    /// Returns the entry for `authority`, and creates an empty one if there is none.
     fn entry(&self, authority: &str) -> Arc<Entry> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(entry) = all.get(authority) {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(entry) = entries.get(authority) {
             return Arc::clone(entry);
         }
         // Remove expired entries whenever a name is added, so that names of former members do not accumulate. A locked
         // entry is kept, because its lookup may be in progress.
-        let is_used = |entry: &Entry| match entry.try_lock() {
+        let should_keep = |entry: &Entry| match entry.try_lock() {
             Ok(latest) => latest.as_ref().is_some_and(|lookup| lookup.expires > Instant::now()),
             Err(_) => true,
         };
-        all.retain(|_, entry| is_used(entry));
-        Arc::clone(all.entry(authority.to_owned()).or_default())
+        entries.retain(|_, entry| should_keep(entry));
+        Arc::clone(entries.entry(authority.to_owned()).or_default())
     }
 }
 
@@ -103,7 +105,7 @@ mod tests {
         let (cache, count) = (HostCache::default(), AtomicU32::new(0));
         let address: SocketAddr = "10.0.0.1:1".parse().expect("the address is valid");
         let look_up = async |name: &str| {
-            let found = cache.addresses_by(name, || async {
+            let found = cache.cached_or_look_up(name, || async {
                 count.fetch_add(1, Ordering::Relaxed);
                 tokio::task::yield_now().await;
                 if name == "missing:1" {
@@ -129,7 +131,7 @@ mod tests {
         assert_eq!(count.load(Ordering::Relaxed), 3, "a failure is cached");
         advance(almost(second)).await;
         look_up("missing:1").await;
-        assert_eq!(count.load(Ordering::Relaxed), 3, "the failure is still valid");
+        assert_eq!(count.load(Ordering::Relaxed), 3, "the cached failure has not expired");
         advance(Duration::from_millis(1)).await;
         look_up("missing:1").await;
         assert_eq!(count.load(Ordering::Relaxed), 4);
@@ -148,7 +150,7 @@ mod tests {
     async fn other_names_do_not_interrupt_a_lookup() {
         let (cache, count) = (HostCache::default(), AtomicU32::new(0));
         let look_up = async |name: &str| {
-            let found = cache.addresses_by(name, || async {
+            let found = cache.cached_or_look_up(name, || async {
                 count.fetch_add(1, Ordering::Relaxed);
                 tokio::task::yield_now().await;
                 Ok(Vec::new())

@@ -39,7 +39,7 @@ impl ResolvConf {
     }
 
     /// Parses the content of the file. If it has no search domains, the part of `host_name` after the first dot is
-    /// used.
+    /// the search domain.
     pub(super) fn parse(text: &str, host_name: &str) -> ResolvConf {
         let mut conf = ResolvConf {
             servers: Vec::new(),
@@ -55,8 +55,8 @@ impl ResolvConf {
                     let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
                     conf.servers.extend(address.map(|ip| SocketAddr::new(ip, DNS_PORT)));
                 }
-                Some("domain") => conf.search = domains(words.take(1)),
-                Some("search") => conf.search = domains(words),
+                Some("domain") => conf.search = parse_domains(words.take(1)),
+                Some("search") => conf.search = parse_domains(words),
                 Some("options") => words.for_each(|word| conf.set_option(word)),
                 _ => {}
             }
@@ -65,7 +65,8 @@ impl ResolvConf {
             conf.servers.push(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), DNS_PORT));
         }
         if conf.search.is_empty() {
-            conf.search = domains(host_name.split_once('.').map(|(_, domain)| domain).into_iter());
+            conf.search =
+                parse_domains(host_name.split_once('.').map(|(_, domain)| domain).into_iter());
         }
         conf
     }
@@ -87,7 +88,7 @@ impl ResolvConf {
     }
 
     /// Returns the full names that `name` can stand for, in the order in which they are looked up. A name
-    /// with a final dot is already complete.
+    /// with a final dot is already complete. For other names, results longer than `NAME_MAX` are omitted.
     pub(super) fn full_names(&self, name: &str) -> Vec<String> {
         if let Some(full) = name.strip_suffix('.') {
             return vec![full.to_owned()];
@@ -101,7 +102,7 @@ impl ResolvConf {
     }
 }
 
-fn domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
+fn parse_domains<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
     let domains = words.map(|word| word.trim_end_matches('.'));
     domains.filter(|domain| !domain.is_empty()).map(str::to_owned).collect()
 }
@@ -117,6 +118,7 @@ mod tests {
                     options timeout:0 attempts:3 rotate other:9\n";
         let conf = ResolvConf::parse(text, "host");
         let servers: Vec<_> = conf.servers.iter().map(SocketAddr::to_string).collect();
+        // An address with a zone (`%eth0`) is skipped, and `timeout:0` is raised to one second.
         assert_eq!(servers, ["10.0.0.1:53", "[::1]:53"]);
         assert_eq!((conf.timeout, conf.attempts), (Duration::from_secs(1), 3));
         let servers = ResolvConf::parse("", "host").servers;
@@ -146,6 +148,7 @@ mod tests {
         check("search a.test", "b.test", &["b.test", "b.test.a.test"]);
         check("search a.test\ndomain b.test c.test", "x", &["x.b.test", "x"]);
         check("search .", "x", &["x.own.test", "x"]);
+        // With the search domain appended, the name would be longer than `NAME_MAX`.
         check("", &"x".repeat(250), &[&"x".repeat(250)]);
     }
 }
