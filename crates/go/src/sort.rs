@@ -3,9 +3,9 @@
 //!
 //! Compat: etcd sorts with `sort.Sort`, which is not stable but deterministic (a pattern-defeating quicksort since Go
 //! 1.19; Peters, arXiv:2106.05123). Clients can see the order of equal elements in a range that is sorted by revision
-//! or version: keys of one transaction share their revisions, and many keys have the same version. etcd also stores
-//! this order, in a role with several permissions that start at the same key. [`sort()`] makes the same comparisons and
-//! swaps as Go. Do not use it for any other purpose.
+//! or version: keys of one transaction share their revisions, and many keys have the same version. The order is also
+//! stored on disk, for the permissions of a role that start at the same key. [`sort()`] makes the same comparisons and
+//! swaps as Go. Use it only where the order must match etcd's.
 //!
 //! Invariant: the same list and comparison produce the same permutation as `sort.Sort`.
 
@@ -312,25 +312,26 @@ mod tests {
             [0xa092_9192, 0x5d66_f332],
         ];
         for (kind, expected) in expected.into_iter().enumerate() {
-            let mut found = [HASH_START; 2];
+            let mut hashes = [HASH_START; 2];
             for len in 0..600 {
+                // The last nine lists are long, with about 35,000 elements.
                 let len = if len > 590 { len * len / 10 } else { len };
                 let (mut up, mut down) = (list(kind, len), list(kind, len));
                 sort(&mut up, |a, b| a.0 < b.0);
                 sort(&mut down, |a, b| b.0 < a.0);
                 assert!(up.is_sorted_by_key(|item| item.0));
                 assert!(down.is_sorted_by(|a, b| a.0 >= b.0));
-                for (hash, list) in found.iter_mut().zip([up, down]) {
+                for (hash, list) in hashes.iter_mut().zip([up, down]) {
                     *hash = list.iter().fold(*hash, |hash, item| add_to_hash(hash, item.1));
                 }
             }
-            assert_eq!(found, expected, "kind {kind}");
+            assert_eq!(hashes, expected, "kind {kind}");
         }
     }
 
     #[test]
     fn heapsort_has_gos_order() {
-        // The result of `sort.heapSort` in `go1.26.8` for the same part of these lists.
+        // The result of `sort.heapSort` in `go1.26.8` for the range `3..len - 1` of the same lists.
         let mut hash = HASH_START;
         for len in 5..205_usize {
             let mut list: Vec<_> =
@@ -349,8 +350,8 @@ mod tests {
         /// The value of each element. Until it is chosen, it is `values.len()`, which is greater than all chosen
         /// values. The paper calls such an element "gas", and the others "solid".
         values: Vec<usize>,
-        /// The next value to choose.
-        solid: usize,
+        /// The value that the next "gas" element receives.
+        next_solid: usize,
         /// The element that is probably the pivot.
         candidate: usize,
     }
@@ -359,9 +360,9 @@ mod tests {
         fn less(&mut self, x: usize, y: usize) -> bool {
             let gas = self.values.len();
             if self.values[x] == gas && self.values[y] == gas {
-                let hardens = if x == self.candidate { x } else { y };
-                self.values[hardens] = self.solid;
-                self.solid += 1;
+                let becomes_solid = if x == self.candidate { x } else { y };
+                self.values[becomes_solid] = self.next_solid;
+                self.next_solid += 1;
             }
             if self.values[x] == gas {
                 self.candidate = x;
@@ -379,16 +380,17 @@ mod tests {
         let mut values = vec![len; len];
         // Without these values, the samples would suggest that the list is sorted, and some pivots would be good.
         (values[len / 4 - 1], values[len / 4]) = (1, 0);
-        let adversary = Adversary { values, solid: 2, candidate: 0 };
+        let adversary = Adversary { values, next_solid: 2, candidate: 0 };
         let adversary = RefCell::new(adversary);
         sort(&mut positions, |x, y| adversary.borrow_mut().less(*x, *y));
-        let found =
+        let adversary_hash =
             positions.iter().fold(HASH_START, |hash, position| add_to_hash(hash, *position));
         // Sort the adversary's values again, but halved, so that there are equal elements whose order can differ.
         let values = adversary.into_inner().values;
-        let mut killer: Vec<_> = values.iter().map(|value| value / 2).zip(0..).collect();
-        sort(&mut killer, |a, b| a.0 < b.0);
-        let killed = killer.iter().fold(HASH_START, |hash, item| add_to_hash(hash, item.1));
-        assert_eq!((killed, found), (0x985a793d, 0x96c58b69));
+        let mut halved_values: Vec<_> = values.iter().map(|value| value / 2).zip(0..).collect();
+        sort(&mut halved_values, |a, b| a.0 < b.0);
+        let halved_hash =
+            halved_values.iter().fold(HASH_START, |hash, item| add_to_hash(hash, item.1));
+        assert_eq!((halved_hash, adversary_hash), (0x985a793d, 0x96c58b69));
     }
 }

@@ -51,8 +51,8 @@ impl Code {
         code.copied().unwrap_or(Self::Unknown)
     }
 
-    /// Parses a status code in digits, as in the header `grpc-status`. Returns `Unknown` for other
-    /// values.
+    /// Parses the decimal number of a status code, as in the header `grpc-status`. Returns `Unknown` for any other
+    /// text, also for a number with a leading zero.
     #[must_use]
     pub fn from_bytes(digits: &[u8]) -> Self {
         match digits {

@@ -34,7 +34,7 @@ pub fn is_announced(encoding: &[u8]) -> Result<bool, Status> {
 /// Decompresses a message. `max` is the maximum length of the result in bytes.
 ///
 /// # Errors
-/// The message is too large or invalid. The texts are those of grpc-go.
+/// The message is too large or invalid. The error texts are those of grpc-go.
 pub(crate) fn decompress(compressed: &[u8], max: usize) -> Result<Bytes, Status> {
     let mut message = Vec::new();
     let read = MultiGzDecoder::new(compressed).take(max as u64 + 1).read_to_end(&mut message);
@@ -48,7 +48,7 @@ pub(crate) fn decompress(compressed: &[u8], max: usize) -> Result<Bytes, Status>
     Ok(message.into())
 }
 
-/// Returns the text of grpc-go for an error of [`flate2`].
+/// Translates the error text of [`flate2`] into the text that grpc-go reports for the same problem.
 fn error_text(error: &str) -> &'static str {
     match error {
         "invalid gzip header" => "grpc: failed to decompress the message: gzip: invalid header",
@@ -111,16 +111,16 @@ mod tests {
     #[test]
     fn invalid_messages_are_rejected() {
         let valid = compressed(b"some text");
-        // A gzip stream has a header of ten bytes, then the compressed text, then a checksum and a length of four bytes
+        // A gzip stream has a header of ten bytes, then the compressed data, then a checksum and a length of four bytes
         // each.
-        let (mut wrong_checksum, mut wrong_text) = (valid.to_vec(), valid.to_vec());
+        let (mut wrong_checksum, mut corrupt_data) = (valid.to_vec(), valid.to_vec());
         wrong_checksum[valid.len() - 5] ^= 1;
-        wrong_text[10] = 0xff;
+        corrupt_data[10] = 0xff;
         for (invalid, error) in [
             (&valid[..valid.len() - 9], "unexpected EOF"),
             (b"not gzip at all, really", "gzip: invalid header"),
             (&wrong_checksum, "gzip: invalid checksum"),
-            (&wrong_text, "flate: corrupt input"),
+            (&corrupt_data, "flate: corrupt input"),
         ] {
             let rejected = decompress(invalid, 100).expect_err("the gzip stream is corrupt");
             assert_eq!(rejected.code, Code::Internal);

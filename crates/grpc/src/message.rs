@@ -20,7 +20,7 @@ pub struct MessageReader {
     prefix: [u8; PREFIX_LEN],
     /// The number of received bytes in `prefix`.
     prefix_len: usize,
-    /// The received part of an incomplete message.
+    /// The received content of an incomplete message, without the prefix.
     body: BytesMut,
     /// See [`MessageReader::with_reserve`].
     reserve_max: usize,
@@ -164,7 +164,9 @@ mod tests {
         fn messages_are_reassembled_however_the_input_is_split(
             messages in prop::collection::vec(
                 (any::<u8>(), prop::collection::vec(any::<u8>(), 0..40)), 0..8),
+            // The length of each piece of input, minus one.
             cuts in prop::collection::vec(0..20_usize, 1..20),
+            // The stream ends with this many bytes of an incomplete prefix.
             trailing_bytes in 0..5_usize,
             reserve_max in 0..50_usize,
         ) {
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compressed_message_of_the_largest_size_can_arrive_in_pieces() {
+    fn a_message_that_decompresses_to_the_limit_can_arrive_in_pieces() {
         let (text, max) = ([7; 1000], 1000);
         let compressed = gzip::compress([&text[..]].into_iter()).expect("the output is in memory");
         let len = u32::try_from(compressed.len()).unwrap().to_be_bytes();
@@ -239,7 +241,7 @@ mod tests {
                 let mut rest = vec![0; announced - 3].into();
                 let message = reader.next_message(&mut rest, false, usize::MAX);
                 assert_eq!(
-                    message.map(|message| message.map_or(0, |all| all.len())),
+                    message.map(|message| message.map_or(0, |body| body.len())),
                     Ok(announced)
                 );
                 assert_eq!(reader.capacity(), 0, "{announced}");

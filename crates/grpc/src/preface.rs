@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-/// The first bytes of every HTTP/2 connection.
+/// The first bytes that a client sends on every HTTP/2 connection.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Reads until the received bytes are the whole preface, or differ from it. Returns these bytes;

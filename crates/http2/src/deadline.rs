@@ -23,10 +23,11 @@ impl Deadlines {
         self.live += 1;
     }
 
-    /// Records that the call of a deadline has ended. Must be called once for each deadline. The
-    /// deadlines of ended calls are removed together, when their number exceeds the limit that
-    /// [`STALE_DEADLINES_MAX`] describes. `is_open` returns true for open calls, whose deadlines are
-    /// always kept.
+    /// Records that one deadline is no longer needed, because its call has ended. Must be called once for each
+    /// `insert`, also if the deadline has expired.
+    ///
+    /// If the heap now has too many deadlines of ended calls ([`STALE_DEADLINES_MAX`]), removes all of them. `is_open`
+    /// must return true for the open calls, whose deadlines are kept.
     pub(crate) fn call_ended(&mut self, is_open: impl Fn(Key) -> bool) {
         self.live -= 1;
         if self.heap.len() > 2 * self.live + STALE_DEADLINES_MAX.get() {
@@ -34,7 +35,7 @@ impl Deadlines {
         }
     }
 
-    /// Returns the earliest deadline in the heap. No open call has an earlier one.
+    /// Returns the earliest deadline in the heap. It can belong to an ended call, but no open call has an earlier one.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
@@ -50,7 +51,7 @@ impl Deadlines {
 }
 
 limits::limit! {
-    /// Maximum number of deadlines of ended calls that a connection keeps, beyond the number of deadlines of its open
+    /// Maximum number by which the deadlines of ended calls (stale deadlines) may outnumber the deadlines of open
     /// calls. A lower limit would make a connection with few open calls search the whole heap more often.
     pub(crate) const STALE_DEADLINES_MAX: usize = 64, random_min 1;
 }
@@ -64,11 +65,11 @@ mod tests {
     fn stale_deadlines_are_removed_when_they_exceed_the_limit() {
         let _limit = STALE_DEADLINES_MAX.set(2);
         let start = Instant::now();
-        for (calls, kept) in [(2, Some(start)), (3, None)] {
+        for (calls, expected_next) in [(2, Some(start)), (3, None)] {
             let mut deadlines = Deadlines::default();
             (0..calls).for_each(|id| deadlines.insert(start, Key { slot: id, id }));
             (0..calls).for_each(|_| deadlines.call_ended(|_| false));
-            assert_eq!(deadlines.next(), kept, "after {calls} calls");
+            assert_eq!(deadlines.next(), expected_next, "after {calls} calls");
         }
     }
 

@@ -60,7 +60,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Why a connection did not end gracefully. The connection is unusable.
+/// An error that has ended a connection. The connection is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The transport failed.

@@ -20,8 +20,8 @@ pub(super) struct ClosingStreams {
     half_closed: VecDeque<HalfClosed>,
     /// The ids of the streams that the server has reset, the oldest first.
     reset: VecDeque<u32>,
-    /// The greatest id that was removed from `reset` because the list was full. Late frames of all
-    /// streams up to this id are ignored, because the client may not have received the reset yet.
+    /// The greatest id that was removed from `reset` because the list was full. Frames of all closed streams up to this
+    /// id are ignored, because any of them may be a stream whose reset the client has not received yet.
     ignored_up_to: u32,
 }
 
@@ -30,14 +30,14 @@ pub(super) struct ClosingStreams {
 pub(super) struct HalfClosed {
     id: u32,
     receive_window: ReceiveWindow,
-    /// Bytes received since the end of the response.
-    dropped: usize,
+    /// Bytes of the request that were received since the end of the response.
+    dropped_bytes: usize,
     /// The stream is reset at this time. Each DATA frame extends the deadline.
     deadline: Instant,
 }
 
 impl ClosingStreams {
-    /// Returns true if late frames of this stream are dropped, and are no protocol error.
+    /// Returns true if frames that still arrive for this finished stream must be dropped without an error.
     pub(super) fn ignores(&self, id: u32) -> bool {
         id <= self.ignored_up_to
             || self.reset.contains(&id)
@@ -78,13 +78,20 @@ impl<T: StreamData> Connection<T> {
             self.put_window_update(id, increment);
         }
         let deadline = self.now + LATE_BODY_TIMEOUT.get();
-        self.closing.half_closed.push_back(HalfClosed { id, receive_window, dropped: 0, deadline });
+        self.closing.half_closed.push_back(HalfClosed {
+            id,
+            receive_window,
+            dropped_bytes: 0,
+            deadline,
+        });
     }
 
-    /// Drops a DATA frame of a stream that is half-closed or closed. The caller updates the connection's window.
+    /// Drops a DATA frame of a stream that is half-closed or closed. Resets the stream if the client has sent too much,
+    /// or if it must have known that the stream is closed. The caller updates the connection's window.
     pub(super) fn late_data(&mut self, head: FrameHead) -> Result<(), Violation> {
         let id = head.id;
         let Some(mut stream) = self.closing.take_half_closed(id) else {
+            // The frame has no effect. Too many such frames close the connection.
             self.flood.idle_frame(self.now)?;
             if self.shutdown.accepts(id) && !self.closing.ignores(id) {
                 self.put_reset(id, Reason::STREAM_CLOSED);
@@ -94,10 +101,11 @@ impl<T: StreamData> Connection<T> {
         if head.has(frame::END_STREAM) {
             return Ok(());
         }
-        stream.dropped += head.len;
-        let is_allowed = stream.receive_window.receive(head.len);
-        if !is_allowed || stream.dropped > LATE_BODY_BYTES_MAX.get() {
-            let reason = if is_allowed { Reason::NO_ERROR } else { Reason::FLOW_CONTROL_ERROR };
+        stream.dropped_bytes += head.len;
+        let is_within_window = stream.receive_window.receive(head.len);
+        if !is_within_window || stream.dropped_bytes > LATE_BODY_BYTES_MAX.get() {
+            let reason =
+                if is_within_window { Reason::NO_ERROR } else { Reason::FLOW_CONTROL_ERROR };
             self.put_reset(id, reason);
             self.closing.add_reset(id);
             return Ok(());
@@ -120,7 +128,11 @@ impl<T: StreamData> Connection<T> {
     /// Resets the half-closed stream with the earliest deadline. With NO_ERROR, the client must stop sending, but must
     /// not discard the response (RFC 9113, section 8.1).
     fn reset_oldest_half_closed(&mut self) {
-        let stream = self.closing.half_closed.pop_front().expect("the caller has found one");
+        let stream = self
+            .closing
+            .half_closed
+            .pop_front()
+            .expect("the caller has checked that a stream is half-closed");
         self.put_reset(stream.id, Reason::NO_ERROR);
         self.closing.add_reset(stream.id);
     }
@@ -128,7 +140,7 @@ impl<T: StreamData> Connection<T> {
 
 limits::limit! {
     /// Maximum length of each of the two lists in `ClosingStreams`. It bounds the memory that a client can occupy. If a
-    /// list is full, its first stream is reset (`half_closed`) or forgotten (`reset`).
+    /// list is full, its first entry is removed; a stream that is removed from `half_closed` is reset.
     pub(super) const CLOSING_STREAMS_MAX: usize = 1000, random_min 1;
 
     /// Maximum number of bytes of a request that are received after its response. If the client sends more, the stream

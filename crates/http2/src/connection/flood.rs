@@ -1,14 +1,14 @@
 //! Counts the frames and cancellations of a client that cause work without a result. If a count exceeds its limit in
 //! [`Options`], the method that records the event returns a [`Violation`].
 //!
-//! - Idle frames are those that neither start nor continue a request: SETTINGS, PING, empty DATA, WINDOW_UPDATE, and
-//!   all other control frames. A frame of a request or a response resets this count.
-//! - Cancelled requests are those that the client cancels within [`RAPID_RESET_TIME`] and before any part of the
-//!   response was sent (rapid resets), and invalid requests that the server resets. Each finished call reduces this
-//!   count by one. Requests that were cancelled later or timed out do not count, because thousands of calls time out at
-//!   once when a member has no quorum.
-//! - Both counts decrease with time: idle frames by 100 per second, and cancelled requests by 1,000 per second.
-//! - A request can be cancelled only once. Further RST_STREAM frames count as idle frames.
+//! - *Idle frames* are frames that neither start nor continue a request: SETTINGS, PING, WINDOW_UPDATE and the other
+//!   control frames, empty DATA, and frames of closed streams. Progress of a request or a response resets this count.
+//! - *Useless requests* are invalid requests that the server resets, and rapid resets. A rapid reset is a request that
+//!   the client cancels within [`RAPID_RESET_TIME`], before any part of the response was sent. Each complete response
+//!   reduces this count by one. Requests that were cancelled later or timed out do not count, because thousands of
+//!   calls time out at once when a member has no quorum.
+//! - Both counts decrease with time: idle frames by 100 per second, and useless requests by 1,000 per second.
+//! - A client may send as many RST_STREAM frames as it has started requests. Only further ones count as idle frames.
 
 use crate::error::Violation;
 use crate::options::Options;
@@ -18,15 +18,15 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(super) struct Flood {
     idle_frames: DecayingCounter,
-    cancelled: DecayingCounter,
-    /// The number of requests minus the number of received RST_STREAM frames.
+    useless_requests: DecayingCounter,
+    /// The number of started requests minus the number of received RST_STREAM frames, but at least 0.
     cancellable: u32,
 }
 
 /// A counter that decreases with time, and has a limit.
 #[derive(Debug)]
 struct DecayingCounter {
-    used: u32,
+    value: u32,
     max: u32,
     /// The time in microseconds that reduces the counter by one.
     decay_us: u32,
@@ -37,10 +37,10 @@ struct DecayingCounter {
 impl Flood {
     pub(super) fn new(options: &Options, now: Instant) -> Self {
         let counter =
-            |max, decay_us| DecayingCounter { used: 0, max, decay_us, decayed_until: now };
+            |max, decay_us| DecayingCounter { value: 0, max, decay_us, decayed_until: now };
         Self {
             idle_frames: counter(options.idle_frames_max, 10_000),
-            cancelled: counter(options.cancelled_max, 1_000),
+            useless_requests: counter(options.cancelled_max, 1_000),
             cancellable: 0,
         }
     }
@@ -68,34 +68,34 @@ impl Flood {
 
     /// Records a frame that starts or continues a request or a response.
     pub(super) fn useful_frame(&mut self) {
-        self.idle_frames.used = 0;
+        self.idle_frames.value = 0;
     }
 
     /// Records a rapid reset by the client, or a request that the server has reset because it was invalid or exceeded a
     /// limit.
     pub(super) fn useless_request(&mut self, now: Instant) -> Result<(), Violation> {
-        let is_allowed = self.cancelled.increase(now);
+        let is_allowed = self.useless_requests.increase(now);
         is_allowed.then_some(()).ok_or(Violation::excessive_load("too many cancelled requests"))
     }
 
     /// Records a complete response.
     pub(super) fn response_completed(&mut self) {
-        self.cancelled.used = self.cancelled.used.saturating_sub(1);
+        self.useless_requests.value = self.useless_requests.value.saturating_sub(1);
     }
 }
 
 impl DecayingCounter {
-    /// Increases the counter. Returns false if it exceeds the limit. The decay is calculated only
-    /// when the limit is reached.
+    /// Increases the counter. Returns false if it exceeds the limit. The decay is applied only when the limit is
+    /// reached, and then for the whole time since `decayed_until`.
     fn increase(&mut self, now: Instant) -> bool {
-        if self.used >= self.max {
+        if self.value >= self.max {
             let elapsed_us = now.saturating_duration_since(self.decayed_until).as_micros();
             let decayed = u32::try_from(elapsed_us / u128::from(self.decay_us)).unwrap_or(u32::MAX);
             self.decayed_until = now;
-            self.used = self.used.saturating_sub(decayed);
+            self.value = self.value.saturating_sub(decayed);
         }
-        self.used += 1;
-        self.used <= self.max
+        self.value += 1;
+        self.value <= self.max
     }
 }
 

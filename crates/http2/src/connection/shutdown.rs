@@ -25,7 +25,7 @@ enum Stage {
     Open,
     /// The first GOAWAY was sent. The second one is sent at this time at the latest.
     Announced(Instant),
-    /// The ping after the first GOAWAY was acknowledged.
+    /// The client has acknowledged the ping after the first GOAWAY. The next call of `is_done` sends the second GOAWAY.
     Acknowledged,
     /// The second GOAWAY was sent with this stream id. Requests with a greater id are not accepted.
     Final(u32),

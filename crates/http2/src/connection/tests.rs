@@ -59,7 +59,7 @@ impl Parts for SplitMessage {
 
 /// A step of a scenario. `Respond`, `Parts` and `Finish` are actions of the server, and the steps before them are
 /// actions of the client. `index` selects one of the requests that suit the step (see `pick_request`). `len` is in
-/// bytes, and `end` sets `END_STREAM`.
+/// bytes, and `end` sets `END_STREAM`. The `Widen` steps send a `WINDOW_UPDATE` of `by` bytes.
 #[derive(Debug, Clone)]
 enum Step {
     Open {
@@ -149,11 +149,11 @@ struct Request {
     /// The client or the server has reset the stream.
     cancelled: bool,
     /// The stream was closed before the server had received the end of the request.
-    responded_early: bool,
+    closed_early: bool,
     /// The response is a `SplitMessage` that may fail.
-    fails: bool,
-    /// The send window of the server, as counted by the client. The server may not know of the
-    /// latest changes.
+    may_fail: bool,
+    /// The server's send window for this stream, as counted by the client. It includes updates that have not reached
+    /// the server yet.
     window: i64,
     /// The server's handle of the stream; `None` until the request's headers have arrived.
     key: Option<Key>,
@@ -165,9 +165,9 @@ struct Scenario {
     to_server: Vec<u8>,
     /// Bytes that have arrived, but that the connection has not processed yet.
     arrived: BytesMut,
-    /// All bytes that have arrived.
+    /// All bytes that have arrived since the start, so that a test can replay them.
     input_bytes: Vec<u8>,
-    /// Bytes from the server, which can end within a frame.
+    /// Bytes from the server that the client has not parsed yet. The last frame can be incomplete.
     from_server: BytesMut,
     requests: BTreeMap<u32, Request>,
     /// The server's send window for the whole connection, as counted by the client.
@@ -274,7 +274,7 @@ impl Scenario {
             Step::Finish { index, trailers } => self.finish_response(index, trailers),
             Step::Arrive { len } => self.arrive(len),
         }
-        self.exchange_output();
+        self.receive_output();
     }
 
     fn send_body(&mut self, index: usize, len: usize, padding: u8, end: bool) {
@@ -298,8 +298,8 @@ impl Scenario {
     }
 
     fn change_initial_window(&mut self, size: u32) {
-        // The new size does not apply to data that was sent before.
-        self.exchange_output();
+        // Receive the pending output first, because the server has sent it under the old window size.
+        self.receive_output();
         let mut setting = frame::SETTINGS_INITIAL_WINDOW_SIZE.to_be_bytes().to_vec();
         setting.extend_from_slice(&size.to_be_bytes());
         put(&mut self.to_server, frame::SETTINGS, 0, 0, &setting);
@@ -324,7 +324,7 @@ impl Scenario {
         let request = self.requests.get_mut(&id).unwrap();
         let key = request.key.unwrap();
         request.response.extend_from_slice(&bytes);
-        (request.fails, request.response_ended) = (fails_after.is_some(), true);
+        (request.may_fail, request.response_ended) = (fails_after.is_some(), true);
         if self.connection.head_sent(key) == Some(false) {
             self.connection.send_head(key, b"\x88", false);
         }
@@ -373,11 +373,11 @@ impl Scenario {
                 }
             }
         }
-        self.exchange_output();
+        self.receive_output();
     }
 
     /// Receives the output of the server, and removes closed streams.
-    fn exchange_output(&mut self) {
+    fn receive_output(&mut self) {
         loop {
             self.connection.fill_output();
             let bytes = output(&mut self.connection);
@@ -405,7 +405,7 @@ impl Scenario {
         for request in self.requests.values_mut() {
             let is_closed = request.key.is_some_and(|key| self.connection.stream(key).is_none());
             request.response_ended |= is_closed;
-            request.responded_early |= is_closed && !request.body_end_received;
+            request.closed_early |= is_closed && !request.body_end_received;
         }
     }
 
@@ -452,7 +452,7 @@ impl Scenario {
                 // 0 (NO_ERROR) after a complete response. The server sends NO_ERROR if the number of half-closed
                 // streams exceeds a limit, which can be low in this test.
                 let expected =
-                    request.fails && reason == 2 || request.response_end_received && reason == 0;
+                    request.may_fail && reason == 2 || request.response_end_received && reason == 0;
                 assert!(expected || reason == 5, "unexpected reset with the error code {reason}");
                 request.cancelled = true;
             }
@@ -461,7 +461,7 @@ impl Scenario {
         }
     }
 
-    /// Opens all windows, ends all responses, and checks the data that each side has received.
+    /// Opens the server's send windows, ends all responses, and checks the data that each side has received.
     fn finish(mut self) {
         self.arrive(usize::MAX);
         self.step(&Step::InitialWindow { size: 1 << 24 });
@@ -486,7 +486,7 @@ impl Scenario {
                 );
                 assert!(request.response_end_received, "{id}: the client received END_STREAM");
             }
-            if !request.cancelled && !request.responded_early {
+            if !request.cancelled && !request.closed_early {
                 assert_eq!(
                     request.received_body, request.body,
                     "{id}: the request body is complete"
@@ -512,9 +512,10 @@ proptest! {
     #[test]
     fn bodies_arrive_complete_and_in_order_in_random_scenarios(
         steps in prop::collection::vec(step(), 1..120),
-        limits in any::<u64>(),
+        limits_seed in any::<u64>(),
     ) {
-        let _limits = ::limits::draw(limits);
+        // All limits have random values until this guard is dropped.
+        let _limits = ::limits::draw(limits_seed);
         let mut scenario = Scenario::new();
         for step in &steps {
             scenario.step(step);
@@ -547,11 +548,11 @@ fn read_in_pieces(input_bytes: &[u8], len: usize) -> (Vec<String>, Vec<u8>) {
     (events, output(&mut connection))
 }
 
-/// Removes and returns the output.
+/// Removes and returns up to eight slices of the output. Call it repeatedly to get the whole output.
 fn output(connection: &mut Connection<SentBytes>) -> Vec<u8> {
     let mut slices = [IoSlice::new(&[]); 8];
-    let set = connection.out.slices(&mut slices);
-    let bytes: Vec<u8> = slices[..set].iter().flat_map(|slice| slice.to_vec()).collect();
+    let slice_count = connection.out.slices(&mut slices);
+    let bytes: Vec<u8> = slices[..slice_count].iter().flat_map(|slice| slice.to_vec()).collect();
     connection.out.advance(bytes.len());
     bytes
 }

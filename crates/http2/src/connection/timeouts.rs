@@ -30,7 +30,7 @@ pub(super) struct Timeouts {
     response_sent: bool,
 }
 
-/// The client missed a deadline. The field names the expected action, such as "to answer a ping".
+/// A deadline that the client has missed. The string is the expected action, such as "to answer a ping".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MissedDeadline(pub(crate) &'static str);
 
@@ -66,6 +66,7 @@ impl Timeouts {
         self.idle_since = None;
     }
 
+    /// Records that the last open call has ended.
     pub(super) fn calls_ended(&mut self, now: Instant) {
         self.idle_since = Some(now);
     }
@@ -76,7 +77,8 @@ impl Timeouts {
 }
 
 impl<T: StreamData> Connection<T> {
-    /// Handles a PING frame from the client. Acknowledges a new ping, and fails if the client pings too often.
+    /// Handles a PING frame from the client, which is either a ping or the acknowledgement of the server's ping.
+    /// Acknowledges a ping, and fails if the client pings too often.
     pub(super) fn ping(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id != 0 {
             return Err(Violation::protocol("PING of a stream"));
@@ -129,7 +131,7 @@ impl<T: StreamData> Connection<T> {
         }
     }
 
-    /// Handles all timers that are due.
+    /// Handles all timers that are due. Fails if the client has missed a deadline, which must end the connection.
     pub(crate) fn handle_timeouts(&mut self) -> Result<(), MissedDeadline> {
         let now = self.now;
         let is_due = |time: Option<Instant>| time.is_some_and(|time| time <= now);
@@ -165,9 +167,9 @@ impl<T: StreamData> Connection<T> {
 /// Maximum number of early pings that are allowed. After one more, the connection is closed.
 const EARLY_PINGS_MAX: u8 = 2;
 
-/// Shortest minimum interval between pings that can be enforced; with a shorter one, no ping counts as early. A
-/// connection reads the clock once for all frames that it processes in one step, so it measures no time between two
-/// pings that are processed in the same step.
+/// Lowest value of `Options::ping_interval_min` that is enforced; with a lower value, no ping counts as early. The
+/// connection's task reads the clock only once each time it is polled, so all pings that it processes in one poll seem
+/// to arrive at the same time.
 const MEASURABLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// Minimum time between the pings of a client without calls, unless `Options::ping_without_calls` is set.

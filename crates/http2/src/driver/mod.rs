@@ -44,6 +44,7 @@ use tokio::time::Sleep;
 
 /// A connection with its transport, handler and service.
 pub(crate) struct Driver<S, H: Handler, F> {
+    /// The transport, such as a TCP or TLS connection. It is not a stream of HTTP/2.
     stream: S,
     handler: H,
     service: F,
@@ -58,16 +59,16 @@ pub(crate) struct Driver<S, H: Handler, F> {
     /// The client has closed its side of the transport.
     input_closed: bool,
     outbox: Arc<Outbox<H::Response>>,
-    /// An empty list, which is exchanged for the list in the outbox. It is stored to reuse its
-    /// memory.
+    /// A spare list that is swapped with the outbox's list of entries, so that their memory is reused. It is empty
+    /// between two rounds.
     entries: Vec<(Key, OutboxEntry<H::Response>)>,
     /// States of closed streams, which new streams reuse.
     idle_states: IdleStates<H::Response>,
     /// The header block that is being encoded. It is stored to reuse its memory.
     header_buffer: Vec<u8>,
     deadlines: Deadlines,
-    /// Streams whose receive windows stay closed until the client reads their responses, or until
-    /// each [`crate::PauseGuard`] is dropped.
+    /// Streams whose receive windows are kept closed, because the client has too many unread responses or because a
+    /// [`crate::PauseGuard`] exists.
     paused_streams: Vec<Key>,
     /// Tasks of requests that the service handles.
     tasks: JoinSet<()>,
@@ -141,7 +142,11 @@ where
             deadlines: Deadlines::default(),
             paused_streams: Vec::new(),
             tasks: JoinSet::new(),
-            timer: Timer { sleep: Box::pin(tokio::time::sleep_until(now)), set: None, waker: None },
+            timer: Timer {
+                sleep: Box::pin(tokio::time::sleep_until(now)),
+                expires_at: None,
+                waker: None,
+            },
             turn: TurnState::Idle,
             blocked_since: None,
         }
@@ -158,7 +163,7 @@ where
         self.outbox.task_started(cx.waker());
         let now = tokio::time::Instant::now().into_std();
         self.connection.set_now(now);
-        if self.timer.is_due(now) {
+        if self.timer.take_if_due(now) {
             // If the process was suspended, the awaited reply of the client may already be in the
             // socket, and the socket may accept output again. So read and write once, before a
             // timeout ends the connection.
@@ -179,7 +184,7 @@ where
             }
             self.process_outbox()?;
             let is_done = self.connection.is_done();
-            let queued = self.connection.queued();
+            let queued_before_write = self.connection.queued();
             let written = self.poll_write(cx)?;
             if written.is_ready() && is_done {
                 return Poll::Ready(Ok(()));
@@ -187,12 +192,13 @@ where
             if written.is_ready() && self.input_closed {
                 return Poll::Ready(self.result_after_disconnect());
             }
-            let produced = self.produce_part(cx);
+            let had_turn = self.produce_part(cx);
             let has_progress =
-                has_read || produced || (output_was_full && !self.connection.is_output_full());
+                has_read || had_turn || (output_was_full && !self.connection.is_output_full());
             // `poll_write` can also move data from the queues of the streams to the output. That can
             // end the last call or reopen a window, so another round is needed.
-            let has_sent_queued = self.connection.queued() < queued;
+            let has_sent_queued = self.connection.queued() < queued_before_write;
+            // `try_sleep` fails if the outbox has new entries. Otherwise, the next entry will wake the task.
             if !has_progress && !has_sent_queued && self.outbox.try_sleep() {
                 self.free_idle_memory();
                 ready!(self.poll_timer(cx, now));
@@ -220,7 +226,7 @@ where
     fn process_input(&mut self) -> Result<(), Error> {
         loop {
             let event = self.connection.next(&mut self.input);
-            // Any frame can close a stream.
+            // Any frame can close a stream. `remove_closed` reports closed streams to the handler or the service.
             self.remove_closed();
             match event? {
                 None => break,
@@ -233,7 +239,8 @@ where
         Ok(())
     }
 
-    /// Moves all available responses to the output.
+    /// Moves the responses in the outbox to the queues of their streams, and from there to the output as far as flow
+    /// control and the output's size allow. Fails the connection if too many bytes remain queued.
     fn process_outbox(&mut self) -> Result<(), Error> {
         self.process_entries();
         self.connection.fill_output();
@@ -296,27 +303,27 @@ impl<S, H: Handler, F> Drop for Driver<S, H, F> {
 /// The timer of a connection.
 struct Timer {
     sleep: Pin<Box<Sleep>>,
-    /// The time at which `sleep` expires. `None` before the timer is first set, and after it has expired.
-    set: Option<Instant>,
+    /// The time at which `sleep` expires. `None` before the timer is first set, and after `take_if_due` has unset it.
+    expires_at: Option<Instant>,
     /// The waker that `sleep` calls.
     waker: Option<Waker>,
 }
 
 impl Timer {
     /// Returns true if the timer has expired, and unsets it in that case.
-    fn is_due(&mut self, now: Instant) -> bool {
-        self.set.take_if(|set| *set <= now).is_some()
+    fn take_if_due(&mut self, now: Instant) -> bool {
+        self.expires_at.take_if(|time| *time <= now).is_some()
     }
 
     /// Sets the timer to `next`, unless it expires earlier anyway. Ready if it has expired.
     fn poll(&mut self, cx: &mut Context<'_>, next: Instant) -> Poll<()> {
-        let is_early_enough = self.set.is_some_and(|set| set <= next);
+        let is_early_enough = self.expires_at.is_some_and(|time| time <= next);
         let has_waker = self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker()));
         if is_early_enough && has_waker {
             return Poll::Pending;
         }
         if !is_early_enough {
-            self.set = Some(next);
+            self.expires_at = Some(next);
             self.sleep.as_mut().reset(next.into());
         }
         self.waker = Some(cx.waker().clone());

@@ -29,17 +29,17 @@ where
     H: Handler,
     F: Service,
 {
-    /// Handles all entries of the outbox. Drops a response if its stream is closed, or has already received the end of
-    /// its response.
+    /// Handles all entries of the outbox. Drops response data if its stream accepts no more: the stream is closed, its
+    /// response has ended, or a message in parts is in progress.
     pub(super) fn process_entries(&mut self) {
         let mut entries = std::mem::take(&mut self.entries);
         self.outbox.take_entries(&mut entries);
         for (key, entry) in entries.drain(..) {
-            let is_open = self.connection.is_open(key);
+            let accepts_data = self.connection.is_open(key);
             match entry {
                 OutboxEntry::Consumed(bytes) => self.connection.consume(key, bytes),
                 OutboxEntry::Reset(reason) => self.connection.reset(key, reason),
-                _ if !is_open => {}
+                _ if !accepts_data => {}
                 OutboxEntry::Message { message, len } => self.send_message(key, message, len),
                 OutboxEntry::LastMessage { message, len } => {
                     self.send_message(key, message, len);
@@ -60,7 +60,7 @@ where
     }
 
     fn send_message(&mut self, key: Key, message: H::Response, len: usize) {
-        self.send_head_once(key, Some(&message), len);
+        self.start_message(key, Some(&message), len);
         let Some(prefix) = prefix(len) else {
             return self.connection.reset(key, Reason::INTERNAL_ERROR);
         };
@@ -97,9 +97,9 @@ where
     /// Starts a message in parts. Until the last part is produced, the source of the parts keeps resources in use, such
     /// as old revisions of the store. So the call gets a deadline, which a client misses if it reads too slowly.
     fn send_parts(&mut self, key: Key, parts: PendingParts) {
-        let slowest_transfer =
+        let transfer_time_max =
             Duration::from_secs((parts.len() / RESPONSE_BYTES_PER_SECOND_MIN.get()) as u64);
-        let timeout = self.options.stall_timeout.saturating_add(slowest_transfer);
+        let timeout = self.options.stall_timeout.saturating_add(transfer_time_max);
         let has_deadline = self.set_deadline(key, Some(timeout));
         fast_call(&mut self.connection, key).deadlines += u8::from(has_deadline);
         self.connection.send_parts(key, parts);
@@ -107,7 +107,7 @@ where
 
     /// Produces the next part of a message, if the output has space and the connection has a turn. Only a few
     /// connections have a turn at a time, so that large responses do not delay small calls ([`crate::Turns`]). Returns
-    /// true if the connection had a turn.
+    /// true if the connection had a turn, even if it produced nothing.
     pub(super) fn produce_part(&mut self, cx: &mut Context<'_>) -> bool {
         if !self.connection.needs_part() {
             self.turn = TurnState::Idle;
@@ -122,8 +122,8 @@ where
         has_turn
     }
 
-    /// Produces a part. The header block is sent only after the first part was produced: if that
-    /// fails, the call can still end with an error status.
+    /// Produces the next part of the message on the stream `key`. The header block is sent only after the first part
+    /// was produced, so that the call can still end with an error status if producing the first part fails.
     fn produce_part_of(&mut self, key: Key, parts: PendingParts) {
         let (len, is_first) = (parts.len(), parts.is_unstarted());
         let mut part = Buffer::default();
@@ -134,12 +134,12 @@ where
             part.put_slice(&prefix);
         }
         match parts.next(&mut part) {
-            Ok(parts) => {
+            Ok(remaining_parts) => {
                 if is_first {
-                    self.send_head_once(key, None, len);
+                    self.start_message(key, None, len);
                 }
-                let is_last = parts.is_none();
-                self.connection.send_part(key, part, parts);
+                let is_last = remaining_parts.is_none();
+                self.connection.send_part(key, part, remaining_parts);
                 if is_last {
                     self.finish_call(key, &Status::OK);
                 }
@@ -155,7 +155,7 @@ where
 
     /// Must be called before each message. Notifies the handler of a message of `len` bytes, and sends the header block
     /// if this is the first message. `message` is `None` for a message in parts.
-    fn send_head_once(&mut self, key: Key, message: Option<&H::Response>, len: usize) {
+    fn start_message(&mut self, key: Key, message: Option<&H::Response>, len: usize) {
         let head_sent = self.connection.head_sent(key);
         let fast = fast_call(&mut self.connection, key);
         self.handler.sent(&mut fast.call, message, len);
@@ -188,7 +188,7 @@ where
         self.connection.finish(key, trailers);
     }
 
-    /// Ends a call whose last response handle was dropped without a status.
+    /// Ends a call whose last `Responder` was dropped before it had finished the response.
     fn responder_dropped(&mut self, key: Key) {
         if let Some(Call::Fast(_)) = self.connection.stream_data(key) {
             let status = Status::new(Code::Unavailable, "the server dropped the call");
@@ -223,8 +223,8 @@ fn response_end(trailers: Option<HeaderMap>) -> ResponseEnd {
 }
 
 limits::limit! {
-    /// Minimum number of bytes per second that a client must read of a message in parts. A slower client would keep old
-    /// revisions of the store in use for too long.
+    /// Minimum average rate at which a client must read a message in parts. The client has `Options::stall_timeout` as
+    /// additional time. A slower client would keep old revisions of the store in use for too long.
     pub(super) const RESPONSE_BYTES_PER_SECOND_MIN: usize = 64 << 10, random_min 1;
 
     /// Maximum capacity, in entries, that a connection keeps in its list of outbox entries after a burst.

@@ -57,12 +57,12 @@ pub(super) struct ServiceCall<M> {
 }
 
 impl<M> ServiceCall<M> {
-    /// Adds a part of the request's body; `end` is true for the last part. Returns false if there is data, but the
-    /// service has dropped the body.
+    /// Adds a part of the request's body; `end` is true for the last part. Returns false if `data` was discarded
+    /// because the service has dropped the body.
     pub(super) fn push(&self, data: &[u8], end: bool) -> bool {
         let body_queue = self.body_queue();
-        // Copy the data, because the service can keep it for long, for example the name of a lock while the request
-        // waits. A shared slice would keep the connection's whole read buffer in memory for that time.
+        // Copy the data, because the service can keep it for a long time: a lock request keeps the name of the lock
+        // while it waits. A shared slice would keep the connection's whole read buffer in memory for that time.
         let is_accepted = data.is_empty() || body_queue.push(Bytes::copy_from_slice(data));
         if end {
             body_queue.end(BodyEnd::NoTrailers);
@@ -106,17 +106,18 @@ where
             self.connection.send_continue(key);
         }
         let state = self.idle_states.state_for(key, &self.outbox);
-        let remaining_body = self.connection.stream(key).and_then(|stream| stream.remaining_body);
+        let content_length = self.connection.stream(key).and_then(|stream| stream.remaining_body);
         let (body_queue, body) = if end {
             (None, Body::empty())
         } else {
+            // When the service reads the body, the call's state reopens the receive window of the stream.
             let window = Arc::clone(&state) as Arc<dyn Window>;
             let body_queue = Arc::new(BodyQueue::new(window));
-            (Some(Arc::clone(&body_queue)), Body::new(body_queue, remaining_body))
+            (Some(Arc::clone(&body_queue)), Body::new(body_queue, content_length))
         };
         let responder = Responder::new(Arc::clone(&state));
         let has_deadline = self.set_deadline(key, timeout);
-        let stream_data = self.connection.stream_data(key).expect("the stream has just begun");
+        let stream_data = self.connection.stream_data(key).expect("the stream was just opened");
         *stream_data = Call::Service(ServiceCall { body_queue, state, has_deadline });
         let omit_body = request.method() == Method::HEAD;
         let response = self.service.call(request.map(|()| body));
@@ -124,7 +125,7 @@ where
     }
 }
 
-/// Returns the request without its body; none if a field is invalid, or if there are too many field names.
+/// Returns the request without its body, or `None` if a field is invalid, or if there are too many field names.
 fn request(fields: &Fields) -> Option<Request<()>> {
     let value = |name| fields.value(name).unwrap_or_default();
     let method = Method::from_bytes(value(Name::METHOD)).ok()?;
@@ -136,8 +137,8 @@ fn request(fields: &Fields) -> Option<Request<()>> {
         Ok(authority) => {
             uri = uri.scheme(Scheme::try_from(value(Name::SCHEME)).ok()?).authority(authority);
         }
-        // Compat: clients of etcd 3.4 send a whole URL, such as `http://127.0.0.1:2379`, as the authority of calls to
-        // one endpoint. Go accepts any text there. A `Uri` does not, so the text is passed in the field `host`.
+        // Compat: clients of etcd 3.4 send a whole URL, such as `http://127.0.0.1:2379`, as the authority when they
+        // call a specific endpoint. Go accepts any text there. A `Uri` does not, so the text becomes the field `host`.
         Err(_) if !authority.is_empty() && !headers.contains_key(header::HOST) => {
             headers.insert(header::HOST, HeaderValue::from_bytes(authority).ok()?);
         }
@@ -151,13 +152,13 @@ fn request(fields: &Fields) -> Option<Request<()>> {
     Some(request)
 }
 
-/// Returns all fields except for the pseudo-header fields; none if one is invalid, or if there are too many names.
+/// Returns all fields except for the pseudo-header fields, or `None` if one is invalid or there are too many names.
 fn headers(fields: &Fields) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
-    for (name, text, value) in fields.iter() {
+    for (name, name_bytes, value) in fields.iter() {
         if !name.is_pseudo() {
-            let text = HeaderName::from_bytes(text).ok()?;
-            headers.append(text, HeaderValue::from_bytes(value).ok()?);
+            let header_name = HeaderName::from_bytes(name_bytes).ok()?;
+            headers.append(header_name, HeaderValue::from_bytes(value).ok()?);
             if headers.keys_len() > FIELD_NAMES_MAX {
                 return None;
             }

@@ -1,8 +1,10 @@
 //! Tests the limits of a connection's task with exact values.
 //!
-//! The test handler (`tests/http2/support`) has these methods: `Echo` returns the request message, `Stream` returns
-//! each message of a stream, `Parts` responds with a message in parts, and `Never` does not respond. A gRPC message has
-//! a prefix of 5 bytes, and a frame a header of 9 bytes.
+//! The test handler (`tests/http2/support`) has these methods: `Echo` returns the first request message, `Stream`
+//! returns each message, `Parts` responds with a message that is produced in parts, and `Never` does not respond.
+//! `ByteSequence::request(len, part, fails_at)` is the request for `Parts`: the response has `len` bytes in parts of
+//! `part` bytes, and fails if `fails_at` is less than `len`. A gRPC message has a prefix of 5 bytes, and a frame has a
+//! header of 9 bytes. `Frame::number(0)` is the error code of `RST_STREAM`, or the increment of `WINDOW_UPDATE`.
 //!
 //! `setting(4, 0)` sets the client's `SETTINGS_INITIAL_WINDOW_SIZE` to 0, so that responses stay queued in the server.
 //! Frames of type `0x77` are unknown, and the server ignores them.
@@ -47,7 +49,7 @@ struct RecordingTransport {
     reads: Vec<usize>,
     /// The number of slices in each write.
     writes: Vec<usize>,
-    /// Written bytes remain in the buffer of the transport, as with TLS if the socket is full.
+    /// Flushes are pending, but writes succeed, as with TLS if the socket is full.
     is_blocked: bool,
     /// All written bytes have left the buffer of the transport.
     is_flushed: bool,
@@ -254,12 +256,12 @@ async fn unread_responses_keep_the_window_closed() {
     let _limit = UNREAD_RESPONSE_BYTES_MAX.set(20);
     let options = Options { stream_window: 40, ..Options::default() };
     // With its prefix, the response has 20 bytes, which is the limit, or 21.
-    for (text, opens) in [(15, true), (16, false)] {
+    for (len, reopens) in [(15, true), (16, false)] {
         let mut client = Client::open(options.clone()).await;
         client.send(&frame(SETTINGS, 0, 0, &setting(4, 0))).await;
         client.send(&frame(HEADERS, END_HEADERS, 1, &call("/t.T/Stream"))).await;
-        assert_eq!(window_is_reopened(&mut client, &vec![b'x'; text]).await, opens, "{text} bytes");
-        if !opens {
+        assert_eq!(window_is_reopened(&mut client, &vec![b'x'; len]).await, reopens, "{len} bytes");
+        if !reopens {
             // Let the server send one byte, so that 20 remain queued.
             client.send(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])).await;
             let update = client.wait_for(|frame| frame.kind == WINDOW_UPDATE).await;
@@ -272,6 +274,7 @@ async fn unread_responses_keep_the_window_closed() {
     }
 }
 
+/// `Responder::pause` returns a guard. The receive window of the stream stays closed while any guard exists.
 #[tokio::test]
 async fn a_paused_stream_keeps_its_window_closed() {
     let mut client = Client::open(Options { stream_window: 40, ..Options::default() }).await;
@@ -311,6 +314,8 @@ async fn a_blocked_flush_starts_the_stall_timeout() {
     assert!(driver.blocked_since.is_none());
 }
 
+/// A stream is added to `paused_streams` by the first bytes that arrive during its pause. Empty DATA frames before
+/// these bytes must not add it, too.
 #[tokio::test]
 async fn a_paused_stream_is_listed_once_after_empty_frames() {
     let events: Arc<HandlerEvents> = Arc::default();
@@ -344,6 +349,7 @@ async fn the_deadline_of_a_message_in_parts_depends_on_its_size() {
     assert_eq!((Reason(end.number(0)), start.elapsed().as_secs()), (Reason::CANCEL, 13));
 }
 
+/// After its GOAWAY, the server waits for the client to close the connection. This client never does.
 #[tokio::test(start_paused = true)]
 async fn a_failed_connection_is_closed_after_the_hang_up_timeout() {
     let _limit = HANG_UP_TIMEOUT.set(Duration::from_millis(1500));
@@ -365,7 +371,7 @@ fn text(len: usize) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_succeed_with_any_limits() {
+async fn calls_succeed_with_random_limits() {
     for seed in 0..60_u8 {
         let _limits = limits::draw(seed.into());
         let mut client = Client::open(Options::default()).await;
@@ -375,21 +381,22 @@ async fn calls_succeed_with_any_limits() {
             client.call(id, path, &body).await;
             let response = client.response(id).await;
             let messages = if path == "/t.T/Stream" { body } else { message(&text(len)) };
-            assert_eq!(data(&response), messages, "{path} with limits {seed}");
-            assert!(has(&response, "grpc-status", "0"), "{path} with limits {seed}");
+            assert_eq!(data(&response), messages, "{path} with seed {seed}");
+            assert!(has(&response, "grpc-status", "0"), "{path} with seed {seed}");
         }
         client.call(7, "/t.T/Parts", &ByteSequence::request(len + 1, 70, len + 1)).await;
-        assert_eq!(data(&client.response(7).await), message(&text(len + 1)), "limits {seed}");
+        assert_eq!(data(&client.response(7).await), message(&text(len + 1)), "seed {seed}");
+        // This request is not gRPC, so it goes to the test service, which returns the request's body.
         let request = block(&[(":method", "POST"), (":scheme", "http"), (":path", "/upload")]);
         client.send(&frame(HEADERS, END_HEADERS, 9, &request)).await;
         for part in text(len).chunks(1 + len / 5) {
             client.send(&frame(DATA, 0, 9, part)).await;
         }
         client.send(&frame(DATA, END_STREAM, 9, b"")).await;
-        assert_eq!(data(&client.response(9).await), text(len), "limits {seed}");
+        assert_eq!(data(&client.response(9).await), text(len), "seed {seed}");
         let events = Arc::clone(&client.events);
         client.close().await.expect("the connection closes gracefully");
-        assert_eq!(events.open_calls(), 0, "limits {seed}");
+        assert_eq!(events.open_calls(), 0, "seed {seed}");
     }
 }
 
@@ -403,11 +410,11 @@ async fn a_connection_is_closed_when_its_queued_responses_exceed_the_limit() {
         client.send(&frame(SETTINGS, 0, 0, &setting(4, 0))).await;
         client.call(1, "/t.T/Echo", &message(&text(len))).await;
         client.send(&frame(PING, 0, 0, &[0; 8])).await;
-        let last = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
+        let first_reply = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
         // The reply to the first ping can be sent before the response is queued, so a second ping is needed.
         client.send(&frame(PING, 0, 0, &[0; 8])).await;
-        let next = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
-        let is_open = last.kind == PING && next.kind == PING;
+        let second_reply = client.wait_for(|frame| matches!(frame.kind, PING | GOAWAY)).await;
+        let is_open = first_reply.kind == PING && second_reply.kind == PING;
         assert_eq!(is_open, is_served, "{len} bytes");
     }
 }

@@ -77,6 +77,7 @@ fn an_idle_half_closed_stream_is_reset_after_a_timeout() {
     peer.advance_time(Duration::from_millis(300));
     peer.data(1, 10);
     peer.sent();
+    // The DATA frame at 300 ms has restarted the timeout.
     assert_eq!(peer.connection.next_timeout(), Some(peer.start + Duration::from_millis(800)));
     peer.advance_time(Duration::from_millis(799));
     assert_eq!(peer.sent(), []);
@@ -96,8 +97,8 @@ fn the_final_goaway_is_sent_after_a_timeout_if_the_ping_is_not_acknowledged() {
     assert_eq!(peer.sent(), []);
     peer.advance_time(Duration::from_millis(700));
     // The payload of GOAWAY: the last stream is 1, and the error code is `NO_ERROR`.
-    let last_request = [0, 0, 0, 1, 0, 0, 0, 0].to_vec();
-    assert_eq!(peer.sent(), [(frame::GOAWAY, 0, last_request)]);
+    let payload = [0, 0, 0, 1, 0, 0, 0, 0].to_vec();
+    assert_eq!(peer.sent(), [(frame::GOAWAY, 0, payload)]);
     assert!(!peer.connection.is_done(), "a request has no response yet");
 }
 
@@ -132,7 +133,8 @@ fn the_number_of_small_frames_in_a_header_block_is_limited() {
 #[test]
 fn responses_are_queued_when_the_output_is_full() {
     let _limit = OUTPUT_BYTES_MAX.set(100);
-    // Each frame has 9 bytes before its payload. So the head (10 bytes) and a payload of 81 bytes fill the output.
+    // Each frame has 9 bytes before its payload. So the HEADERS frame (10 bytes) and a DATA frame with a payload of
+    // 81 bytes fill the output.
     for (first, queued) in [(80, 0), (81, 1)] {
         let mut peer = TestPeer::new(Options::default());
         let key = peer.request(1);
@@ -151,6 +153,7 @@ fn responses_are_queued_when_the_output_is_full() {
 
 #[test]
 fn queued_responses_fill_the_output_to_its_limit() {
+    // With an output limit of 1 byte, all DATA is queued first. `fill_output` moves it until the output has 100 bytes.
     let _limits = [OUTPUT_BYTES_MAX.set(1), OUTPUT_FILL_BYTES.set(100)];
     // The HEADERS frame has 10 bytes, and the first DATA frame 9 + `first`. So 81 bytes reach the limit of 100.
     for (first, queued) in [(80, 0), (81, 1)] {
@@ -169,7 +172,7 @@ fn queued_responses_fill_the_output_to_its_limit() {
 
 /// Passes a DATA frame of `len` bytes to the connection. Returns the reason of the resulting connection error or stream
 /// reset, or `None` if the data is accepted.
-fn rejected(peer: &mut TestPeer, id: u32, len: usize) -> Option<Reason> {
+fn rejection(peer: &mut TestPeer, id: u32, len: usize) -> Option<Reason> {
     match peer.receive_frame(frame::DATA, 0, id, &vec![0; len]) {
         Err(violation) => Some(violation.reason),
         Ok(events) if events.is_empty() => {
@@ -186,20 +189,20 @@ fn data_above_the_windows_is_rejected() {
     let options = Options { stream_window: 100, connection_window: 65_535, ..Options::default() };
     let mut peer = TestPeer::new(options.clone());
     peer.request(1);
-    assert_eq!(rejected(&mut peer, 1, 60), None);
-    assert_eq!(rejected(&mut peer, 1, 40), None);
+    assert_eq!(rejection(&mut peer, 1, 60), None);
+    assert_eq!(rejection(&mut peer, 1, 40), None);
     assert_eq!(
-        rejected(&mut peer, 1, 1),
+        rejection(&mut peer, 1, 1),
         Some(Reason::FLOW_CONTROL_ERROR),
         "the stream window is exhausted"
     );
     let mut peer = TestPeer::new(Options { stream_window: 1 << 20, ..options });
     peer.request(1);
     for len in [16_384, 16_384, 16_384, 16_383] {
-        assert_eq!(rejected(&mut peer, 1, len), None);
+        assert_eq!(rejection(&mut peer, 1, len), None);
     }
     assert_eq!(
-        rejected(&mut peer, 1, 1),
+        rejection(&mut peer, 1, 1),
         Some(Reason::FLOW_CONTROL_ERROR),
         "the connection window is exhausted"
     );
@@ -211,12 +214,13 @@ fn late_data_above_the_window_is_rejected() {
     let mut peer = TestPeer::new(Options { stream_window: 100, ..Options::default() });
     peer.respond_early(1);
     peer.data(1, 40);
-    assert_eq!(rejected(&mut peer, 1, 61), Some(Reason::FLOW_CONTROL_ERROR));
+    assert_eq!(rejection(&mut peer, 1, 61), Some(Reason::FLOW_CONTROL_ERROR));
 }
 
 #[test]
 fn the_size_of_trailers_is_limited() {
-    // A field has 32 bytes in addition to its name and value.
+    // The trailers are one field, with the name `a` and a value of `len` bytes. A field counts 32 bytes more than its
+    // name and value.
     for (len, reason) in [(91, None), (92, Some(Reason::FRAME_SIZE_ERROR))] {
         let mut peer =
             TestPeer::new(Options { header_list_bytes_max: 32 + 1 + 91, ..Options::default() });
@@ -238,7 +242,7 @@ fn frame_and_header_sizes_are_limited() {
     for (len, reason) in [(16_384, None), (16_385, Some(Reason::FRAME_SIZE_ERROR))] {
         let mut peer = TestPeer::new(Options::default());
         peer.request(1);
-        assert_eq!(rejected(&mut peer, 1, len), reason, "{len} bytes");
+        assert_eq!(rejection(&mut peer, 1, len), reason, "{len} bytes");
     }
     // The fields of `REQUEST` are `:method POST`, `:scheme http` and `:path /`. Their names and values have 28 bytes,
     // and each field counts 32 more, which makes 124.

@@ -39,14 +39,17 @@ fn the_initial_settings_and_window_update_announce_the_limits() {
 #[test]
 fn the_flags_of_a_block_in_several_frames_are_combined() {
     let mut peer = TestPeer::new(Options::default());
+    // The flags 1 in the last case are `END_STREAM` again. Each frame carries one byte of the block.
     for (id, flags, ends) in [(1, frame::END_STREAM, true), (3, 0, false), (5, 1, true)] {
         let mut events = Vec::new();
         let (last, parts) = (REQUEST.len(), REQUEST.chunks(1));
         for (number, part) in (1..).zip(parts) {
             let kind = if number == 1 { frame::HEADERS } else { frame::CONTINUATION };
-            let start = if number == 1 { flags } else { 0 };
-            let end = if number == last { frame::END_HEADERS } else { 0 };
-            events.extend(peer.receive_frame(kind, start | end, id, part).expect("a valid part"));
+            let first_flags = if number == 1 { flags } else { 0 };
+            let last_flags = if number == last { frame::END_HEADERS } else { 0 };
+            events.extend(
+                peer.receive_frame(kind, first_flags | last_flags, id, part).expect("a valid part"),
+            );
         }
         let [Event::Head { key, end }] = events[..] else { panic!("{events:?}") };
         assert_eq!((key.id, end), (id, ends));
@@ -111,6 +114,7 @@ fn progress_of_a_request_or_response_resets_the_idle_frame_count() {
 fn a_complete_response_permits_another_cancellation() {
     let mut peer = TestPeer::new(Options { cancelled_max: 1, ..Options::default() });
     let mut ids = (1..).step_by(2);
+    // Starts a request and cancels it. Returns whether the connection stays open, and an unused stream id.
     let mut cancel = |peer: &mut TestPeer| {
         let id = ids.next().expect("the range of ids is unbounded");
         peer.request(id);
@@ -119,9 +123,9 @@ fn a_complete_response_permits_another_cancellation() {
         (is_accepted, ids.next().expect("the range of ids is unbounded"))
     };
     for round in 0..5 {
-        let (is_accepted, next) = cancel(&mut peer);
+        let (is_accepted, unused_id) = cancel(&mut peer);
         assert!(is_accepted, "round {round}");
-        peer.respond_early(next);
+        peer.respond_early(unused_id);
     }
     assert_eq!([cancel(&mut peer).0, cancel(&mut peer).0], [true, false]);
 }
@@ -144,8 +148,9 @@ fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
     assert_eq!(peer.sent(), [(frame::GOAWAY, 0, vec![0, 0, 0, 1, 0, 0, 0, 0])]);
 }
 
-/// A connection reads the clock once for all frames that it processes in one step, so it measures no time between their
-/// pings. An interval below 1 ms is therefore not enforced. With 1 ms, the first ping and two early ones are accepted.
+/// A connection's task reads the clock once per poll, so all pings in one poll seem to arrive at the same time, as the
+/// nine pings here do. A minimum interval below 1 ms is therefore not enforced. With 1 ms, the first ping and two early
+/// ones are accepted.
 #[test]
 fn a_minimum_ping_interval_below_one_millisecond_is_not_enforced() {
     for (interval, accepted) in [(Duration::from_nanos(1), 9), (Duration::from_millis(1), 3)] {
@@ -190,7 +195,7 @@ fn late_trailers_are_ignored_until_the_client_has_ended_the_stream() {
 fn the_goaway_after_a_violation_is_the_last_output() {
     let mut peer = TestPeer::new(Options::default());
     peer.receive_frame(frame::PING, 0, 0, b"short").expect_err("a ping has eight bytes");
-    assert_eq!(peer.sent().len(), 1);
+    assert_eq!(peer.sent().len(), 1, "the server sends only the GOAWAY");
     let events = peer.receive_frame(frame::PING, 0, 0, &[0; 8]);
     assert!(events.expect("input is ignored").is_empty());
     peer.connection.start_shutdown();

@@ -44,7 +44,7 @@ impl TestPeer {
         while let Some(event) = self.connection.next(&mut input)? {
             events.push(event);
         }
-        assert!(input.is_empty(), "whole frames are understood");
+        assert!(input.is_empty(), "the connection consumes all complete frames");
         Ok(events)
     }
 
@@ -60,7 +60,7 @@ impl TestPeer {
         self.receive(&bytes)
     }
 
-    /// Receives the header fields of a request with a body.
+    /// Receives the header fields of a request whose body is still to come, and returns the key of its stream.
     pub(super) fn request(&mut self, id: u32) -> Key {
         let events = self.receive_frame(frame::HEADERS, frame::END_HEADERS, id, REQUEST);
         match events.expect("a valid request")[..] {
@@ -76,10 +76,10 @@ impl TestPeer {
         self.connection.send_head(key, b"\x88", true);
     }
 
-    /// Receives a DATA frame of `len` bytes, and checks that it causes no event.
+    /// Receives a DATA frame of `len` bytes that the connection must drop, for example on a closed stream.
     pub(super) fn data(&mut self, id: u32, len: usize) {
         let events = self.receive_frame(frame::DATA, 0, id, &vec![0; len]).expect("valid DATA");
-        assert!(events.is_empty(), "nobody reads it");
+        assert!(events.is_empty(), "the connection drops the data without an event");
     }
 
     /// Receives SETTINGS with one value.
@@ -97,10 +97,10 @@ impl TestPeer {
     /// Sets the clock to `time` after `start`, and handles the timeouts that are due.
     pub(super) fn advance_time(&mut self, time: Duration) {
         self.connection.set_now(self.start + time);
-        self.connection.handle_timeouts().expect("the client is not late");
+        self.connection.handle_timeouts().expect("the client has missed no deadline");
     }
 
-    /// Returns the frames that were sent since the last call, except for updates of windows.
+    /// Returns the frames that were sent since the last call, except for `WINDOW_UPDATE` frames.
     pub(super) fn sent(&mut self) -> Vec<Sent> {
         let mut frames = self.frames();
         frames.retain(|(head, _)| head.kind != frame::WINDOW_UPDATE);

@@ -30,7 +30,7 @@ struct Windows {
     /// The window of each stream on which the client can still send.
     client_windows: BTreeMap<u32, usize>,
     client_connection_window: usize,
-    server: Vec<ServerStream>,
+    server_streams: Vec<ServerStream>,
     next_id: u32,
 }
 
@@ -46,45 +46,45 @@ impl Windows {
             peer: TestPeer::new(options),
             client_windows: BTreeMap::new(),
             client_connection_window: CONNECTION_WINDOW,
-            server: Vec::new(),
+            server_streams: Vec::new(),
             next_id: 1,
         }
     }
 
     /// Performs one random action of the client or of the server.
     fn step(&mut self, rng: &mut Rng) {
-        let clients: Vec<u32> = self.client_windows.keys().copied().collect();
+        let client_ids: Vec<u32> = self.client_windows.keys().copied().collect();
         match rng.below(16_u32) {
-            0..=1 if clients.len() < 5 => self.open(),
-            0..=6 if !clients.is_empty() => self.send_data(rng.pick(&clients), rng),
-            7 if !clients.is_empty() => {
-                let id = rng.pick(&clients);
+            0..=1 if client_ids.len() < 5 => self.open(),
+            0..=6 if !client_ids.is_empty() => self.send_data(rng.pick(&client_ids), rng),
+            7 if !client_ids.is_empty() => {
+                let id = rng.pick(&client_ids);
                 self.client_windows.remove(&id);
                 // The error code 8 is CANCEL.
                 self.receive(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]);
             }
             8 => self.receive_server_frames(),
-            9..=12 if !self.server.is_empty() => self.consume(rng),
-            13 if !self.server.is_empty() => {
-                let index = rng.below(self.server.len());
-                let stream = &mut self.server[index];
+            9..=12 if !self.server_streams.is_empty() => self.consume(rng),
+            13 if !self.server_streams.is_empty() => {
+                let index = rng.below(self.server_streams.len());
+                let stream = &mut self.server_streams[index];
                 let withheld = std::mem::take(&mut stream.withheld);
                 self.peer.connection.reopen_stream_window(stream.key, withheld);
             }
-            14 if !self.server.is_empty() => {
-                let key = self.server[rng.below(self.server.len())].key;
+            14 if !self.server_streams.is_empty() => {
+                let key = self.server_streams[rng.below(self.server_streams.len())].key;
                 // A complete response, with only the field `:status: 200`.
                 self.peer.connection.send_head(key, b"\x88", true);
             }
-            15 if !self.server.is_empty() => {
-                let key = self.server[rng.below(self.server.len())].key;
+            15 if !self.server_streams.is_empty() => {
+                let key = self.server_streams[rng.below(self.server_streams.len())].key;
                 self.peer.connection.reset(key, Reason::INTERNAL_ERROR);
             }
             _ => {}
         }
         while self.peer.connection.next_closed().is_some() {}
         let connection = &self.peer.connection;
-        self.server.retain(|stream| connection.stream(stream.key).is_some());
+        self.server_streams.retain(|stream| connection.stream(stream.key).is_some());
     }
 
     fn open(&mut self) {
@@ -119,10 +119,10 @@ impl Windows {
         for event in events.expect("the client respects all windows") {
             match event {
                 Event::Head { key, .. } => {
-                    self.server.push(ServerStream { key, unconsumed: 0, withheld: 0 });
+                    self.server_streams.push(ServerStream { key, unconsumed: 0, withheld: 0 });
                 }
                 Event::Data { key, data, .. } => {
-                    let stream = self.server.iter_mut().find(|stream| stream.key == key);
+                    let stream = self.server_streams.iter_mut().find(|stream| stream.key == key);
                     stream.expect("an open stream").unconsumed += data.len();
                 }
                 Event::Trailers { .. } => panic!("the client sends no trailers"),
@@ -130,9 +130,11 @@ impl Windows {
         }
     }
 
+    /// Consumes some received bytes of a random stream. In half of the cases, this reopens only the window of the
+    /// connection, and a later step reopens the window of the stream.
     fn consume(&mut self, rng: &mut Rng) {
-        let index = rng.below(self.server.len());
-        let stream = &mut self.server[index];
+        let index = rng.below(self.server_streams.len());
+        let stream = &mut self.server_streams[index];
         let len = rng.below(stream.unconsumed + 1);
         stream.unconsumed -= len;
         if rng.one_in(2) {
@@ -143,8 +145,8 @@ impl Windows {
         }
     }
 
-    /// Passes the frames of the server to the client, and checks the windows. Before this call, the client can still
-    /// send on streams that the server has closed.
+    /// Passes the frames of the server to the client, and checks the windows. The client learns of a reset only here,
+    /// so until then it can send on a stream that the server has closed.
     fn receive_server_frames(&mut self) {
         for (head, payload) in self.peer.frames() {
             let number = || frame::read_u32(&payload);
@@ -167,12 +169,12 @@ impl Windows {
         }
         // The server sends WINDOW_UPDATE once half of a window is consumed. So the bytes that the client may send and
         // those that the server still holds must add up to more than half of the window, and at most all of it.
-        let unconsumed: usize = self.server.iter().map(|stream| stream.unconsumed).sum();
+        let unconsumed: usize = self.server_streams.iter().map(|stream| stream.unconsumed).sum();
         let available = self.client_connection_window + unconsumed;
         assert!(available > CONNECTION_WINDOW / 2, "only {available} bytes on the connection");
         assert!(available <= CONNECTION_WINDOW, "{available} bytes on the connection");
         for (id, window) in &self.client_windows {
-            let stream = self.server.iter().find(|stream| stream.key.id == *id);
+            let stream = self.server_streams.iter().find(|stream| stream.key.id == *id);
             let unconsumed = stream.map_or(0, |stream| stream.unconsumed + stream.withheld);
             let available = window + unconsumed;
             assert!(available > STREAM_WINDOW / 2, "only {available} bytes on stream {id}");

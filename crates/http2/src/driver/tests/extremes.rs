@@ -10,7 +10,7 @@ use crate::responder::Responder;
 use crate::response_message::ResponseMessage;
 use grpc::Code;
 
-/// A message that is too large to be encoded.
+/// A message of 4 GiB, which is one byte more than the prefix of a gRPC message can announce.
 struct HugeMessage;
 
 impl ResponseMessage for HugeMessage {
@@ -45,7 +45,7 @@ impl Handler for HugeResponses {
 }
 
 #[tokio::test]
-async fn a_message_above_4_gib_resets_its_stream() {
+async fn a_message_of_4_gib_resets_its_stream() {
     let call = frame(HEADERS, END_HEADERS, 1, &call("/t.T/Any"));
     let input = [[preface(), call].concat()].into();
     let stream = RecordingTransport { input, ..RecordingTransport::default() };
@@ -59,9 +59,10 @@ async fn a_message_above_4_gib_resets_its_stream() {
 }
 
 #[tokio::test]
-async fn a_message_in_parts_above_4_gib_resets_its_stream() {
+async fn a_message_in_parts_of_4_gib_resets_its_stream() {
     let mut client = Client::open(Options::default()).await;
     // The arguments of `request` are the length of the response, the size of its parts, and the offset of a failure.
+    // An offset that equals the length means no failure.
     client.call(1, "/t.T/Parts", &ByteSequence::request(1 << 32, 100, 1 << 32)).await;
     let frames = client.response(1).await;
     assert_eq!((frames.len(), frames[0].kind), (1, RST_STREAM), "{frames:?}");

@@ -90,7 +90,7 @@ async fn a_blocked_flush_is_retried_after_the_response_has_ended() {
     assert!(driver.stream.is_flushed);
 }
 
-/// While the output is full, the task reads nothing. If the client then accepts all output at once, no further event
+/// While the output is full, the task reads nothing. If the transport then accepts all output at once, no further event
 /// wakes the task. So the task must read the waiting input in the same poll.
 #[tokio::test]
 async fn reading_resumes_in_the_poll_that_drains_a_full_output() {
@@ -130,7 +130,7 @@ async fn a_shutdown_ends_with_the_last_byte_of_a_large_response() {
 /// The receive window of a stream stays closed while too many of its responses are unread. The update of 30 bytes is
 /// for the request: a message of 25 bytes with gRPC's prefix of 5 bytes.
 #[tokio::test]
-async fn a_window_is_reopened_after_one_write_has_sent_all_unread_responses() {
+async fn a_window_is_reopened_in_the_poll_that_sends_all_unread_responses() {
     let options = Options { stream_window: 40, ..Options::default() };
     let mut driver = driver_with([], BytesMut::new(), options);
     let responder = start_call(&mut driver).await;
