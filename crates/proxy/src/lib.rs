@@ -1,7 +1,7 @@
-//! Proxies between clients and members: `gateway` forwards connections, `grpc-proxy` forwards calls.
+//! Proxies between clients and members: `gateway` forwards connections, `grpc-proxy` forwards gRPC calls.
 //!
 //! Layer F8 of ARCHITECTURE.md. This crate does not depend on the server. The program `quorate` runs the commands in
-//! [`PROXY`], and the parser of `ctl` reads their flags.
+//! [`PROXY`], and the crate `ctl` parses their flags.
 
 mod address;
 mod gateway;

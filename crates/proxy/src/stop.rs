@@ -26,11 +26,11 @@ mod tests {
     #[tokio::test]
     async fn sigint_stops_the_future_without_an_error() {
         run_until_stopped(async {}).await.expect("the future completes");
-        let interrupted = async {
+        let send_sigint_and_wait = async {
             let kill = Command::new("kill").args(["-INT", &id().to_string()]).status();
             assert!(kill.expect("`kill` can be run").success());
             pending().await
         };
-        run_until_stopped(interrupted).await.expect("SIGINT is not an error");
+        run_until_stopped(send_sigint_and_wait).await.expect("SIGINT is not an error");
     }
 }

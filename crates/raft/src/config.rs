@@ -28,26 +28,30 @@ pub struct Config {
     /// which are acknowledged when done. Otherwise the application must finish each `Ready` before it calls `advance`.
     pub async_storage_writes: bool,
     /// With `async_storage_writes`: return committed entries for applying before they are durable on this node. The
-    /// application must then not persist any state that is ahead of its durable log. Must be false without
-    /// `async_storage_writes`. In that mode, raft always returns such entries, because the application stores the
-    /// entries of a `Ready` before it applies any.
+    /// application must then not persist any state that is ahead of its durable log. Without `async_storage_writes`,
+    /// this must be false, but raft returns such entries anyway: the application then stores the entries of a `Ready`
+    /// before it applies any.
     pub apply_unstable: bool,
     /// With `async_storage_writes`: request votes before this node's term, vote and log are durable, as etcd-io/raft
     /// does. This is unsafe: a candidate that crashes before they are durable can campaign again in the same term,
     /// possibly with a shorter log, and receive the same votes (see 0003 in `docs/decisions`).
     pub early_vote_requests: bool,
-    /// Maximum encoded bytes of the entries in one append; 0 means one entry per append.
+    /// Maximum encoded bytes of the entries in one append message. A single larger entry is still sent, so 0 means one
+    /// entry per append.
     pub max_size_per_msg: u64,
-    /// Maximum encoded bytes of entries that are returned for applying and not yet applied; 0 means `max_size_per_msg`.
+    /// Maximum encoded bytes of entries that are returned for applying and not yet applied. Despite the name, the limit
+    /// applies to the sum over all `Ready`s. A single larger entry is still returned. 0 means `max_size_per_msg`.
     pub max_committed_size_per_ready: u64,
-    /// Maximum payload bytes of uncommitted proposals; further proposals are dropped. 0 means no limit.
+    /// Maximum payload bytes of a leader's proposals that are not yet applied (despite the name, committed ones count
+    /// too). Further proposals are dropped. If all earlier proposals are applied, a proposal of any size is accepted. 0
+    /// means no limit.
     pub max_uncommitted_entries_size: u64,
     /// Maximum number of in-flight appends per follower.
     pub max_inflight_msgs: usize,
     /// Maximum payload bytes in flight per follower; 0 means no limit.
     pub max_inflight_bytes: u64,
     /// A leader steps down if it does not hear from a quorum for an election timeout, and a follower that hears from
-    /// its leader ignores vote requests.
+    /// its leader ignores vote requests, except those of a leadership transfer.
     pub check_quorum: bool,
     /// Run a pre-vote before each election (thesis section 9.6), so that a node that rejoins the cluster does not
     /// disrupt a working leader.
@@ -56,8 +60,8 @@ pub struct Config {
     pub read_only_option: ReadOnlyOption,
     /// Drop proposals made on a follower instead of forwarding them to the leader.
     pub disable_proposal_forwarding: bool,
-    /// Append membership changes to the log without checking them against the current configuration. The application
-    /// must then not propose changes that cannot be applied.
+    /// Append membership changes to the log without checking them against the current configuration, and even if
+    /// another change is in progress. The application must then not propose changes that cannot be applied.
     pub disable_conf_change_validation: bool,
     /// A leader that is removed or demoted to a learner steps down.
     pub step_down_on_removal: bool,
@@ -125,6 +129,7 @@ pub enum ConfigError {
 
 impl Config {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+        // Each rule consists of a condition that must be true, the field's name, and the error text.
         let rules = [
             (self.id != crate::NONE, "id", "must not be 0, which means no node"),
             (!crate::is_local_target(self.id), "id", "must not be a storage thread's id"),
@@ -167,7 +172,7 @@ mod tests {
         let good = || Config { id: 1, ..Config::default() };
         assert!(good().validate().is_ok());
         let lease_based = ReadOnlyOption::LeaseBased;
-        for (config, named) in [
+        for (config, wanted) in [
             (Config::default(), "id"),
             (Config { id: crate::LOCAL_APPEND_THREAD, ..good() }, "id"),
             (Config { heartbeat_tick: 0, ..good() }, "heartbeat_tick"),
@@ -180,10 +185,10 @@ mod tests {
             ),
             (Config { apply_unstable: true, ..good() }, "apply_unstable"),
         ] {
-            let refused = config.validate();
-            let by_name =
-                matches!(&refused, Err(ConfigError::Invalid { field, .. }) if *field == named);
-            assert!(by_name, "{named}: {refused:?}");
+            let result = config.validate();
+            let is_named =
+                matches!(&result, Err(ConfigError::Invalid { field, .. }) if *field == wanted);
+            assert!(is_named, "{wanted}: {result:?}");
         }
     }
 }

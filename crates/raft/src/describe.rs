@@ -40,15 +40,15 @@ pub fn describe_soft_state(state: &SoftState) -> String {
 pub fn describe_conf_state(state: &ConfState) -> String {
     format!(
         "Voters:{} VotersOutgoing:{} Learners:{} LearnersNext:{} AutoLeave:{}",
-        list(&state.voters),
-        list(&state.voters_outgoing),
-        list(&state.learners),
-        list(&state.learners_next),
+        decimal_list(&state.voters),
+        decimal_list(&state.voters_outgoing),
+        decimal_list(&state.learners),
+        decimal_list(&state.learners_next),
         state.auto_leave()
     )
 }
 
-fn list(ids: &[u64]) -> String {
+fn decimal_list(ids: &[u64]) -> String {
     let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
     format!("[{}]", ids.join(" "))
 }
@@ -94,7 +94,7 @@ pub fn describe_entry(entry: &Entry) -> String {
 /// `context`.
 pub fn describe_message(message: &Message) -> String {
     let mut text = String::new();
-    write_message(&mut text, "", message).expect("a string takes any text");
+    write_message(&mut text, "", message).expect("writing to a `String` cannot fail");
     text
 }
 

@@ -2,7 +2,7 @@
 //! protocol and behaviour of etcd-io/raft v3.7.
 //!
 //! The crate has no I/O, clock, threads, locks or global randomness: the same seed and the same calls always produce
-//! the same results. The application owns a [`RawNode`]; in a member, this is the driver stage
+//! the same results. The application owns a [`RawNode`]; in Quorate's server, the owner is the driver
 //! (`crates/server/src/stages/driver.rs`). It advances the time with [`RawNode::tick`], delivers received messages with
 //! [`RawNode::step`], and obtains the resulting work from [`RawNode::ready`]: messages to send, state to store, and
 //! committed entries to apply. The node reads the stored state through the application's [`Storage`].
@@ -60,11 +60,11 @@ pub fn is_local_target(id: u64) -> bool {
 /// The reason why a call or message was rejected. The node's state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The proposal cannot be accepted now: there is no leader, a leadership transfer is in progress, too many bytes
-    /// are uncommitted, or forwarding is disabled. The caller can retry.
+    /// The proposal cannot be accepted now: there is no leader, the leader was removed or is transferring its
+    /// leadership, `max_uncommitted_entries_size` would be exceeded, or forwarding is disabled. The caller can retry.
     #[error("raft proposal dropped")]
     ProposalDropped,
-    /// The message has a type that a node only sends to itself.
+    /// The message has a type that is only used within a node, and must not arrive from the network.
     #[error("raft: cannot step raft local message")]
     StepLocalMsg,
     /// The sender of a response is not a member.

@@ -2,6 +2,8 @@
 //! store entries in a write-ahead log which they read only at startup.
 //!
 //! Invariant: the entries are contiguous, and the first one follows `compacted_index`.
+//!
+//! `planted::is` enables a deliberate bug that the simulator must find. In ordinary builds, it returns false.
 
 use crate::log::limit_size;
 use crate::planted::{self, Bug};
@@ -32,7 +34,8 @@ impl MemoryStorage {
     }
 
     /// Sets the initial configuration, in place of the snapshot's. This is for an application whose state is newer than
-    /// the snapshot: it must not apply the configuration changes again that its state already includes.
+    /// the snapshot: `conf_state` is the configuration of that state. The application must not reapply the changes that
+    /// `conf_state` already includes.
     pub fn set_conf_state(&mut self, conf_state: ConfState) {
         self.snapshot.metadata.get_or_insert_default().conf_state = Some(conf_state);
     }
@@ -44,15 +47,15 @@ impl MemoryStorage {
     /// If the entries would leave a gap in the log. Raft never requests such an append.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first().map(Entry::index) else { return };
-        let skip = self.first().saturating_sub(first);
+        let skip = self.first_entry_index().saturating_sub(first);
         let Some(entries) = usize::try_from(skip).ok().and_then(|skip| entries.get(skip..)) else {
             return;
         };
         let Some(first) = entries.first().map(Entry::index) else { return };
         assert!(
-            first <= self.last() + 1,
+            first <= self.last_entry_index() + 1,
             "entry {first} would leave a gap in the log after entry {}",
-            self.last()
+            self.last_entry_index()
         );
         self.entries.truncate(self.position(first));
         self.entries.extend(entries.iter().cloned());
@@ -90,9 +93,10 @@ impl MemoryStorage {
             return Err(StorageError::SnapshotOutOfDate);
         }
         let term = self.term(index).expect("the caller passes an index in the log");
-        let before = self.snapshot.metadata.take().and_then(|metadata| metadata.conf_state);
+        let previous_conf_state =
+            self.snapshot.metadata.take().and_then(|metadata| metadata.conf_state);
         let metadata = SnapshotMetadata {
-            conf_state: conf_state.or(before),
+            conf_state: conf_state.or(previous_conf_state),
             index: Some(index + u64::from(planted::is(Bug::SnapshotOffByOne))),
             term: Some(term),
         };
@@ -146,18 +150,19 @@ impl MemoryStorage {
         self.entries.range(from..to.max(from)).map(entry_bytes).sum()
     }
 
-    fn first(&self) -> u64 {
+    fn first_entry_index(&self) -> u64 {
         self.compacted_index + 1
     }
 
-    fn last(&self) -> u64 {
+    fn last_entry_index(&self) -> u64 {
         self.compacted_index + self.entries.len() as u64
     }
 
     /// Returns the position in `entries` of the entry at `index`, which must not be compacted. The entry need not exist
     /// yet.
     fn position(&self, index: u64) -> usize {
-        usize::try_from(index - self.first()).expect("the number of items in memory fits")
+        usize::try_from(index - self.first_entry_index())
+            .expect("the number of items in memory fits")
     }
 }
 
@@ -172,10 +177,10 @@ impl Storage for MemoryStorage {
     }
 
     fn entries(&self, low: u64, high: u64, size_max: u64) -> Result<Vec<Entry>, StorageError> {
-        if low < self.first() {
+        if low < self.first_entry_index() {
             return Err(StorageError::Compacted);
         }
-        if high > self.last() + 1 {
+        if high > self.last_entry_index() + 1 {
             return Err(StorageError::Unavailable);
         }
         let range = self.entries.range(self.position(low)..self.position(high));
@@ -193,11 +198,11 @@ impl Storage for MemoryStorage {
     }
 
     fn last_index(&self) -> Result<u64, StorageError> {
-        Ok(self.last())
+        Ok(self.last_entry_index())
     }
 
     fn first_index(&self) -> Result<u64, StorageError> {
-        Ok(self.first())
+        Ok(self.first_entry_index())
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
@@ -222,10 +227,21 @@ mod tests {
         // Entry 7 takes `one + 1000` bytes, and each other entry takes `one`.
         storage.entries[2].data = Some(vec![0; 1000].into());
         let one = size_of::<Entry>() as u64;
-        let within = |last, bytes| storage.compact_index_for_bytes(last, bytes);
-        assert_eq!([within(8, 0), within(8, one), within(8, 2 * one)], [8, 7, 7]);
-        assert_eq!([within(8, 2 * one + 1000), within(8, 4 * one + 1000)], [6, 4]);
-        assert_eq!([within(6, one), within(6, u64::MAX), within(4, 0), within(2, 0)], [5, 4, 4, 4]);
+        let compact_index = |last, bytes| storage.compact_index_for_bytes(last, bytes);
+        assert_eq!(
+            [compact_index(8, 0), compact_index(8, one), compact_index(8, 2 * one)],
+            [8, 7, 7]
+        );
+        assert_eq!([compact_index(8, 2 * one + 1000), compact_index(8, 4 * one + 1000)], [6, 4]);
+        assert_eq!(
+            [
+                compact_index(6, one),
+                compact_index(6, u64::MAX),
+                compact_index(4, 0),
+                compact_index(2, 0)
+            ],
+            [5, 4, 4, 4]
+        );
     }
 
     #[test]
@@ -247,6 +263,7 @@ mod tests {
 
     #[test]
     fn append_skips_replaces_and_extends() {
+        // `new` is appended, and `want` is the resulting log. Each pair is an index and a term.
         let check = |new: &[(u64, u64)], want: &[(u64, u64)]| {
             let mut storage = storage((3, 3), &[(4, 4), (5, 5)]);
             storage.append(&entries(new));
@@ -289,17 +306,18 @@ mod tests {
         let mut storage = storage((3, 3), &[(4, 4), (5, 5), (6, 6)]);
         storage.entries[1].data = Some("data".into());
         let one = size_of::<Entry>() as u64;
-        let count = |after, last| storage.entries_bytes(after, last);
-        assert_eq!([count(4, 5), count(0, 4), count(5, 99)], [one + 4, one, one]);
-        assert_eq!([count(0, 2), count(6, 6), count(7, 9), count(5, 4)], [0; 4]);
+        let bytes = |after, last| storage.entries_bytes(after, last);
+        assert_eq!([bytes(4, 5), bytes(0, 4), bytes(5, 99)], [one + 4, one, one]);
+        assert_eq!([bytes(0, 2), bytes(6, 6), bytes(7, 9), bytes(5, 4)], [0; 4]);
     }
 
     #[test]
     fn a_snapshot_that_is_not_newer_is_rejected() {
         let mut storage = storage((3, 3), &[(4, 4), (5, 5)]);
-        let made = storage.create_snapshot(4, None, "data".into()).expect("the snapshot is newer");
-        assert_eq!((made.index(), made.term()), (4, 4));
-        assert!(storage.apply_snapshot(made).is_err());
+        let created =
+            storage.create_snapshot(4, None, "data".into()).expect("the snapshot is newer");
+        assert_eq!((created.index(), created.term()), (4, 4));
+        assert!(storage.apply_snapshot(created).is_err());
         assert_eq!(storage.last_index().expect("`MemoryStorage` does not fail"), 5);
     }
 

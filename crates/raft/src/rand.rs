@@ -15,7 +15,7 @@ impl Rand {
     /// Returns a number in `[0, bound)`.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
         let scaled = ((self.next() >> 32) * u64::from(bound)) >> 32;
-        u32::try_from(scaled).expect("below a u32")
+        u32::try_from(scaled).expect("the result is below `bound`, which is a `u32`")
     }
 
     fn next(&mut self) -> u64 {

@@ -8,7 +8,8 @@
 //! The storage threads belong to the application: one writes the log, and one applies committed entries. Each must
 //! process its messages in order, and `ready` can be called before they finish. A message to a storage thread carries
 //! prepared responses, addressed to this node or to other nodes. The application must deliver these responses only
-//! after the entries of the message are durable, or applied.
+//! after the thread has finished the message: the append thread has made its contents durable, or the apply thread has
+//! applied its entries.
 
 use crate::confchange::ChangeError;
 use crate::config::{Config, ConfigError};
@@ -54,8 +55,9 @@ impl<S: Storage> RawNode<S> {
     /// Starts a new cluster by appending the initial configuration to the empty log, as committed entries. All members
     /// must be started with the same `peers`, in the same order.
     ///
-    /// The peers are added one by one. As in every membership change, the id 0 adds no member, although its entry is
-    /// appended. So the first peer must have another id, because a configuration needs a voter.
+    /// The peers are added one by one. A peer with the id 0 gets an entry, but does not become a member, because
+    /// membership changes ignore this id. The first peer must not have the id 0, because every configuration needs a
+    /// voter.
     ///
     /// # Errors
     /// [`Error::Malformed`] if there are no peers or the log is not empty;
@@ -119,7 +121,7 @@ impl<S: Storage> RawNode<S> {
     /// Proposes several entries at once: either all are accepted, or none. Cheaper than separate proposals.
     ///
     /// # Errors
-    /// Same as [`Self::propose`], and `Error::Malformed` if `data` is empty.
+    /// Same as [`Self::propose`]. A leader also returns `Error::Malformed` if `data` has no items.
     pub fn propose_all(&mut self, data: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
         let entry = |data| Entry { data: Some(data), ..Entry::default() };
         self.propose_entries(data.into_iter().map(entry).collect())
@@ -240,6 +242,7 @@ impl<S: Storage> RawNode<S> {
             let mut append = local(MessageType::MsgStorageAppend, self.raft.id);
             append.to = Some(LOCAL_APPEND_THREAD);
             append.entries = ready.entries.clone();
+            // The fields `term`, `vote` and `commit` carry the hard state to store.
             append.term = hard_state.and_then(|state| state.term);
             append.vote = hard_state.and_then(|state| state.vote);
             append.commit = hard_state.and_then(|state| state.commit);
@@ -258,9 +261,10 @@ impl<S: Storage> RawNode<S> {
         }
     }
 
-    /// Distributes `after_append` without storage threads. Its messages to other nodes go into `ready.messages`. This
-    /// is safe, because the application then stores the state before it sends any message. Messages to this node itself
-    /// wait for `advance`.
+    /// The counterpart of `add_storage_messages` without storage threads. The messages in `after_append` for other
+    /// nodes go into `ready.messages`. This is safe, because the application then stores the state before it sends any
+    /// message. Messages to this node itself, and the responses that the storage threads would send, wait for
+    /// `advance`.
     fn queue_for_advance(&mut self, ready: &mut Ready, after_append: Vec<Message>) {
         assert!(self.steps_on_advance.is_empty(), "`advance` was not called for the last `Ready`");
         let id = self.raft.id;
@@ -274,20 +278,21 @@ impl<S: Storage> RawNode<S> {
     /// Returns the response that this node must process once all entries that are now unstable (not yet durable) are
     /// durable. Returns `None` if there are no such entries and `ready` has no snapshot.
     ///
-    /// A change of leader can replace entries, and a later one can restore them. The response to their first write must
-    /// not be mistaken for the response to their second write (an ABA problem). So a response contains the current
-    /// term, and is ignored after the term has changed. No acknowledgement is lost in this way: each response names the
-    /// *last* unstable entry, even if an earlier `Ready` contained it, and so also covers all earlier writes.
+    /// A new leader can replace entries, and a later leader can append the same entries again. The response to their
+    /// first write must not be mistaken for the response to their second write (an ABA problem). So a response contains
+    /// the current term, and acknowledges no entries after the term has changed. No acknowledgement is lost in this
+    /// way: each response names the *last* unstable entry, even if an earlier `Ready` contained it, and so also covers
+    /// all earlier writes.
     fn append_response(&self, ready: &Ready) -> Option<Message> {
         let raft = &self.raft;
-        let unstable = raft.log.unstable.len() > 0;
-        if !unstable && ready.snapshot.is_none() {
+        let has_unstable_entries = raft.log.unstable.len() > 0;
+        if !has_unstable_entries && ready.snapshot.is_none() {
             return None;
         }
         let mut response = local(MessageType::MsgStorageAppendResp, LOCAL_APPEND_THREAD);
         response.to = Some(raft.id);
         response.term = Some(raft.term);
-        if unstable {
+        if has_unstable_entries {
             let EntryId { term, index } = raft.log.last_entry_id();
             response.index = Some(index);
             response.log_term = Some(term);
@@ -412,7 +417,7 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Makes a follower forget its leader, without changing its term, so that it can grant pre-votes. For applications
-    /// that know that the leader has failed.
+    /// that know that the leader has failed. Has no effect with lease-based reads.
     pub fn forget_leader(&mut self) {
         self.step_local(local(MessageType::MsgForgetLeader, crate::NONE));
     }
@@ -431,7 +436,7 @@ impl<S: Storage> RawNode<S> {
             message.from = None;
         }
         let rejected = self.raft.step(message).is_err();
-        assert!(!rejected, "this type is never rejected");
+        assert!(!rejected, "raft rejected a local message of a type that cannot be rejected");
     }
 
     /// Returns the stable log.
@@ -479,11 +484,14 @@ impl<S: Storage> RawNode<S> {
     }
 }
 
+/// Creates a message that originates on this node. For a report or request about a member, such as `MsgUnreachable`,
+/// `from` is the id of that member.
 fn local(kind: MessageType, from: u64) -> Message {
     Message { r#type: Some(kind.into()), from: Some(from), ..Message::default() }
 }
 
-/// Checks that the message has all fields that its type requires, so that later code can rely on them.
+/// Checks that all fields that the message's type requires are set and valid, so that later code can rely on them.
+/// Returns the type.
 fn check_message(message: &Message) -> Result<MessageType, Error> {
     let malformed = |what| Err(Error::Malformed { what });
     let Ok(kind) = MessageType::try_from(message.r#type.unwrap_or_default()) else {
@@ -530,9 +538,7 @@ fn check_message(message: &Message) -> Result<MessageType, Error> {
         return malformed("a message without a term");
     }
     match kind {
-        MessageType::MsgApp if !has_contiguous_entries(message) => {
-            malformed("an append with a gap")
-        }
+        MessageType::MsgApp if !has_valid_entries(message) => malformed("an append with a gap"),
         MessageType::MsgSnap if message.snapshot.as_ref().is_none_or(|s| s.is_empty()) => {
             malformed("a snapshot message without a snapshot")
         }
@@ -557,7 +563,7 @@ fn check_message(message: &Message) -> Result<MessageType, Error> {
 
 /// Returns true if the entries of `append` have consecutive indexes that start after `append.index`, and their terms
 /// neither decrease nor exceed the leader's term.
-fn has_contiguous_entries(append: &Message) -> bool {
+fn has_valid_entries(append: &Message) -> bool {
     let mut prev = EntryId { term: append.log_term(), index: append.index() };
     for entry in &append.entries {
         let id = EntryId::of(entry);

@@ -1,8 +1,8 @@
 //! Reads that wait until a quorum confirms the leader (thesis section 6.4).
 //!
-//! Reads are numbered in order of arrival. Every heartbeat contains the number of the latest waiting read, and
-//! followers return it in their responses. A read is confirmed once a quorum has returned its number or a higher one,
-//! so one round of heartbeats confirms all earlier reads.
+//! Reads are numbered in order of arrival. While reads are waiting, every heartbeat contains the number of the latest
+//! one, and followers return it in their responses. A read is confirmed once a quorum has returned its number or a
+//! higher one, so one round of heartbeats confirms all earlier reads.
 //!
 //! Compat: heartbeats contain the number as 8 bytes in little-endian order, as in etcd's raft library (`read_only.go`).
 
@@ -37,10 +37,12 @@ impl ReadOnly {
         (newest > self.confirmed).then(|| Bytes::copy_from_slice(&newest.to_le_bytes()))
     }
 
-    /// Records the number that a member returned. Ignores numbers that this leader has not sent.
+    /// Records the number that a member returned. Ignores a context that is not a number, or is higher than the number
+    /// of the latest read.
     pub(crate) fn receive_ack(&mut self, from: u64, context: &[u8]) {
         let Ok(number) = <[u8; 8]>::try_from(context) else { return };
         let mut number = u64::from_le_bytes(number);
+        // A deliberate bug that the simulator must find. Ordinary builds never take this branch.
         if planted::is(Bug::StaleReadConfirmed) {
             number = self.newest();
         }

@@ -54,7 +54,7 @@ pub struct ReadState {
 /// applies `snapshot` and `committed_entries`, and finally calls `advance` on the node.
 ///
 /// With asynchronous storage writes, `messages` also contains messages to the storage threads with everything to store
-/// and apply. The fields with the same contents are then only informative, and `advance` is not called.
+/// and apply. The application then does not store or apply the other fields itself, and does not call `advance`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Ready {
     /// The new soft state, if it changed.

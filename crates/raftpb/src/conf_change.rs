@@ -51,7 +51,7 @@ impl ConfChangeV2 {
     /// Returns `None` if this change does not need a joint configuration. Otherwise, returns `Some(true)` if raft
     /// leaves the joint configuration automatically, and `Some(false)` if the application must propose that step.
     ///
-    /// With the automatic transition, a single change needs no joint configuration, because the majorities of two sets
+    /// With the transition `Auto`, a single change needs no joint configuration, because the majorities of two sets
     /// that differ by one node always overlap.
     pub fn enter_joint(&self) -> Option<bool> {
         let transition = self.transition();
@@ -61,7 +61,7 @@ impl ConfChangeV2 {
         Some(transition != ConfChangeTransition::JointExplicit)
     }
 
-    /// Returns true if this change exits a joint configuration: it has the automatic transition, and changes no node.
+    /// Returns true if this change exits a joint configuration: it has the transition `Auto`, and changes no node.
     pub fn leave_joint(&self) -> bool {
         self.transition() == ConfChangeTransition::Auto && self.changes.is_empty()
     }
@@ -116,7 +116,8 @@ pub fn changes_to_string(changes: &[ConfChangeSingle]) -> String {
             Err(_) => "unknown",
         };
         let space = if i > 0 { " " } else { "" };
-        write!(text, "{space}{letter}{}", change.node_id()).expect("a string takes any text");
+        write!(text, "{space}{letter}{}", change.node_id())
+            .expect("writing to a `String` cannot fail");
     }
     text
 }
@@ -162,10 +163,10 @@ mod tests {
     fn conversion_to_v2_keeps_the_change_and_its_context() {
         let kind = Some(ConfChangeType::ConfChangeRemoveNode.into());
         let context = Some(Bytes::from_static(b"a"));
-        let first = ConfChange { r#type: kind, node_id: Some(3), context, ..<_>::default() };
-        let second = first.to_v2();
-        assert_eq!(changes_to_string(&second.changes), "r3");
-        assert_eq!(second.context, first.context);
-        assert_eq!(second.to_v2(), second);
+        let v1 = ConfChange { r#type: kind, node_id: Some(3), context, ..<_>::default() };
+        let v2 = v1.to_v2();
+        assert_eq!(changes_to_string(&v2.changes), "r3");
+        assert_eq!(v2.context, v1.context);
+        assert_eq!(v2.to_v2(), v2);
     }
 }

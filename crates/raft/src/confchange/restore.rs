@@ -19,32 +19,33 @@ pub fn restore(
     state: &ConfState,
 ) -> Result<ConfigAndProgress, ChangeError> {
     use ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
-    let incoming: Vec<_> = changes(ConfChangeRemoveNode, &state.voters_outgoing)
+    let target_changes: Vec<_> = changes(ConfChangeRemoveNode, &state.voters_outgoing)
         .chain(changes(ConfChangeAddNode, &state.voters))
         .chain(changes(ConfChangeAddLearnerNode, &state.learners))
         .chain(changes(ConfChangeAddLearnerNode, &state.learners_next))
         .collect();
     let mut tracker = empty.clone();
-    let simple = |tracker: &mut ProgressTracker, change| {
+    let apply_simple = |tracker: &mut ProgressTracker, change| {
         let changer = Changer { tracker, last_index };
         let (config, progress) = changer.simple(&[change])?;
         (tracker.config, tracker.progress) = (config, progress);
         Ok(())
     };
     if state.voters_outgoing.is_empty() {
-        for change in incoming {
-            simple(&mut tracker, change)?;
+        for change in target_changes {
+            apply_simple(&mut tracker, change)?;
         }
     } else {
         for change in changes(ConfChangeAddNode, &state.voters_outgoing) {
-            simple(&mut tracker, change)?;
+            apply_simple(&mut tracker, change)?;
         }
         let changer = Changer { tracker: &tracker, last_index };
-        let (config, progress) = changer.enter_joint(state.auto_leave(), &incoming)?;
+        let (config, progress) = changer.enter_joint(state.auto_leave(), &target_changes)?;
         (tracker.config, tracker.progress) = (config, progress);
     }
-    // The changes can also turn an inconsistent state into a valid configuration. It must be
-    // rejected, because members that read the same state could then count different quorums.
+    // The changes can succeed for an inconsistent `state`, for example if a node is both a voter and a learner. The
+    // result then differs from `state`. Such a state must be rejected, because members that read the same state could
+    // then count different quorums.
     tracker.conf_state().equivalent(state).map_err(ChangeError::Contradiction)?;
     Ok((tracker.config, tracker.progress))
 }

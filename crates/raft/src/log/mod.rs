@@ -9,6 +9,8 @@
 //! `applying` is the index of the last entry that raft has passed to the application, and `applied` is that of the last
 //! entry that the application has reported as applied. Committed entries never change: an append that would replace one
 //! means that the cluster is inconsistent, and causes a panic.
+//!
+//! The branches with `planted::is` are deliberate bugs that the simulator must find. Ordinary builds never take them.
 
 mod unstable;
 
@@ -44,8 +46,8 @@ pub(crate) struct RaftLog<S> {
     pub(crate) applying_size_max: u64,
     /// Encoded bytes of the entries that were passed to the application and are not yet applied.
     applying_size: u64,
-    /// Whether the size limit is reached, so that the application receives no further entries until it has applied
-    /// some.
+    /// Whether the size limit is reached, or the next entry would exceed it. The application then receives no further
+    /// entries until it has applied some.
     applying_paused: bool,
     /// The value of [`RaftLog::stable_index`] when the unstable snapshot arrived. Unused without such a snapshot.
     stable_before_snapshot: u64,
@@ -80,7 +82,8 @@ impl<S: Storage> RaftLog<S> {
     /// replaced.
     pub(crate) fn stable_index(&self) -> u64 {
         if self.unstable.snapshot.is_some() {
-            // `offset` is now after the snapshot, but the storage can still have entries of an earlier leader before it.
+            // The snapshot has moved `unstable.offset` forward. Below that offset, the storage can still contain
+            // replaced entries of an earlier leader, which must not count as stable.
             return self.stable_before_snapshot;
         }
         expect_available(self.storage.last_index()).min(self.unstable.offset - 1)
@@ -108,18 +111,19 @@ impl<S: Storage> RaftLog<S> {
         self.term(id.index) == Some(id.term)
     }
 
-    /// Returns true if a log that ends with entry `their` is at least as up-to-date as this one, so that its owner can
-    /// become leader (raft section 5.4.1).
-    pub(crate) fn is_up_to_date(&self, their: EntryId) -> bool {
-        let our = self.last_entry_id();
+    /// Returns true if a log that ends with the entry `other` is at least as up-to-date as this one. A node votes only
+    /// for a candidate with such a log, so that a leader has all committed entries (raft section 5.4.1).
+    pub(crate) fn is_up_to_date(&self, other: EntryId) -> bool {
+        let own = self.last_entry_id();
         if planted::is(Bug::VoteToShorterLog) {
-            return their.term >= our.term;
+            return other.term >= own.term;
         }
-        (their.term, their.index) >= (our.term, our.index)
+        (other.term, other.index) >= (own.term, own.index)
     }
 
-    /// Appends a leader's entries and advances the commit index, if the log contains `prev`. Returns the last index up
-    /// to which the log now matches the leader's, or `None` if `prev` is missing.
+    /// Appends a leader's entries if the log contains `prev`, the entry before them. Also advances the commit index to
+    /// the leader's (`committed`), but not beyond these entries. Returns the last index up to which the log now matches
+    /// the leader's, or `None` if `prev` is missing.
     pub(crate) fn maybe_append(
         &mut self,
         prev: EntryId,
@@ -133,15 +137,16 @@ impl<S: Storage> RaftLog<S> {
         }
         let last_new = prev.index + entries.len() as u64;
         let last = self.last_index();
-        let is_new = |entry: &Entry| {
+        // An entry is missing if the log ends before its index, or has another term there.
+        let is_missing = |entry: &Entry| {
             (!self.matches(EntryId::of(entry)) || planted::is(Bug::DuplicateTruncates))
                 && (entry.index() > last || !planted::is(Bug::ConflictKept))
         };
-        if let Some(at) = entries.iter().position(is_new) {
-            let conflict = entries[at].index();
+        if let Some(at) = entries.iter().position(is_missing) {
+            let first_missing = entries[at].index();
             assert!(
-                conflict > self.committed,
-                "entry {conflict} conflicts with a committed entry (committed {})",
+                first_missing > self.committed,
+                "entry {first_missing} conflicts with a committed entry (committed {})",
                 self.committed
             );
             self.append(entries.into_iter().skip(at));
@@ -221,8 +226,8 @@ impl<S: Storage> RaftLog<S> {
     }
 
     fn appliable_index_max(&self, allow_unstable: bool) -> u64 {
-        let stable = if allow_unstable { u64::MAX } else { self.unstable.offset - 1 };
-        self.committed.min(stable)
+        let limit = if allow_unstable { u64::MAX } else { self.unstable.offset - 1 };
+        self.committed.min(limit)
     }
 
     /// Records that the entries up to `index`, with a total of `size` encoded bytes, were returned for applying.
@@ -230,8 +235,8 @@ impl<S: Storage> RaftLog<S> {
         assert!(index <= self.committed, "applying {index}, committed only {}", self.committed);
         self.applying = index;
         self.applying_size += size;
-        // If the size limit truncated the entries, return no more until some of them are applied.
-        // `slice` returns at least one entry, so the next call would exceed the limit.
+        // If more entries could be applied, the size limit has cut them off. Pause in that case too: `slice` always
+        // returns at least one entry, so the next `next_committed_entries` would exceed the limit.
         self.applying_paused = self.applying_size >= self.applying_size_max
             || index < self.appliable_index_max(allow_unstable);
     }
@@ -251,6 +256,7 @@ impl<S: Storage> RaftLog<S> {
         self.applying_paused = self.applying_size >= self.applying_size_max;
     }
 
+    /// Replaces the whole log with a received snapshot, which is committed but not yet durable.
     pub(crate) fn restore(&mut self, snapshot: Snapshot) {
         debug!(
             index = snapshot.index(),
@@ -263,7 +269,7 @@ impl<S: Storage> RaftLog<S> {
     }
 
     /// Returns the entries from `index` to the end of the log, up to `size_max` encoded bytes but at least one entry.
-    /// `None` if `index` is compacted.
+    /// Returns no entries if `index` is after the end of the log, and `None` if it is compacted.
     pub(crate) fn entries(&self, index: u64, size_max: u64) -> Option<Vec<Entry>> {
         let last = self.last_index();
         if index > last { Some(Vec::new()) } else { self.slice(index, last + 1, size_max) }
@@ -284,10 +290,10 @@ impl<S: Storage> RaftLog<S> {
         if low >= offset {
             return Some(limit_size(self.unstable.range(low, high), size_max));
         }
-        let cut = high.min(offset);
-        let mut entries = available(self.storage.entries(low, cut, size_max))?;
+        let stable_end = high.min(offset);
+        let mut entries = available(self.storage.entries(low, stable_end, size_max))?;
         // If the storage returned fewer entries than requested, the size limit is reached.
-        if high <= offset || (entries.len() as u64) < cut - low {
+        if high <= offset || (entries.len() as u64) < stable_end - low {
             return Some(entries);
         }
         let mut size = encoded_size(&entries);
@@ -301,14 +307,14 @@ impl<S: Storage> RaftLog<S> {
         Some(entries)
     }
 
-    /// Returns true if any committed entry that is not yet applied matches `wanted`.
-    pub(crate) fn any_unapplied(&self, wanted: impl Fn(&Entry) -> bool) -> bool {
+    /// Returns true if any committed entry that is not yet applied matches `predicate`.
+    pub(crate) fn any_unapplied(&self, predicate: impl Fn(&Entry) -> bool) -> bool {
         let mut low = self.applied + 1;
         while low <= self.committed {
             let page = self
                 .slice(low, self.committed + 1, self.applying_size_max)
                 .expect("entries that are not applied are not compacted");
-            if page.iter().any(&wanted) {
+            if page.iter().any(&predicate) {
                 return true;
             }
             low += page.len() as u64;
@@ -331,12 +337,13 @@ pub(crate) fn limit_size<'a>(
     entries.take_while(fits).cloned().collect()
 }
 
-/// Returns the total encoded size of the entries. Limits of messages and of apply work use this size.
+/// Returns the total encoded size of the entries. The size limits for messages and for entries to apply use this size.
 pub(crate) fn encoded_size(entries: &[Entry]) -> u64 {
     entries.iter().map(|entry| entry.encoded_len() as u64).sum()
 }
 
-/// Returns the total payload size of the entries. The limit of uncommitted proposals uses this size.
+/// Returns the total payload size of the entries. `max_uncommitted_entries_size` and `max_inflight_bytes` use this
+/// size.
 pub(crate) fn payload_size(entries: &[Entry]) -> u64 {
     entries.iter().map(|entry| entry.data().len() as u64).sum()
 }
@@ -352,7 +359,7 @@ fn available<T>(result: Result<T, StorageError>) -> Option<T> {
 }
 
 fn expect_available<T>(result: Result<T, StorageError>) -> T {
-    available(result).expect("a storage knows the bounds of its log")
+    available(result).expect("the first and last index of a storage are always available")
 }
 
 #[cfg(test)]

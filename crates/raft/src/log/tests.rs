@@ -98,15 +98,15 @@ fn slices_span_stable_and_unstable_entries_and_obey_the_size_limit() {
     for stable in 0..=5 {
         let log = log(&[1, 1, 1, 1, 1], stable);
         let size = entry(1, 1).encoded_len() as u64;
-        for limit in 0..6 {
+        for entries_that_fit in 0..6 {
             let indexes: Vec<u64> = log
-                .slice(2, 6, limit * size)
+                .slice(2, 6, entries_that_fit * size)
                 .expect("the entries are not compacted")
                 .iter()
                 .map(Entry::index)
                 .collect();
-            let want = limit.clamp(1, 4);
-            assert_eq!(indexes, (2..2 + want).collect::<Vec<_>>(), "stable {stable}");
+            let count = entries_that_fit.clamp(1, 4);
+            assert_eq!(indexes, (2..2 + count).collect::<Vec<_>>(), "stable {stable}");
         }
     }
 }
@@ -149,8 +149,8 @@ fn entries_beyond_the_apply_size_limit_wait_until_earlier_ones_are_applied() {
     assert_eq!(log.next_committed_entries(true), [entry(4, 1)]);
 }
 
-/// Entries 2 and 3 are replaced while they are being written. The end of that write must not mark the new entry 2 as
-/// stable.
+/// Entries 2 and 3 are replaced while they are being written. The completion of that write must not mark the new entry
+/// 2 as stable.
 #[test]
 fn late_writes_of_replaced_entries_are_ignored() {
     let mut log = log(&[1, 1, 1], 0);
@@ -194,16 +194,16 @@ fn panic_message<T>(call: impl FnOnce() -> T) -> String {
 
 #[test]
 fn panics_about_a_wrong_index_contain_the_bounds_of_the_log() {
-    let last_is_stable = || log(&[1, 1, 1], 3);
-    let message = panic_message(|| last_is_stable().commit_to(4));
+    let stable_log = || log(&[1, 1, 1], 3);
+    let message = panic_message(|| stable_log().commit_to(4));
     assert!(message.starts_with("commit index 4 is beyond the last entry 3: "), "{message}");
-    let message = panic_message(|| last_is_stable().slice(2, 5, 0));
+    let message = panic_message(|| stable_log().slice(2, 5, 0));
     assert_eq!(message, "log entries [2, 5) out of bounds, last is 3");
-    let message = panic_message(|| last_is_stable().append([entry(5, 1)]));
+    let message = panic_message(|| stable_log().append([entry(5, 1)]));
     assert_eq!(message, "entry 5 would leave a gap after 3");
     let message = panic_message(|| log(&[1, 1, 1], 1).unstable.range(1, 3).len());
     assert_eq!(message, "unstable entries [1, 3) out of bounds [2, 4)");
-    let message = panic_message(|| last_is_stable().storage.append(&[entry(5, 1)]));
+    let message = panic_message(|| stable_log().storage.append(&[entry(5, 1)]));
     assert_eq!(message, "entry 5 would leave a gap in the log after entry 3");
 }
 
@@ -221,11 +221,13 @@ fn slices_are_the_longest_that_obey_the_limit() {
         log.storage.append(&entries[..stable]);
         log.unstable = Unstable::new(stable as u64 + 1);
         log.append(entries[stable..].iter().cloned());
-        let (low, size_max) = (rng.below(6_usize), rng.below(500_u64));
-        let count =
-            (1..=6 - low).rev().find(|count| encoded_size(&entries[low..low + count]) <= size_max);
-        let expected = &entries[low..low + count.unwrap_or(1)];
-        let found = log.slice(low as u64 + 1, 7, size_max).expect("the entries are not compacted");
-        assert_eq!(found, expected, "{stable} are stable, {size_max} bytes");
+        let (skipped, size_max) = (rng.below(6_usize), rng.below(500_u64));
+        let count = (1..=6 - skipped)
+            .rev()
+            .find(|count| encoded_size(&entries[skipped..skipped + count]) <= size_max);
+        let expected = &entries[skipped..skipped + count.unwrap_or(1)];
+        let found =
+            log.slice(skipped as u64 + 1, 7, size_max).expect("the entries are not compacted");
+        assert_eq!(found, expected, "{stable} stable entries, limit of {size_max} bytes");
     }
 }

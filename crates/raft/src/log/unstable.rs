@@ -58,7 +58,7 @@ impl Unstable {
         Some(self.end() - 1)
     }
 
-    /// Returns the term of the entry at `index` if the entry or snapshot is unstable.
+    /// Returns the term at `index` if it is the index of an unstable entry or of the unstable snapshot.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if index < self.offset {
             let snapshot = self.snapshot.as_ref()?;

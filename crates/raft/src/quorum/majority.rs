@@ -49,13 +49,13 @@ impl MajorityConfig {
         if voters == 0 {
             return u64::MAX;
         }
-        let mut few = [0; ON_STACK];
-        let mut many = Vec::new();
+        let mut on_stack = [0; ON_STACK];
+        let mut on_heap = Vec::new();
         let indexes = if voters <= ON_STACK {
-            &mut few[..voters]
+            &mut on_stack[..voters]
         } else {
-            many.resize(voters, 0);
-            &mut many[..]
+            on_heap.resize(voters, 0);
+            &mut on_heap[..]
         };
         for (slot, id) in indexes.iter_mut().zip(&self.0) {
             *slot = acked(*id).unwrap_or(0);
@@ -102,7 +102,8 @@ impl MajorityConfig {
                 None => text.push_str(&("?".to_owned() + &" ".repeat(voters))),
                 Some(_) => text.push_str(&("x".repeat(bar) + ">" + &" ".repeat(voters - bar))),
             }
-            writeln!(text, " {:5}    (id={id:x})", acked(id).unwrap_or(0)).expect("a string");
+            writeln!(text, " {:5}    (id={id:x})", acked(id).unwrap_or(0))
+                .expect("writing to a `String` cannot fail");
         }
         text
     }
@@ -142,7 +143,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     proptest! {
-        /// Compares the result with the definition: the highest index that a majority has reached.
+        /// Compares the result with the definition: the highest index that a majority has reached. `acked` maps voters
+        /// to their acknowledged indexes, and the voters in `silent` have acknowledged nothing.
         #[test]
         fn committed_index_matches_its_definition(acked in prop::collection::btree_map(1..12u64, 0..20u64, 0..9), silent in prop::collection::btree_set(1..12u64, 0..4)) {
             let config: MajorityConfig = acked.keys().chain(&silent).copied().collect();

@@ -1,5 +1,7 @@
 //! Elections: starts them, requests votes, and votes for other candidates (raft sections 5.2 and 5.4.1, thesis section
 //! 9.6 for the pre-vote).
+//!
+//! `planted::is` enables a deliberate bug that the simulator must find. In ordinary builds, it returns false.
 
 use super::{Raft, message_to};
 use crate::NONE;
@@ -28,6 +30,7 @@ pub(super) enum Campaign {
 pub(super) const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
 impl<S: Storage> Raft<S> {
+    /// Advances the timer of a node that is not the leader by one tick, and starts an election if it expires.
     pub(super) fn tick_election(&mut self) {
         self.election_elapsed += 1;
         if self.is_promotable() && self.election_elapsed >= self.randomized_election_timeout {
@@ -83,8 +86,8 @@ impl<S: Storage> Raft<S> {
         for id in self.tracker.config.voters.ids() {
             if id == self.id {
                 // The node's own vote may count only once it is durable. So the node sends the vote to itself as a
-                // response: responses are delivered after the state is stored.
-                let mut vote = message_to(id, response_to(kind));
+                // response, which `send` delays until the term and vote are durable.
+                let mut vote = message_to(id, response_type(kind));
                 vote.term = Some(term);
                 self.send(vote);
                 continue;
@@ -100,25 +103,24 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Responds to a vote request whose term is not lower than this node's.
+    /// Grants or rejects a vote or pre-vote request whose term is not lower than this node's.
     pub(super) fn cast_vote(&mut self, message: &Message, kind: MessageType) {
         let from = message.from();
         // This node can repeat its vote. It can cast a new one if it has not voted and knows no leader in this term. A
-        // pre-vote for a future term is always possible, because it is not recorded. `SecondVote` is a bug that only
-        // tests enable.
+        // pre-vote for a future term is always possible, because it is not recorded.
         let can_vote = self.vote == from
             || (self.vote == NONE && self.lead == NONE)
             || planted::is(Bug::SecondVote)
             || (kind == MessageType::MsgPreVote && message.term() > self.term);
-        let candidate = EntryId { term: message.log_term(), index: message.index() };
+        let candidate_last_entry = EntryId { term: message.log_term(), index: message.index() };
         // Learners vote too, because this node could have been promoted by a change that it has not
         // yet applied.
-        let granted = can_vote && self.log.is_up_to_date(candidate);
+        let granted = can_vote && self.log.is_up_to_date(candidate_last_entry);
         info!(
             id = %Hex(self.id), from = %Hex(from), ?kind, term = message.term(), granted,
             "answered a vote request"
         );
-        let mut response = message_to(from, response_to(kind));
+        let mut response = message_to(from, response_type(kind));
         if granted {
             // For a pre-vote, this is the term of the future election, not this node's.
             response.term = message.term;
@@ -135,7 +137,7 @@ impl<S: Storage> Raft<S> {
     }
 }
 
-fn response_to(request: MessageType) -> MessageType {
+fn response_type(request: MessageType) -> MessageType {
     if request == MessageType::MsgPreVote {
         MessageType::MsgPreVoteResp
     } else {

@@ -1,4 +1,6 @@
 //! Handles messages while the node is a follower: processes the leader's messages, and forwards requests to the leader.
+//!
+//! The branches with `planted::is` are deliberate bugs that the simulator must find. Ordinary builds never take them.
 
 use super::election::Campaign;
 use super::{Raft, message_to};
@@ -52,8 +54,8 @@ impl<S: Storage> Raft<S> {
                     self.lead = NONE;
                 }
             }
-            // The leader transfers the leadership to this node. The election skips the pre-vote, whose purpose is to
-            // avoid disrupting a working leader.
+            // The leader transfers the leadership to this node, so start an election. It skips the pre-vote, whose
+            // purpose is to avoid disrupting a working leader.
             MessageType::MsgTimeoutNow => self.hup(Campaign::Transfer),
             MessageType::MsgReadIndexResp => self.receive_read_index(message),
             _ => {}
@@ -63,13 +65,15 @@ impl<S: Storage> Raft<S> {
 
     fn forward(&mut self, mut message: Message) {
         message.to = Some(self.lead);
-        // A leader ignores messages with a lower term, but accepts those without a term.
+        // `send` requires a message without a term. It adds none to proposals and read requests, so that the leader
+        // accepts them even if its term is higher than this node's.
         message.term = None;
         self.send(message);
     }
 
     fn receive_read_index(&mut self, mut message: Message) {
         let index = message.index();
+        // The response must have exactly one entry, whose data is the context of the read request.
         match (message.entries.pop(), message.entries.is_empty()) {
             (Some(mut request), true) => {
                 let request_ctx = request.data.take().unwrap_or_default();
@@ -115,8 +119,8 @@ impl<S: Storage> Raft<S> {
         }
         // The log does not contain `prev`, so reject the append. The two logs can match only up to an entry whose term
         // is at most that of `prev`. Send the last such entry as a hint, so that the leader need not probe every index.
-        let hint = prev.index.min(self.log.last_index());
-        let (hint, hint_term) = self.log.find_conflict_by_term(hint, prev.term);
+        let search_start = prev.index.min(self.log.last_index());
+        let (hint, hint_term) = self.log.find_conflict_by_term(search_start, prev.term);
         debug!(
             id = %Hex(self.id), from = %Hex(from), index = prev.index, hint, hint_term,
             "rejected an append"
@@ -131,6 +135,7 @@ impl<S: Storage> Raft<S> {
     fn handle_heartbeat(&mut self, message: Message) {
         self.log.commit_to(message.commit());
         let mut response = message_to(message.from(), MessageType::MsgHeartbeatResp);
+        // The context identifies the reads that wait for this response (`read_only.rs`).
         response.context = message.context;
         self.send(response);
     }
@@ -146,8 +151,9 @@ impl<S: Storage> Raft<S> {
         self.send(response);
     }
 
-    /// Replaces the log and the configuration with a snapshot, and returns true. Returns false instead if the log
-    /// already covers the snapshot, or if the snapshot's membership is invalid or does not include this node.
+    /// Replaces the log and the configuration with a snapshot, and returns true. Returns false instead if the
+    /// snapshot's membership is invalid or does not include this node, or if the log already covers the snapshot. In
+    /// the last case, the entries up to the snapshot become committed.
     fn restore(&mut self, snapshot: Snapshot) -> bool {
         if snapshot.index() <= self.log.committed {
             return false;
@@ -176,8 +182,8 @@ impl<S: Storage> Raft<S> {
         }
         let tracker =
             ProgressTracker::new(self.tracker.inflight_count_max, self.tracker.inflight_bytes_max);
-        let changed = match confchange::restore(&tracker, id.index, &conf_state) {
-            Ok(changed) => changed,
+        let config_and_progress = match confchange::restore(&tracker, id.index, &conf_state) {
+            Ok(config_and_progress) => config_and_progress,
             Err(error) => {
                 warn!(
                     id = %Hex(self.id), members = %hex_list(&conf_state.voters), %error,
@@ -188,7 +194,7 @@ impl<S: Storage> Raft<S> {
         };
         self.log.restore(snapshot);
         self.tracker = tracker;
-        self.switch_to_config(changed);
+        self.switch_to_config(config_and_progress);
         true
     }
 }

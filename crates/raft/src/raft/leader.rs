@@ -14,6 +14,7 @@ impl<S: Storage> Raft<S> {
     pub(super) fn tick_heartbeat(&mut self) {
         self.heartbeat_elapsed += 1;
         self.election_elapsed += 1;
+        // On a leader, `election_elapsed` times the quorum checks and leadership transfers.
         if self.election_elapsed >= self.config.election_tick {
             self.election_elapsed = 0;
             if self.config.check_quorum {
@@ -85,11 +86,13 @@ impl<S: Storage> Raft<S> {
             }
             MessageType::MsgSnapStatus if member.state == ProgressState::Snapshot => {
                 if message.reject() {
-                    // The snapshot was not received, so probe from the last matching index.
+                    // The snapshot was not received. Without a pending snapshot, `become_probe` continues after the
+                    // last matching index.
                     member.pending_snapshot = 0;
                 }
                 member.become_probe();
-                // Wait for the follower's acknowledgement, or for the next heartbeat response.
+                // The follower needs time to restore a snapshot. Send no append until its acknowledgement or its next
+                // heartbeat response arrives.
                 member.msg_app_flow_paused = true;
             }
             // The appends in flight are probably lost, so send only one at a time until the member responds.
@@ -108,16 +111,16 @@ impl<S: Storage> Raft<S> {
             id = %Hex(self.id), from = %Hex(from), index = message.index(), hint, hint_term,
             "append rejected"
         );
-        // The follower's entry at index `hint` has the term `hint_term`, so its earlier entries have at
-        // most that term. Entries of the leader with a higher term cannot match them. Skip all of
-        // these at once, instead of probing one index per round trip. A `hint_term` of 0 means that
-        // the follower has sent no term.
+        // The follower's entry at index `hint` has the term `hint_term`, so its earlier entries have at most that term.
+        // Entries of the leader with a higher term cannot match them. Skip all of these at once, instead of probing one
+        // index per round trip. A `hint_term` of 0 means that the term is unknown.
         let hint = if hint_term > 0 {
             self.log.find_conflict_by_term(hint.min(self.log.last_index()), hint_term).0
         } else {
             hint
         };
         let member = self.tracker.member_mut(from);
+        // `maybe_decrement` lowers the next index to send, and returns false if the rejection is outdated.
         if member.maybe_decrement(message.index(), hint) {
             if member.state == ProgressState::Replicate {
                 member.become_probe();
@@ -128,7 +131,7 @@ impl<S: Storage> Raft<S> {
 
     fn append_accepted(&mut self, from: u64, index: u64) {
         if index > self.log.last_index() {
-            // The leader's log only grows within a term, so no follower can have more entries.
+            // The leader's log only grows within a term, so the leader has never sent an entry with this index.
             warn!(
                 id = %Hex(self.id), from = %Hex(from), index,
                 "ignored an acknowledgement of entries never sent"
@@ -137,16 +140,16 @@ impl<S: Storage> Raft<S> {
         }
         let first_index = self.log.first_index();
         let member = self.tracker.member_mut(from);
-        let updated = member.maybe_update(index);
+        let matched_increased = member.maybe_update(index);
         // An acknowledged probe starts replication, even if its index was already known to match.
         let probe_matched = member.matched == index && member.state == ProgressState::Probe;
-        if !updated && !probe_matched {
+        if !matched_increased && !probe_matched {
             return;
         }
         match member.state {
             ProgressState::Probe => member.become_replicate(),
-            // The leader's log contains all entries that the follower needs next, so replication can
-            // continue whether or not the snapshot has arrived.
+            // The leader's log contains all entries that the follower needs next, so replication can continue whether
+            // or not the snapshot has arrived. As in etcd-io/raft, the transition passes through `Probe`.
             ProgressState::Snapshot if member.matched + 1 >= first_index => {
                 member.become_probe();
                 member.become_replicate();
@@ -154,24 +157,26 @@ impl<S: Storage> Raft<S> {
             ProgressState::Snapshot => {}
             ProgressState::Replicate => member.inflights.free_to(index),
         }
-        let can_bump_commit = member.can_bump_commit(self.log.committed);
+        let needs_commit_index = member.can_bump_commit(self.log.committed);
         if self.maybe_commit() {
+            // Reads wait until the leader has committed its first entry in this term.
             self.release_pending_reads();
             self.broadcast_append();
-        } else if from != self.id && can_bump_commit {
+        } else if from != self.id && needs_commit_index {
             // The commit index has not advanced, but this follower may not know its current value yet.
             self.send_append(from);
         }
         if from != self.id {
-            // The acknowledgement can free space in the window for more than one append. `false`: send no append
-            // without entries.
+            // The acknowledgement can free space in the in-flight window for more than one append. The argument `false`
+            // prevents appends without entries.
             while self.maybe_send_append(from, false) {}
         }
-        self.finish_transfer(from);
+        self.maybe_send_timeout_now(from);
     }
 
-    /// If `from` is the target of a leadership transfer and has all entries, makes it start an election at once.
-    fn finish_transfer(&mut self, from: u64) {
+    /// If `from` is the target of a leadership transfer and has all entries, sends it `MsgTimeoutNow`, which makes it
+    /// start an election at once.
+    fn maybe_send_timeout_now(&mut self, from: u64) {
         let caught_up = |matched| matched == self.log.last_index();
         if self.lead_transferee == Some(from)
             && self.tracker.progress.get(&from).is_some_and(|member| caught_up(member.matched))
@@ -214,7 +219,7 @@ impl<S: Storage> Raft<S> {
         // The transfer must finish within one election timeout.
         self.election_elapsed = 0;
         if matched == self.log.last_index() {
-            self.finish_transfer(transferee);
+            self.maybe_send_timeout_now(transferee);
         } else {
             self.send_append(transferee);
         }

@@ -51,6 +51,7 @@ impl<S: Storage> Raft<S> {
                 }
             }
         }
+        // The append fails if it would exceed `max_uncommitted_entries_size`.
         if !self.append_entries(entries) {
             // Changes that were not appended must not block later ones.
             self.pending_conf_index = pending_before;
@@ -65,8 +66,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Returns the reason why a change cannot be proposed now, if any. An earlier change may still be unapplied until
-    /// the log is applied up to `pending_conf_index`.
+    /// Returns the reason why a change cannot be proposed now, if any. `pending_conf_index` is the highest index that
+    /// can contain an earlier change, so the log must first be applied up to that index.
     fn rejection_reason(&self, change: &ConfChangeV2) -> Option<&'static str> {
         let is_joint = self.tracker.config.is_joint();
         let leaves_joint = change.changes.is_empty();
@@ -90,6 +91,7 @@ impl<S: Storage> Raft<S> {
         change: &ConfChangeV2,
     ) -> Result<ConfigAndProgress, ChangeError> {
         let changer = Changer { tracker: &self.tracker, last_index: self.log.last_index() };
+        // The methods of `change` only return its kind. Those of `changer` compute the configuration.
         if change.leave_joint() {
             changer.leave_joint()
         } else if let Some(auto_leave) = change.enter_joint() {
@@ -101,11 +103,11 @@ impl<S: Storage> Raft<S> {
 
     /// Proposes to leave the current joint configuration.
     pub(super) fn propose_auto_leave(&mut self) {
-        // An entry without data decodes to a change without parts, which means "leave the joint configuration".
+        // An entry without data decodes to an empty list of changes, which means "leave the joint configuration".
         let leave = Entry { r#type: Some(EntryType::EntryConfChangeV2.into()), ..Entry::default() };
         match self.propose(vec![leave]) {
             Ok(()) => info!(id = %Hex(self.id), "leaving the joint configuration"),
-            // The next call of `applied_to` retries.
+            // The leader retries when it has applied further entries.
             Err(error) => {
                 debug!(id = %Hex(self.id), %error, "cannot leave the joint configuration yet")
             }
@@ -126,8 +128,8 @@ impl<S: Storage> Raft<S> {
         Ok(self.switch_to_config(changed))
     }
 
-    /// Replaces the current configuration, and returns the new voters and learners. A leader also rechecks everything
-    /// that depends on the quorum: the commit index, waiting reads, and a leadership transfer.
+    /// Replaces the current configuration, and returns the new voters and learners. A leader that is still a voter also
+    /// rechecks everything that depends on the quorum: the commit index, waiting reads, and a leadership transfer.
     pub(super) fn switch_to_config(&mut self, (config, progress): ConfigAndProgress) -> ConfState {
         self.tracker.config = config;
         self.tracker.progress = progress;
@@ -148,6 +150,7 @@ impl<S: Storage> Raft<S> {
         }
         // More entries can be committed if the quorum became smaller.
         if self.maybe_commit() {
+            // Reads wait until the leader has committed its first entry in this term.
             self.release_pending_reads();
             self.broadcast_append();
         } else {
@@ -213,20 +216,20 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_unknown_types_are_not_appended() {
+    fn malformed_proposals_are_not_appended() {
         let mut node = leader();
         let last = node.last_index();
         // Type 0 adds a voter. The types 4 and 77 and the transition 3 are not defined.
         let change = |number| ConfChangeSingle { r#type: Some(number), node_id: Some(2) };
         let unknown_type = ConfChange { r#type: Some(4), node_id: Some(2), ..Default::default() };
-        let unknown_part =
+        let unknown_second_type =
             ConfChangeV2 { changes: vec![change(0), change(77)], ..Default::default() };
         let unknown_transition =
             ConfChangeV2 { transition: Some(3), changes: vec![change(0)], ..Default::default() };
-        let refused = Err(Error::Malformed { what: "a membership change of an unknown kind" });
-        assert_eq!(node.propose_conf_change(&unknown_type), refused);
-        assert_eq!(node.propose_conf_change(&unknown_part), refused);
-        assert_eq!(node.propose_conf_change(&unknown_transition), refused);
+        let rejected = Err(Error::Malformed { what: "a membership change of an unknown kind" });
+        assert_eq!(node.propose_conf_change(&unknown_type), rejected);
+        assert_eq!(node.propose_conf_change(&unknown_second_type), rejected);
+        assert_eq!(node.propose_conf_change(&unknown_transition), rejected);
         // A valid change in the same proposal is not appended either, and does not block later changes.
         let entry = |change: &ConfChangeV2| {
             let (kind, data) = change.to_entry();
@@ -236,10 +239,10 @@ mod tests {
         let proposal = raftpb::Message {
             r#type: Some(raftpb::MessageType::MsgProp.into()),
             from: Some(1),
-            entries: vec![entry(&known), entry(&unknown_part)],
+            entries: vec![entry(&known), entry(&unknown_second_type)],
             ..Default::default()
         };
-        assert_eq!(node.step(proposal), refused);
+        assert_eq!(node.step(proposal), rejected);
         // The same applies to entries that cannot be decoded.
         for (kind, reason) in [
             (EntryType::EntryConfChange as i32, "a membership change that does not decode"),

@@ -29,7 +29,7 @@ fn forged_senders_and_impossible_indexes_are_rejected() {
     assert!(!node.has_ready());
 }
 
-/// Without this check, the follower would forward the empty proposal to the leader.
+/// If `step` did not reject it, a follower that knows a leader would forward the empty proposal.
 #[test]
 fn a_follower_rejects_a_proposal_without_entries() {
     let config = Config { id: 1, ..Config::default() };
@@ -51,7 +51,7 @@ fn snapshots_with_invalid_terms_are_rejected() {
     // The term of a snapshot must be at least 1, and at most the term of its message (3).
     for term in [0, 4] {
         let result = node.step(snapshot(term));
-        assert!(matches!(result, Err(Error::Malformed { .. })), "of {term}: {result:?}");
+        assert!(matches!(result, Err(Error::Malformed { .. })), "snapshot term {term}: {result:?}");
     }
     node.step(snapshot(3)).expect("a snapshot with the term of its message is accepted");
     assert!(node.has_unstable_snapshot());

@@ -29,7 +29,7 @@ impl Inflights {
         Inflights { appends: VecDeque::new(), bytes: 0, count_max, bytes_max }
     }
 
-    /// Adds an append whose last entry is at `index`.
+    /// Adds an append whose last entry is at `index`, and whose entries have a payload of `bytes` bytes.
     ///
     /// # Panics
     /// If the window is full.
@@ -39,7 +39,7 @@ impl Inflights {
         self.bytes += bytes;
     }
 
-    /// Removes the acknowledged appends up to entry `index`.
+    /// Removes the appends whose last entry is at or before the acknowledged `index`.
     pub fn free_to(&mut self, index: u64) {
         while let Some(oldest) = self.appends.front() {
             if oldest.index > index {
