@@ -10,7 +10,8 @@
 //! - A lease is only removed by an applied revocation, never by its expiry alone.
 //! - A key is attached to at most one lease. A lease lists a key if and only if `Lessor::lease_of` returns that lease.
 //!
-//! This crate does not delete keys. The caller deletes them with `mvcc`, in the same commit as the lease.
+//! This crate proposes no log entries and deletes no keys. The caller deletes the keys of a revoked lease with `mvcc`,
+//! in the same commit that removes the lease.
 
 mod expiry;
 mod lessor;

@@ -5,7 +5,7 @@
 //! client renews.
 //!
 //! A term checkpoint is stored in etcd's lease checkpoint, as a negative `remaining_ttl` that contains the term and the
-//! remaining milliseconds: `-(term << MILLIS_BITS | millis)`. Members that run etcd store a negative number, but ignore
+//! remaining milliseconds: `-(term << MILLIS_BITS | millis)`. Members that run etcd store this number, but ignore
 //! it and give the lease its full time. They must not receive a positive number: without the feature gate
 //! `LeaseCheckpoint` they never remove it, and each renewal would then extend the lease only by the recorded time.
 //!
@@ -27,7 +27,8 @@ pub(crate) struct TermCheckpoint {
 /// Number of bits for the remaining milliseconds, which are enough for 34 years.
 const MILLIS_BITS: u32 = 40;
 
-/// Number of bits for the term. Two different terms with the same lower bits are millions of elections apart.
+/// Number of bits for the term: the rest of an `i64` without its sign. This is enough, because two different terms with
+/// the same lower bits are millions of elections apart.
 const TERM_BITS: u32 = 63 - MILLIS_BITS;
 
 const TERM_MASK: u64 = (1 << TERM_BITS) - 1;
@@ -55,7 +56,8 @@ impl TermCheckpoint {
         -((self.term << MILLIS_BITS) | millis).cast_signed()
     }
 
-    /// Returns the remaining time if the leader of `term` wrote the checkpoint. No leader has the term 0.
+    /// Returns the remaining time if the leader of `term` wrote the checkpoint. Returns `None` for the term 0, which no
+    /// leader has, even if the stored bits of the checkpoint's term are 0.
     pub(crate) fn remaining_if_written_in(self, term: u64) -> Option<Duration> {
         (term > 0 && self.term == term & TERM_MASK).then_some(self.remaining)
     }
@@ -116,6 +118,7 @@ mod tests {
 
     #[test]
     fn checkpoints_of_etcd_are_not_decoded() {
+        // etcd does not write `i64::MIN`. It is here because its negation overflows.
         for remaining_ttl in [0, 1, 300, i64::MAX, i64::MIN] {
             assert_eq!(TermCheckpoint::decode(remaining_ttl), None);
         }

@@ -1,4 +1,4 @@
-//! Limits of buffers, batches, caches, queues and times, which tests can change. All crates declare theirs with
+//! Limits of buffers, batches, caches, queues and times, which tests can change. All crates declare their limits with
 //! [`limit!`].
 //!
 //! Code that runs only when a limit is reached is rarely tested if the limit is 4096 requests or five minutes. So tests
@@ -29,22 +29,22 @@ pub struct Limit<T> {
     value: T,
     #[cfg(debug_assertions)]
     name: &'static str,
-    /// The `random_min` of the declaration: the lowest value that a seed can draw.
+    /// The lowest value that can be drawn from a seed.
     #[cfg(debug_assertions)]
-    least: T,
+    random_min: T,
 }
 
 impl<T: Value> Limit<T> {
     #[doc(hidden)]
     #[must_use]
     #[cfg_attr(not(debug_assertions), allow(unused_variables, reason = "only tests use them"))]
-    pub const fn new(name: &'static str, value: T, least: T) -> Self {
+    pub const fn new(name: &'static str, value: T, random_min: T) -> Self {
         Self {
             value,
             #[cfg(debug_assertions)]
             name,
             #[cfg(debug_assertions)]
-            least,
+            random_min,
         }
     }
 

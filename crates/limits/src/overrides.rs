@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 struct Overrides {
     /// Determines all limits that are not in `named`.
     seed: Option<u64>,
-    /// Values by the name of the limit, as returned by [`Value::to_number`].
+    /// Maps the name of a limit to its value, which [`Value::to_number`] has converted.
     named: HashMap<String, u64>,
 }
 
@@ -37,11 +37,10 @@ impl Overrides {
         Ok(overrides)
     }
 
-    /// Returns the value for the limit `name`, or `None` if it is not replaced. `value` is its value in release builds,
-    /// and `least` is its `random_min`.
-    fn value_of(&self, name: &str, value: u64, least: u64) -> Option<u64> {
+    /// Returns the value for the limit `name`, or `None` if it keeps its `release_value`.
+    fn value_of(&self, name: &str, release_value: u64, random_min: u64) -> Option<u64> {
         let named = self.named.get(name).copied();
-        named.or_else(|| self.seed.map(|seed| random_limit(seed, name, value, least)))
+        named.or_else(|| self.seed.map(|seed| random_limit(seed, name, release_value, random_min)))
     }
 }
 
@@ -84,7 +83,7 @@ impl<T: Value> Limit<T> {
             if overrides.seed.is_none() && overrides.named.is_empty() {
                 return None;
             }
-            overrides.value_of(self.name, self.value.to_number(), self.least.to_number())
+            overrides.value_of(self.name, self.value.to_number(), self.random_min.to_number())
         };
         let thread_value =
             if HAS_THREAD_OVERRIDES.get() { THREAD_OVERRIDES.with_borrow(find) } else { None };
@@ -102,12 +101,12 @@ impl<T: Value> Limit<T> {
     #[must_use = "the limit returns to its former value when the guard is dropped"]
     pub fn set(self, value: T) -> LimitGuard {
         self.record_test();
-        change(|overrides| {
+        change_thread_overrides(|overrides| {
             overrides.named.insert(self.name.to_owned(), value.to_number());
         })
     }
 
-    /// Records the name of the calling test, which is the name of its thread.
+    /// Appends a line to `SET_BY_FILE`, if there is one. The name of the calling test is the name of its thread.
     fn record_test(self) {
         if let Some(mut file) = SET_BY_FILE.as_ref()
             && let Ok(program) = std::env::current_exe()
@@ -124,11 +123,11 @@ impl<T: Value> Limit<T> {
 /// dropped. Limits that the thread has set by name keep their values.
 #[must_use = "the limits return to their former values when the guard is dropped"]
 pub fn draw(seed: u64) -> LimitGuard {
-    change(|overrides| overrides.seed = Some(seed))
+    change_thread_overrides(|overrides| overrides.seed = Some(seed))
 }
 
 /// Changes the values of the calling thread, until the returned guard is dropped.
-fn change(change: impl FnOnce(&mut Overrides)) -> LimitGuard {
+fn change_thread_overrides(change: impl FnOnce(&mut Overrides)) -> LimitGuard {
     let before = THREAD_OVERRIDES.with_borrow_mut(|overrides| {
         let before = Overrides { seed: overrides.seed, named: overrides.named.clone() };
         change(overrides);
@@ -153,12 +152,12 @@ impl Drop for LimitGuard {
     }
 }
 
-/// Returns the value of the limit `name` for a seed. For a third of the seeds, this is `value`, the value in release
-/// builds. For another third, it is at most `least + 3`. For the rest, it is between `least` and `value`: `least` plus
-/// a random number below a random power of two, so that small values are frequent too.
-fn random_limit(seed: u64, name: &str, value: u64, least: u64) -> u64 {
-    // Hash the name with FNV-1a, and mix it with the seed by the finalizer of SplitMix64. So the
-    // seed changes each limit independently.
+/// Returns the value of the limit `name` for a seed. For a third of the seeds, this is `release_value`. For another
+/// third, it is at most `random_min + 3`. For the rest, it is `random_min` plus a random number below a random power of
+/// two, so that all orders of magnitude up to `release_value` occur.
+fn random_limit(seed: u64, name: &str, release_value: u64, random_min: u64) -> u64 {
+    // Hash the name with FNV-1a, and mix it with the seed by the finalizer of SplitMix64. So the values of
+    // different limits are independent of each other.
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -166,13 +165,13 @@ fn random_limit(seed: u64, name: &str, value: u64, least: u64) -> u64 {
     random = (random ^ (random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     random = (random ^ (random >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     random ^= random >> 31;
-    let range = value.saturating_sub(least);
+    let range = release_value.saturating_sub(random_min);
     let offset = match random % 3 {
-        0 => return value,
+        0 => return release_value,
         1 => (random >> 32) % 4,
         _ => (random >> 8) % (1 << ((random >> 2) % 48)).min(range).max(1),
     };
-    least + offset.min(range)
+    random_min + offset.min(range)
 }
 
 #[cfg(test)]
@@ -185,7 +184,7 @@ mod tests {
         const AMOUNT_MAX: usize = 4096, random_min 2;
     }
     crate::limit! {
-        /// A time, declared with the earlier keyword.
+        /// A time, declared with `least`, the earlier name of `random_min`.
         const TIMEOUT: Duration = Duration::from_secs(3), least Duration::from_millis(5);
     }
 

@@ -30,34 +30,35 @@ pub fn min_server_version(servers: impl IntoIterator<Item = Option<Version>>) ->
 }
 
 /// Returns the cluster version that the leader should propose, or `None` if the current one remains. `cluster` is the
-/// current one, or `None` if a new cluster has none yet. `servers` is the result of [`min_server_version`].
+/// current one, or `None` if a new cluster has none yet. `min_server` is the result of [`min_server_version`].
 ///
 /// # Errors
 /// [`InvalidDowngradeTarget`].
 pub fn decide_cluster_version(
     cluster: Option<Version>,
-    servers: Option<Version>,
+    min_server: Option<Version>,
     downgrade: &Downgrade,
 ) -> Result<Option<Version>, InvalidDowngradeTarget> {
     let Some(cluster) = cluster else {
-        return Ok(Some(servers.unwrap_or(MIN_VERSION).major_minor()));
+        return Ok(Some(min_server.unwrap_or(MIN_VERSION).major_minor()));
     };
-    let Some(servers) = servers else { return Ok(None) };
+    let Some(min_server) = min_server else { return Ok(None) };
     if let Some(target) = downgrade.target {
         if target == cluster {
             return Ok(None);
         }
-        // The target must be the minor version before that of the cluster, and before that of the oldest server.
-        let allowed = [cluster, servers].map(Version::downgrade_target);
+        // The target must be exactly one minor version below both the cluster version and the lowest server version.
+        let allowed = [cluster, min_server].map(Version::downgrade_target);
         return if allowed == [Some(target); 2] {
             Ok(Some(target.major_minor()))
         } else {
             Err(InvalidDowngradeTarget)
         };
     }
-    let can_increase =
-        cluster < servers && cluster.major == servers.major && cluster.minor < servers.minor;
-    Ok(can_increase.then(|| servers.major_minor()))
+    let can_increase = cluster < min_server
+        && cluster.major == min_server.major
+        && cluster.minor < min_server.minor;
+    Ok(can_increase.then(|| min_server.major_minor()))
 }
 
 impl Downgrade {
@@ -136,12 +137,13 @@ mod tests {
             ("3.7.0", "3.7.1", "3.5.0", Err(InvalidDowngradeTarget)),
             ("3.7.0", "3.6.1", "3.6.0", Err(InvalidDowngradeTarget)),
         ];
-        for (cluster, servers, target, expected) in table {
-            let given = |text: &str| (!text.is_empty()).then(|| version(text));
-            let downgrade = Downgrade { target: given(target) };
-            let decided = decide_cluster_version(given(cluster), given(servers), &downgrade);
-            let case = format!("{cluster:?} {servers:?} {target:?}");
-            assert_eq!(decided, expected.map(given), "{case}");
+        for (cluster, min_server, target, expected) in table {
+            let optional = |text: &str| (!text.is_empty()).then(|| version(text));
+            let downgrade = Downgrade { target: optional(target) };
+            let decided =
+                decide_cluster_version(optional(cluster), optional(min_server), &downgrade);
+            let case = format!("{cluster:?} {min_server:?} {target:?}");
+            assert_eq!(decided, expected.map(optional), "{case}");
         }
     }
 }

@@ -6,8 +6,8 @@
 //! Quorate has no v2 store, so it numbers the nodes as if the members had been written in the order of their ids (etcd
 //! `server/etcdserver/cluster_util.go`, `server/etcdserver/api/v2store`).
 //!
-//! Compat: a dump of etcd also contains statistics and the last thousand events. A member that reads Quorate's dump
-//! keeps its own statistics and events instead.
+//! Compat: a dump of etcd also contains statistics and the last thousand events. An etcd member that reads Quorate's
+//! dump keeps its own statistics and events instead.
 
 use crate::json::push_list;
 use crate::{Cluster, Error, Member, Version, format_id, parse_context, parse_id};
@@ -16,8 +16,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// The message of `expect` for writes to a [`String`], which cannot fail.
-const WRITES: &str = "writing to a string succeeds";
+const STRING_WRITE_SUCCEEDS: &str = "writing to a string succeeds";
 
 /// Returns the dump for the data of a raft snapshot.
 #[must_use]
@@ -44,7 +43,8 @@ pub fn v2_store_json(cluster: &Cluster) -> String {
     }
     let mut out = String::from("{\"Root\":");
     tree.root.push_json(&mut out, "/");
-    write!(out, ",\"CurrentIndex\":{},\"CurrentVersion\":2}}", tree.index).expect(WRITES);
+    write!(out, ",\"CurrentIndex\":{},\"CurrentVersion\":2}}", tree.index)
+        .expect(STRING_WRITE_SUCCEEDS);
     out
 }
 
@@ -55,13 +55,13 @@ pub fn v2_store_json(cluster: &Cluster) -> String {
 pub fn parse_v2_store(json: &[u8]) -> Result<Cluster, Error> {
     let bad = |reason: String| Error::BadDump { reason };
     let dump: Value = serde_json::from_slice(json).map_err(|error| bad(error.to_string()))?;
-    let cluster = dump.pointer("/Root/Children/0/Children");
-    let cluster =
-        cluster.ok_or_else(|| bad("the directory /0 of the cluster is missing".to_owned()))?;
-    let none = Map::new();
+    let cluster_nodes = dump.pointer("/Root/Children/0/Children");
+    let cluster_nodes = cluster_nodes
+        .ok_or_else(|| bad("the directory /0 of the cluster is missing".to_owned()))?;
+    let no_children = Map::new();
     let children_of = |name: &str| {
-        let node = cluster.get(name).and_then(|node| node.get("Children"));
-        node.and_then(Value::as_object).unwrap_or(&none)
+        let node = cluster_nodes.get(name).and_then(|node| node.get("Children"));
+        node.and_then(Value::as_object).unwrap_or(&no_children)
     };
     let id_of =
         |text: &str| parse_id(text).ok_or_else(|| bad(format!("{text:?} is not a member id")));
@@ -70,19 +70,21 @@ pub fn parse_v2_store(json: &[u8]) -> Result<Cluster, Error> {
     let mut members = Vec::new();
     for (id, node) in children_of("members") {
         let id = id_of(id)?;
-        let part = |name: &str| {
+        // Each of the two leaves has some fields of the member as JSON. `parse_context` accepts missing fields.
+        let parse_leaf = |name: &str| {
             let json =
                 text(node, &format!("/Children/{name}/Value")).unwrap_or_else(|| "{}".to_owned());
             let context = parse_context(json.as_bytes());
             context.map(|context| context.member).map_err(|error| bad(error.to_string()))
         };
-        let Member { peer_urls, is_learner, .. } = part("raftAttributes")?;
-        let Member { name, client_urls, .. } = part("attributes")?;
+        let Member { peer_urls, is_learner, .. } = parse_leaf("raftAttributes")?;
+        let Member { name, client_urls, .. } = parse_leaf("attributes")?;
         members.push(Member { id, peer_urls, is_learner, name, client_urls });
     }
     let removed =
         children_of("removed_members").keys().map(|id| id_of(id)).collect::<Result<_, _>>()?;
-    let version = text(cluster, "/version/Value").map(|text| Version::parse(&text)).transpose();
+    let version =
+        text(cluster_nodes, "/version/Value").map(|text| Version::parse(&text)).transpose();
     let version = version.map_err(|error| bad(error.to_string()))?;
     Ok(Cluster::from_parts(members, removed, version))
 }
@@ -121,21 +123,22 @@ impl Node {
     fn push_json(&self, out: &mut String, path: &str) {
         out.push_str("{\"Path\":");
         out.push_str(&quote_json(path));
-        write!(out, ",\"CreatedIndex\":{0},\"ModifiedIndex\":{0}", self.index).expect(WRITES);
+        write!(out, ",\"CreatedIndex\":{0},\"ModifiedIndex\":{0}", self.index)
+            .expect(STRING_WRITE_SUCCEEDS);
         out.push_str(",\"ExpireTime\":\"0001-01-01T00:00:00Z\",\"Value\":");
         out.push_str(&quote_json(&self.value));
         out.push_str(",\"Children\":");
         match &self.children {
             None => out.push_str("null"),
             Some(children) => {
-                // Format a list, and replace its brackets with braces.
+                // The children form a JSON object. Format them as a list, and replace its brackets with braces.
                 let mut list = String::new();
                 push_list(&mut list, children, |out, (name, node)| {
                     out.push_str(&quote_json(name));
                     out.push(':');
                     node.push_json(out, &format!("{}/{name}", path.trim_end_matches('/')));
                 });
-                write!(out, "{{{}}}", &list[1..list.len() - 1]).expect(WRITES);
+                write!(out, "{{{}}}", &list[1..list.len() - 1]).expect(STRING_WRITE_SUCCEEDS);
             }
         }
         out.push('}');
@@ -178,8 +181,8 @@ mod tests {
             r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"1":{"Children":{"attributes":{"Value":"{"}}}}}}}}}}"#,
             r#"{"Root":{"Children":{"0":{"Children":{"version":{"Value":"3"}}}}}}"#,
         ] {
-            let refused = parse_v2_store(bad.as_bytes());
-            assert!(matches!(refused, Err(Error::BadDump { .. })), "{refused:?}");
+            let result = parse_v2_store(bad.as_bytes());
+            assert!(matches!(result, Err(Error::BadDump { .. })), "{result:?}");
         }
     }
 }

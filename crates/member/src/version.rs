@@ -19,7 +19,7 @@ pub const SERVER_VERSION: Version = parse_release(api::version::VERSION);
 /// The version of a new cluster, until the versions of all its members are known.
 pub const MIN_VERSION: Version = parse_release(api::version::MIN_CLUSTER_VERSION);
 
-/// The text is not a version.
+/// The error for a text that is not a version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a version, such as 3.6.0")]
 pub struct InvalidVersion {
@@ -35,7 +35,7 @@ impl Version {
     pub fn parse(text: &str) -> Result<Self, InvalidVersion> {
         let number = |part: Option<&str>| {
             let digits = part.filter(|part| part.bytes().all(|byte| byte.is_ascii_digit()))?;
-            // Compat: numbers above `i64::MAX` are rejected, because Go's numbers are signed.
+            // Compat: numbers above `i64::MAX` are rejected, because etcd parses them as signed integers.
             digits.parse().ok().filter(|number: &u64| i64::try_from(*number).is_ok())
         };
         let mut parts = text.split('.');
@@ -88,7 +88,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// Parses `X.Y.Z` at compile time. Only for the constants above, because the text is not checked completely.
+/// Parses `X.Y.Z` at compile time. Use it only for the constants above, because it does not validate the text.
 const fn parse_release(text: &str) -> Version {
     let (mut numbers, mut part, mut at) = ([0; 3], 0, 0);
     while at < text.len() {

@@ -1,4 +1,4 @@
-//! [`LocatedRange`], the result of a range request in two steps: the positions of all records are looked up in the
+//! [`LocatedRange`], the result of a range request in two steps: the locations of all records are looked up in the
 //! index first, and the records are read later, in parts. The server uses it for large responses, which clients can
 //! receive slowly.
 //!

@@ -30,7 +30,7 @@ pub enum SortTarget {
     /// The key.
     #[default]
     Key,
-    /// Number of times that the key was put.
+    /// Number of times that the key was put since its creation.
     Version,
     /// The revision that created the key.
     Create,
@@ -59,13 +59,13 @@ pub struct RangeQuery {
     pub keys_only: bool,
     /// Return only the number of keys.
     pub count_only: bool,
-    /// Exclude records with a lower mod revision. 0 for no limit.
+    /// Exclude records with a lower mod revision. 0 disables the filter.
     pub min_mod_revision: i64,
-    /// Exclude records with a higher mod revision. 0 for no limit.
+    /// Exclude records with a higher mod revision. 0 disables the filter.
     pub max_mod_revision: i64,
-    /// Exclude records with a lower create revision. 0 for no limit.
+    /// Exclude records with a lower create revision. 0 disables the filter.
     pub min_create_revision: i64,
-    /// Exclude records with a higher create revision. 0 for no limit.
+    /// Exclude records with a higher create revision. 0 disables the filter.
     pub max_create_revision: i64,
 }
 
@@ -84,7 +84,7 @@ impl RangeQuery {
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
     }
 
-    fn is_by_key(&self) -> bool {
+    fn sorts_by_key(&self) -> bool {
         matches!(self.sort_target, SortTarget::Key)
     }
 
@@ -104,7 +104,8 @@ impl RangeQuery {
         !self.is_in_key_order() || self.has_filters() || self.limit <= 0
     }
 
-    /// Returns the maximum number of keys to visit: one more than the limit, to find out if there are more.
+    /// Returns the maximum number of keys to visit. Unless all keys must be visited, this is one more than the limit,
+    /// to find out if there are more.
     fn visit_limit(&self) -> usize {
         let limit = if self.visits_all_keys() { i64::MAX } else { self.limit.saturating_add(1) };
         usize::try_from(limit).unwrap_or(usize::MAX)
@@ -131,7 +132,7 @@ impl RangeQuery {
     }
 
     /// Returns true if the item passes the filters for the mod and create revisions.
-    fn passes(&self, item: &Item) -> bool {
+    fn passes_filters(&self, item: &Item) -> bool {
         let within = |revision: i64, min: i64, max: i64| {
             (max == 0 || revision <= max) && (min == 0 || revision >= min)
         };
@@ -197,14 +198,14 @@ impl Scope<'_> {
 /// The keys that a search of the index has found, and the memory that they need. Sizes are in bytes.
 #[derive(Default)]
 struct Matches {
-    /// The keys that passed the filters. The list is incomplete if `bytes` exceeds the memory limit.
+    /// The keys that passed the filters. The list is incomplete if `hit_bytes` exceeds the memory limit.
     hits: Vec<Hit>,
     /// Number of visited keys, including those that the filters excluded. It is at most `RangeQuery::visit_limit`.
     visited: usize,
     /// Number of keys that passed the filters.
     passed: u64,
     /// Size in memory of the [`Hit`]s of all keys that passed, including records that are built from the index.
-    bytes: u64,
+    hit_bytes: u64,
     /// Total size of the records that must be read from the store for the keys that passed.
     record_bytes: u64,
     /// Size of the largest of these records.
@@ -213,12 +214,12 @@ struct Matches {
 
 impl Matches {
     /// Returns the memory that the result of `query` needs. `complete_bytes` is the size of the complete result.
-    fn needs(&self, query: &RangeQuery, complete_bytes: u64) -> RangeMemory {
+    fn memory_needed(&self, query: &RangeQuery, complete_bytes: u64) -> RangeMemory {
         // To sort by a field other than the key, `locate` also keeps the index item of each record.
-        let sorted = if query.is_by_key() { 0 } else { size_of::<Item>() };
-        let located_bytes = self.passed * (LOCATED_RECORD_BYTES + sorted) as u64;
-        // A part contains at least one record, and reading a record needs a copy of it. So the largest record counts
-        // twice.
+        let item_bytes = if query.sorts_by_key() { 0 } else { size_of::<Item>() };
+        let located_bytes = self.passed * (LOCATED_RECORD_BYTES + item_bytes) as u64;
+        // The records are read a few at a time, but at least one, and reading a record needs a copy of it. So the
+        // largest record counts twice.
         let part_bytes =
             query.can_be_read_in_parts().then_some(located_bytes + 2 * self.record_bytes_max);
         RangeMemory { complete_bytes, part_bytes }
@@ -231,7 +232,8 @@ struct Hit {
     record: Bytes,
 }
 
-/// Executes `query` if the result needs at most `memory_max` bytes of memory. `gather` reads the records.
+/// Executes `query` if the result needs at most `memory_max` bytes of memory. `gather` reads the records at the given
+/// locations from the store.
 pub(crate) fn range(
     scope: Scope<'_>,
     query: &RangeQuery,
@@ -248,23 +250,23 @@ pub(crate) fn range(
     let mut matches = find(scope.index, query, at, visit_limit, memory_max);
     result.count = count(scope, query, at, matches.visited);
     let by_value = query.sort_target == SortTarget::Value;
-    let complete_bytes = matches.bytes + matches.record_bytes;
-    if matches.bytes > memory_max || (by_value && complete_bytes > memory_max) {
-        return Ok(RangeOutcome::NeedsMemory(matches.needs(query, complete_bytes)));
+    let complete_bytes = matches.hit_bytes + matches.record_bytes;
+    if matches.hit_bytes > memory_max || (by_value && complete_bytes > memory_max) {
+        return Ok(RangeOutcome::NeedsMemory(matches.memory_needed(query, complete_bytes)));
     }
     let mut hits = std::mem::take(&mut matches.hits);
     if by_value {
         read(&mut hits, &gather)?;
         sort_by_value(&mut hits, query.sort_order)?;
     } else {
-        sort_by_index(&mut hits, query, |hit| &hit.item);
+        sort_by_item(&mut hits, query, |hit| &hit.item);
     }
     result.more = apply_limit(&mut hits, query);
     if !query.is_from_index() && !by_value {
-        let records = hits.iter().map(|hit| u64::from(hit.item.location().len));
-        let complete_bytes = matches.bytes + records.sum::<u64>();
+        let record_sizes = hits.iter().map(|hit| u64::from(hit.item.location().len));
+        let complete_bytes = matches.hit_bytes + record_sizes.sum::<u64>();
         if complete_bytes > memory_max {
-            return Ok(RangeOutcome::NeedsMemory(matches.needs(query, complete_bytes)));
+            return Ok(RangeOutcome::NeedsMemory(matches.memory_needed(query, complete_bytes)));
         }
         read(&mut hits, &gather)?;
     }
@@ -281,13 +283,13 @@ pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Locati
     let at = scope.resolve(query.revision)?;
     let (index, visit_limit) = (scope.index, query.visit_limit());
     let (mut locations, mut items) = (Vec::new(), Vec::new());
-    let visited = match query.is_by_key() {
+    let visited = match query.sorts_by_key() {
         true => {
             visit_matches(index, query, at, visit_limit, |_, item| locations.push(item.location()))
         }
         false => visit_matches(index, query, at, visit_limit, |_, item| items.push(*item)),
     };
-    let more = match query.is_by_key() {
+    let more = match query.sorts_by_key() {
         true => {
             if query.sort_order == SortOrder::Descend {
                 locations.reverse();
@@ -295,7 +297,7 @@ pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Locati
             apply_limit(&mut locations, query)
         }
         false => {
-            sort_by_index(&mut items, query, |item| item);
+            sort_by_item(&mut items, query, |item| item);
             let more = apply_limit(&mut items, query);
             locations = items.iter().map(Item::location).collect();
             more
@@ -331,10 +333,10 @@ fn find(index: &Index, query: &RangeQuery, at: i64, limit: usize, memory_max: u6
         let record = if from_index { key_value(key, item).encode() } else { Vec::new() };
         let record_bytes = if from_index { 0 } else { u64::from(item.location().len) };
         matches.passed += 1;
-        matches.bytes += (size_of::<Hit>() + record.len()) as u64;
+        matches.hit_bytes += (size_of::<Hit>() + record.len()) as u64;
         matches.record_bytes += record_bytes;
         matches.record_bytes_max = matches.record_bytes_max.max(record_bytes);
-        if matches.bytes <= memory_max {
+        if matches.hit_bytes <= memory_max {
             matches.hits.push(Hit { item: *item, record: Bytes::from(record) });
         }
     });
@@ -355,7 +357,7 @@ fn visit_matches(
     let _ = index.visit(query.keys(), 0, |key, history| {
         let Some(item) = history.at(at) else { return ControlFlow::Continue(()) };
         visited += 1;
-        if query.passes(item) {
+        if query.passes_filters(item) {
             take(key, item);
         }
         if visited < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -389,14 +391,14 @@ fn parse(hit: &Hit) -> Result<KeyValue<'_>> {
     KeyValue::parse(&hit.record).ok_or(Error::BadRecord { location })
 }
 
-fn sort_by_index<T>(hits: &mut [T], query: &RangeQuery, item: impl Fn(&T) -> &Item) {
+/// Sorts by the key or by a field of the index item. `hits` must be in the order of their keys.
+fn sort_by_item<T>(hits: &mut [T], query: &RangeQuery, item: impl Fn(&T) -> &Item) {
     let field: fn(&Item) -> i64 = match query.sort_target {
         SortTarget::Version => Item::version,
         SortTarget::Create => Item::create,
         SortTarget::Mod => Item::main,
         SortTarget::Key | SortTarget::Value => {
-            // The hits are already in the order of their keys. No two keys are equal, so reversing the hits gives the
-            // same result as a descending sort.
+            // No two keys are equal, so reversing the hits gives the same result as a descending sort.
             if query.sort_order == SortOrder::Descend {
                 hits.reverse();
             }

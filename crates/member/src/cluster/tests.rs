@@ -12,8 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use vfs::MemFs;
 
-/// The maximum number of learners.
-const LEARNERS: usize = 1;
+const LEARNERS_MAX: usize = 1;
 
 fn store() -> Store {
     open(Arc::new(MemFs::new()), Path::new("/db"), Options::default()).unwrap().store
@@ -24,6 +23,7 @@ fn member(id: u64, urls: &[&str], is_learner: bool) -> Member {
     Member { id, peer_urls, is_learner, ..Member::default() }
 }
 
+/// Returns a change of the member `id`. `context` is usually the member's JSON. The id of the request, 9, is arbitrary.
 fn change(kind: ConfChangeType, id: u64, context: impl Into<Bytes>) -> ConfChange {
     ConfChange {
         id: Some(9),
@@ -47,10 +47,10 @@ fn cluster(store: &mut Store) -> Cluster {
         (Add, member(4, &["http://d:1"], false)),
     ];
     for (kind, member) in members {
-        let valid = cluster.validate(&change_for(kind, &member), LEARNERS).unwrap();
+        let valid = cluster.validate(&change_for(kind, &member), LEARNERS_MAX).unwrap();
         cluster.apply(store, valid);
     }
-    let valid = cluster.validate(&change(Remove, 4, ""), LEARNERS).unwrap();
+    let valid = cluster.validate(&change(Remove, 4, ""), LEARNERS_MAX).unwrap();
     cluster.apply(store, valid);
     cluster
 }
@@ -85,15 +85,16 @@ fn changes_are_validated_like_in_etcd() {
         (change_for(Update, &new), rejected(Rejected::IdNotFound)),
     ];
     for (change, expected) in table {
-        assert_eq!(cluster.validate(&change, LEARNERS), expected, "{change:?}");
+        assert_eq!(cluster.validate(&change, LEARNERS_MAX), expected, "{change:?}");
     }
+    // With a maximum of two learners, the second one is accepted.
     assert!(cluster.validate(&change_for(AddLearner, &learner), 2).is_ok());
 }
 
 #[test]
 fn changes_that_crash_etcd_are_errors() {
     let cluster = cluster(&mut store());
-    let validate = |change| cluster.validate(&change, LEARNERS).unwrap_err();
+    let validate = |change| cluster.validate(&change, LEARNERS_MAX).unwrap_err();
     for context in ["", "{", "7"] {
         let error = validate(change(Add, 5, context));
         assert!(matches!(error, Error::BadContext { .. }), "{error}");
@@ -104,6 +105,7 @@ fn changes_that_crash_etcd_are_errors() {
     assert_eq!(validate(change(Add, 5, member(6, &["u"], false).to_json())), mismatch);
     let mismatch = Error::IdMismatch { node_id: 3, context_id: 1 };
     assert_eq!(validate(change(Add, 3, promote_context(1))), mismatch);
+    // raft defines the types 0 to 3.
     let unknown = ConfChange { r#type: Some(4), node_id: Some(1), ..Default::default() };
     assert_eq!(check_change(&unknown), Err(Error::UnknownType(4)));
     assert_eq!(validate(unknown), Error::UnknownType(4));
@@ -113,13 +115,14 @@ fn changes_that_crash_etcd_are_errors() {
 fn stored_buckets_equal_etcds() {
     let mut store = store();
     let mut cluster = cluster(&mut store);
-    let valid = cluster.validate(&change(Add, 3, promote_context(3)), LEARNERS).unwrap();
+    let valid = cluster.validate(&change(Add, 3, promote_context(3)), LEARNERS_MAX).unwrap();
     cluster.apply(&mut store, valid);
     let updated = change_for(Update, &member(2, &["http://y:1"], true));
-    let valid = cluster.validate(&updated, LEARNERS).unwrap();
+    let valid = cluster.validate(&updated, LEARNERS_MAX).unwrap();
     cluster.apply(&mut store, valid);
     let clients = vec!["http://a:9".to_owned()];
     assert_eq!(cluster.set_attributes(&mut store, 1, "one".to_owned(), clients), Ok(true));
+    // Member 4 was removed, so its attributes are ignored. Member 5 never existed.
     assert_eq!(cluster.set_attributes(&mut store, 4, "four".to_owned(), vec![]), Ok(false));
     let unknown = cluster.set_attributes(&mut store, 5, "five".to_owned(), vec![]);
     assert_eq!(unknown, Err(Error::UnknownMember(5)));
@@ -174,6 +177,8 @@ fn a_dump_contains_removed_members_and_the_version() {
     cluster.set_version(&mut store, Version::parse("3.7.0").unwrap()).unwrap();
     let dump: serde_json::Value = serde_json::from_str(&v2_store_json(&cluster)).unwrap();
     let node = |path: &str| dump.pointer(&format!("/Root/Children/0/Children/{path}")).unwrap();
+    // Members 1 to 3 have the indexes 1 to 3, the removed member has index 4, and the cluster version has index 5.
+    // `CurrentVersion` is the version of the dump's format.
     let removed = node("removed_members/Children/4");
     assert_eq!(removed["Path"], "/0/removed_members/4");
     assert_eq!((&removed["Value"], &removed["CreatedIndex"]), (&"".into(), &4.into()));
@@ -199,7 +204,7 @@ fn a_change_affects_only_its_own_fields() {
     // An update changes only the peer URLs, although its JSON has no name and marks the member as a learner.
     let update = change_for(Update, &member(2, &["http://y:1"], true));
     for change in [update, change(Add, 3, promote_context(3))] {
-        let valid = cluster.validate(&change, LEARNERS).unwrap();
+        let valid = cluster.validate(&change, LEARNERS_MAX).unwrap();
         cluster.apply(&mut store, valid);
     }
     assert_eq!(cluster.member(2), Some(&expected(2, &["http://y:1"])));
@@ -244,7 +249,10 @@ fn stored_json_can_have_fewer_or_more_fields_than_expected() {
     let cluster = Cluster::load(store.buckets()).unwrap();
     // The JSON has no id, so the member has the id in the bucket's key, which is hexadecimal.
     assert_eq!(cluster.member(0x1f), Some(&member(0x1f, &["http://a:1"], false)));
-    assert_eq!(cluster.downgrade().target.map(|its| its.to_string()).as_deref(), Some("3.6.0"));
+    assert_eq!(
+        cluster.downgrade().target.map(|version| version.to_string()).as_deref(),
+        Some("3.6.0")
+    );
 }
 
 #[test]
@@ -303,7 +311,7 @@ fn membership_changes_require_a_quorum_of_started_members() {
 struct Step {
     kind: ConfChangeType,
     id: u64,
-    url: u8,
+    port: u8,
     is_learner: bool,
     is_promote: bool,
 }
@@ -311,11 +319,12 @@ struct Step {
 fn step() -> impl Strategy<Value = Step> {
     let kind = prop_oneof![Just(Add), Just(AddLearner), Just(Remove), Just(Update)];
     (kind, 1u64..6, 0u8..6, any::<bool>(), any::<bool>()).prop_map(
-        |(kind, id, url, is_learner, is_promote)| Step { kind, id, url, is_learner, is_promote },
+        |(kind, id, port, is_learner, is_promote)| Step { kind, id, port, is_learner, is_promote },
     )
 }
 
-/// A change that can be invalid: with any type, with the context of another member, or with no context.
+/// Generates changes that can be invalid: the type can be unknown, and the context can be that of another member,
+/// invalid JSON, or empty.
 fn any_change() -> impl Strategy<Value = ConfChange> {
     let context = (1u64..6, any::<bool>()).prop_flat_map(|(id, is_learner)| {
         let json = member(id, &["http://e:1"], is_learner).to_json();
@@ -336,13 +345,13 @@ proptest! {
     /// change is applied.
     #[test]
     fn a_change_that_passes_the_check_causes_no_fatal_error(change in any_change()) {
-        let is_valid = check_change(&change).is_ok();
+        let passes_check = check_change(&change).is_ok();
         let clusters = [Cluster::default(), cluster(&mut store())];
-        let can_stop = clusters.iter().any(|cluster| {
-            let result = cluster.validate(&change, LEARNERS);
+        let can_be_fatal = clusters.iter().any(|cluster| {
+            let result = cluster.validate(&change, LEARNERS_MAX);
             !matches!(result, Ok(_) | Err(Error::Rejected(_)))
         });
-        prop_assert!(!(is_valid && can_stop), "{:?}", change);
+        prop_assert!(!(passes_check && can_be_fatal), "{:?}", change);
     }
 
     /// After any changes, the loaded cluster is equal to the one in memory, no two members have the same URL, and no
@@ -351,13 +360,13 @@ proptest! {
     fn any_changes_preserve_the_invariants(steps in prop::collection::vec(step(), 0..40)) {
         let mut store = store();
         let mut cluster = Cluster::default();
-        for Step { kind, id, url, is_learner, is_promote } in steps {
+        for Step { kind, id, port, is_learner, is_promote } in steps {
             let context = if is_promote {
                 promote_context(id)
             } else {
-                member(id, &[&format!("http://h:{url}")], is_learner).to_json().into()
+                member(id, &[&format!("http://h:{port}")], is_learner).to_json().into()
             };
-            match cluster.validate(&change(kind, id, context), LEARNERS) {
+            match cluster.validate(&change(kind, id, context), LEARNERS_MAX) {
                 Ok(valid) => cluster.apply(&mut store, valid),
                 Err(error) => prop_assert!(matches!(error, Error::Rejected(_)), "{}", error),
             }
@@ -375,10 +384,12 @@ proptest! {
 #[test]
 fn the_storage_version_follows_the_cluster_version() {
     let (mut store, mut cluster) = (store(), Cluster::default());
-    let stored = |cluster: &Cluster| cluster.storage_version().map(|its| its.to_string());
-    assert_eq!(stored(&cluster).as_deref(), Some("3.7.0"));
+    let storage_version =
+        |cluster: &Cluster| cluster.storage_version().map(|version| version.to_string());
+    assert_eq!(storage_version(&cluster).as_deref(), Some("3.7.0"));
+    // Databases have a storage version only since etcd 3.6.
     for (version, want) in [("3.7.0", Some("3.7.0")), ("3.6.0", Some("3.6.0")), ("3.5.0", None)] {
         cluster.set_version(&mut store, Version::parse(version).unwrap()).unwrap();
-        assert_eq!(stored(&cluster).as_deref(), want, "{version}");
+        assert_eq!(storage_version(&cluster).as_deref(), want, "{version}");
     }
 }

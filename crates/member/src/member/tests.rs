@@ -10,6 +10,7 @@ fn urls(urls: &[&str]) -> Vec<String> {
 
 #[test]
 fn ids_are_those_of_etcd() {
+    // "etcd-cluster" is the default cluster token. `None` means that no time is hashed into the id.
     let member = Member::new("n", urls(&["http://127.0.0.1:23801"]), "etcd-cluster", None);
     assert_eq!(format_id(member.id), "bdae9bbc11dd390d");
     assert_eq!(format_id(cluster_id(&[member.id])), "d1cfaf999eb97a2a");
@@ -28,16 +29,16 @@ fn json_equals_etcds() {
     let json = r#"{"id":18446744073709551615,"peerURLs":["http://a:1","http://b:2"],"isLearner":true,"name":"\u003ca\u0026b\u003e","clientURLs":["http://c:3?x=1\u0026y=2"]}"#;
     assert_eq!(member.to_json(), json);
     assert_eq!(Member::from_json(json.as_bytes()), Ok(member.clone()));
-    let raft = r#"{"peerURLs":["http://a:1","http://b:2"],"isLearner":true}"#;
-    assert_eq!(member.raft_attributes_json(), raft);
-    let rest = r#"{"name":"\u003ca\u0026b\u003e","clientURLs":["http://c:3?x=1\u0026y=2"]}"#;
-    assert_eq!(member.attributes_json(), rest);
+    let raft_attributes = r#"{"peerURLs":["http://a:1","http://b:2"],"isLearner":true}"#;
+    assert_eq!(member.raft_attributes_json(), raft_attributes);
+    let attributes = r#"{"name":"\u003ca\u0026b\u003e","clientURLs":["http://c:3?x=1\u0026y=2"]}"#;
+    assert_eq!(member.attributes_json(), attributes);
     assert_eq!(Member::default().attributes_json(), "{}");
     assert_eq!(promote_context(7), r#"{"id":7,"peerURLs":null,"isPromote":true}"#);
-    let both = format!("[{json},{}]\n", r#"{"id":1,"peerURLs":null}"#);
+    let list_json = format!("[{json},{}]\n", r#"{"id":1,"peerURLs":null}"#);
     let members = [member, Member { id: 1, ..Member::default() }];
-    assert_eq!(members_json(&members), both);
-    assert_eq!(parse_members(both.as_bytes()), Ok(members.to_vec()));
+    assert_eq!(members_json(&members), list_json);
+    assert_eq!(parse_members(list_json.as_bytes()), Ok(members.to_vec()));
     assert_eq!(members_json([]), "null\n");
     assert_eq!(parse_members(b"null\n"), Ok(vec![]));
 }

@@ -37,7 +37,7 @@ pub enum ListEntry {
     Folder {
         /// The common prefix of its keys, which ends with a slash.
         prefix: Bytes,
-        /// The number of its live keys.
+        /// The number of its keys in the `ranges` of `View::list`. Deleted keys are never counted, so it can be 0.
         keys: i64,
     },
 }
@@ -60,7 +60,7 @@ impl View {
             // Adds keys until the page is full, the range ends, or a key belongs to a folder.
             let mut folder = None;
             let _ = selection.visit(&from, end.as_deref(), |key, item| {
-                match slash(&key[prefix.len()..]) {
+                match find_slash(&key[prefix.len()..]) {
                     Some(slash) => {
                         folder = Some(key[..=prefix.len() + slash].to_vec());
                         ControlFlow::Break(())
@@ -89,18 +89,18 @@ impl ListQuery {
     fn first_key(&self) -> Vec<u8> {
         match self.after.strip_prefix(&self.prefix[..]) {
             _ if self.after.is_empty() => self.prefix.to_vec(),
-            Some(name) => match slash(name) {
+            Some(name) => match find_slash(name) {
                 Some(slash) => after_folder(&self.after[..=self.prefix.len() + slash]),
                 None => next_key(&self.after),
             },
-            // `after` sorts before or after all keys with the prefix.
+            // `after` lacks the prefix. If it is below the prefix, start at the prefix; otherwise the page is empty.
             None => (&self.after).max(&self.prefix).to_vec(),
         }
     }
 }
 
 /// Returns the position of the first slash.
-fn slash(name: &[u8]) -> Option<usize> {
+fn find_slash(name: &[u8]) -> Option<usize> {
     name.iter().position(|byte| *byte == b'/')
 }
 

@@ -1,5 +1,5 @@
 //! Reads for people who explore a store: a tree of keys (`list.rs`), a search in their names (`search.rs`), the history
-//! of a key (`revisions.rs`), and the differences to an earlier revision (`restoration.rs`).
+//! of a key (`revisions.rs`), and the changes that restore an earlier revision (`restoration.rs`).
 //!
 //! Everything except values comes from the index in memory. All reads return pages of limited size, so a caller can
 //! stop after each of them.
@@ -45,7 +45,7 @@ pub struct KeyEntry {
 /// A part of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// The entries of this page. The size limit never makes a page empty ([`PageLimits`]).
+    /// The entries of this page.
     pub entries: Vec<T>,
     /// True if further entries did not fit into this page.
     pub more: bool,
@@ -53,7 +53,7 @@ pub struct Page<T> {
     pub bytes: u64,
 }
 
-/// The limits of a page. The first entry is included even if it exceeds `bytes`.
+/// The limits of a page. The first entry is included even if it exceeds `bytes`, so `bytes` never makes a page empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimits {
     /// Maximum number of entries.
@@ -79,8 +79,8 @@ impl<T> Page<T> {
         entry: impl FnOnce() -> T,
     ) -> ControlFlow<()> {
         let bytes = self.bytes + data_bytes + ENTRY_BYTES;
-        let is_too_long = bytes > limits.bytes && !self.entries.is_empty();
-        if is_too_long || self.entries.len() >= limits.entries {
+        let is_too_large = bytes > limits.bytes && !self.entries.is_empty();
+        if is_too_large || self.entries.len() >= limits.entries {
             self.more = true;
             return ControlFlow::Break(());
         }
@@ -104,26 +104,27 @@ impl KeyEntry {
     }
 }
 
-/// Returns the size of a value, as far as it is known without reading the record.
+/// Computes the size of a value from the size of its record, without reading the record. The result is too high for a
+/// key with a lease.
 fn value_bytes(key: &[u8], item: &Item) -> u64 {
     // The record is a protobuf `KeyValue`. The index contains all its fields except the value and the lease.
-    let others = key_value(key, item).encoded_len();
-    // The remaining bytes are the field of the value (a tag of 1 byte, the length as a varint, and the value itself),
-    // and the field of the lease, if there is one.
-    let field = item.location().value_len().saturating_sub(others) as u64;
-    let length_bytes = |value: u64| u64::from((64 - (value | 1).leading_zeros()).div_ceil(7));
-    // The varint encodes the length that is being computed. `field - 2` estimates it, as if the varint had 1 byte.
-    field.saturating_sub(1 + length_bytes(field.saturating_sub(2)))
+    let known_bytes = key_value(key, item).encoded_len();
+    // `value_len` is the size of the whole `KeyValue`. The remaining bytes are the field of the value (a tag of 1 byte,
+    // the length as a varint, and the value itself), and the field of the lease, if there is one.
+    let remaining = item.location().value_len().saturating_sub(known_bytes) as u64;
+    let varint_bytes = |number: u64| u64::from((64 - (number | 1).leading_zeros()).div_ceil(7));
+    // The varint encodes the length that is being computed. `remaining - 2` estimates it, as if the varint had 1 byte.
+    remaining.saturating_sub(1 + varint_bytes(remaining.saturating_sub(2)))
 }
 
-/// The keys that a request includes: those in some ranges at a revision.
+/// The keys that a request includes: those that are in `ranges` and exist at revision `at`.
 struct Selection<'a> {
     index: &'a Index,
     ranges: &'a KeyRanges,
     /// The revision to read.
     at: i64,
     compact_revision: i64,
-    /// Whether to include keys that were deleted at revision `at` or earlier, but not before `compact_revision`.
+    /// Whether to also include keys that were deleted between `compact_revision` and `at`, both inclusive.
     with_deleted: bool,
 }
 
@@ -184,7 +185,7 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Returns the first key after all keys with a prefix, or `None` if there is no such key.
+/// Returns the lowest possible key after all keys with `prefix`, or `None` if there is no such key.
 fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
     let mut end = prefix[..=last].to_vec();
@@ -192,7 +193,7 @@ fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// Returns the first key after `key`.
+/// Returns the lowest possible key after `key`.
 fn next_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -27,8 +27,9 @@ impl KeyRanges {
         for next in all {
             match merged.last_mut() {
                 Some(last) if last.end.as_ref().is_none_or(|end| next.begin <= *end) => {
-                    let is_longer = |end: &Bytes| next.end.as_ref().is_none_or(|next| next > end);
-                    if last.end.as_ref().is_some_and(is_longer) {
+                    let next_ends_later =
+                        |end: &Bytes| next.end.as_ref().is_none_or(|next| next > end);
+                    if last.end.as_ref().is_some_and(next_ends_later) {
                         last.end = next.end;
                     }
                 }
@@ -57,8 +58,8 @@ impl KeyRanges {
         end: Option<&'a [u8]>,
     ) -> impl Iterator<Item = KeyRange<'a>> {
         let is_before = |range: &Interval| range.end.as_ref().is_some_and(|end| *end <= *from);
-        let overlapping = &self.0[self.0.partition_point(is_before)..];
-        let parts = overlapping.iter().map(move |range| {
+        let remaining = &self.0[self.0.partition_point(is_before)..];
+        let parts = remaining.iter().map(move |range| {
             let part_end = match (range.end.as_deref(), end) {
                 (Some(one), Some(other)) => Some(one.min(other)),
                 (one, other) => one.or(other),
@@ -76,24 +77,25 @@ mod tests {
     use super::*;
     use testkit::Rng;
 
-    /// For random ranges over the one-byte keys 0 to 29, `within` must return exactly the keys that are both in a
-    /// granted range and in the requested one, in ascending order.
+    /// For random ranges over the one-byte keys 0 to 29, `within` must return exactly the keys that are both in one of
+    /// these ranges and in the requested range, in ascending order.
     #[test]
     fn within_returns_the_intersection_in_ascending_order() {
         let mut random = Rng::new(1);
         let key = |number: u8| Bytes::copy_from_slice(&[number]);
         for _ in 0..2000 {
-            let mut draw =
+            let mut random_range =
                 || (random.below(30_u8), Some(random.below(31_u8)).filter(|end| *end < 30));
-            let granted: Vec<_> = (0..5).map(|_| draw()).collect();
-            let (from, end) = draw();
-            let ranges =
-                KeyRanges::new(granted.iter().map(|(begin, end)| (key(*begin), end.map(key))));
+            let random_ranges: Vec<_> = (0..5).map(|_| random_range()).collect();
+            let (from, end) = random_range();
+            let ranges = KeyRanges::new(
+                random_ranges.iter().map(|(begin, end)| (key(*begin), end.map(key))),
+            );
             let contains = |(begin, end): (u8, Option<u8>), number| {
                 begin <= number && end.is_none_or(|end| number < end)
             };
             let expected: Vec<_> = (0..30)
-                .filter(|number| granted.iter().any(|range| contains(*range, *number)))
+                .filter(|number| random_ranges.iter().any(|range| contains(*range, *number)))
                 .filter(|number| contains((from, end), *number))
                 .collect();
             let mut found = Vec::new();
@@ -106,7 +108,7 @@ mod tests {
                 };
                 found.extend(from..end);
             }
-            assert_eq!(found, expected, "{granted:?} from {from:?} to {end:?}");
+            assert_eq!(found, expected, "{random_ranges:?} from {from:?} to {end:?}");
         }
     }
 

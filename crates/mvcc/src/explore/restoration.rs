@@ -28,10 +28,10 @@ pub struct Restoration {
     range_end: Bytes,
     /// The revision to restore.
     revision: i64,
-    /// The records that the changed keys had at `revision`, in the order of the keys. A record is put only if its key
-    /// is now deleted or has a different value.
+    /// The records that the changed keys had at `revision`, in the order of the keys. This includes keys whose value
+    /// is the same now, although they need no change.
     old_records: Records,
-    /// Index of the next old record.
+    /// Index in `old_records` of the first record of the next part.
     next_record: usize,
 }
 
@@ -73,6 +73,7 @@ impl View {
             old_locations.extend(old.map(Item::location));
             ControlFlow::Continue(())
         });
+        // `find` does not read the records, but keeps them readable during compactions.
         let old_records =
             self.reader().find(old_locations).map_err(|error| self.read_error(error.into()))?;
         Ok(Restoration {
@@ -85,7 +86,7 @@ impl View {
         })
     }
 
-    /// Returns a key in the range that has changed after `revision`, if there is one.
+    /// Returns the first key in the range that was put or deleted after `revision`, if there is one.
     #[must_use]
     pub fn changed_after(&self, range: KeyRange<'_>, revision: i64) -> Option<Bytes> {
         let mut changed = None;
@@ -119,24 +120,25 @@ impl View {
 }
 
 impl Restoration {
-    /// Returns the former leases of the keys that existed at the revision to restore and are now deleted. The changes
-    /// attach these keys to their leases again. Must be called before the first call of [`Restoration::next_part`].
+    /// Returns the former leases of the keys that existed at the revision to restore and are now deleted. The caller
+    /// attaches these keys to their leases again when it writes the changes. Must be called before the first call of
+    /// [`Restoration::next_part`].
     ///
     /// # Errors
     /// Errors of the store.
     pub fn leases_of_deleted_keys(&self) -> Result<BTreeSet<i64>> {
         let Some(first) = &self.next_key else { return Ok(BTreeSet::new()) };
-        let (mut deleted, mut next_record) = (Vec::new(), 0);
+        let (mut records_of_deleted, mut next_record) = (Vec::new(), 0);
         let range = KeyRange::new(first, &self.range_end);
         self.view.visit_changed(range, self.revision, |_, old, present| {
             if old.is_some() {
-                deleted.extend(present.is_none().then_some(next_record));
+                records_of_deleted.extend(present.is_none().then_some(next_record));
                 next_record += 1;
             }
             ControlFlow::Continue(())
         });
         let mut leases = BTreeSet::new();
-        for index in deleted {
+        for index in records_of_deleted {
             self.old_records.read(index..index + 1, |record| {
                 leases.extend(KeyValue::parse(record).map(|record| record.lease));
             })?;
@@ -160,45 +162,49 @@ impl Restoration {
         bytes_max: u64,
     ) -> Result<Option<Vec<RestoredKey>>> {
         let Some(first) = self.next_key.take() else { return Ok(None) };
-        let (mut found, mut bytes): (Vec<Difference>, u64) = (Vec::new(), 0);
+        let (mut differences, mut bytes): (Vec<Difference>, u64) = (Vec::new(), 0);
         let (mut next_key, mut next_record) = (None, self.next_record);
         let range = KeyRange::new(&first, &self.range_end);
         self.view.visit_changed(range, self.revision, |key, old, present| {
             let record_bytes = |item: &Item| item.location().value_len() as u64;
-            let next_bytes = old.map_or(0, record_bytes)
+            let change_bytes = old.map_or(0, record_bytes)
                 + present.map_or(0, record_bytes)
                 + key.len() as u64
                 + CHANGE_BYTES;
-            if found.len() >= keys_max || (bytes + next_bytes > bytes_max && !found.is_empty()) {
+            if differences.len() >= keys_max
+                || (bytes + change_bytes > bytes_max && !differences.is_empty())
+            {
                 next_key = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
-            bytes += next_bytes;
+            bytes += change_bytes;
             let old_record = old.map(|_| next_record);
             next_record += usize::from(old.is_some());
             let key = Bytes::copy_from_slice(key);
-            found.push(Difference { key, present: present.copied(), old_record });
+            differences.push(Difference { key, present: present.copied(), old_record });
             ControlFlow::Continue(())
         });
         (self.next_key, self.next_record) = (next_key, next_record);
-        let restored = found.into_iter().filter_map(|found| self.read(found).transpose());
+        let restored = differences
+            .into_iter()
+            .filter_map(|difference| self.restored_key(difference).transpose());
         restored.collect::<Result<_>>().map(Some)
     }
 
-    /// Reads the records of a key. Returns `None` if its value would not change.
-    fn read(&self, found: Difference) -> Result<Option<RestoredKey>> {
+    /// Reads the records of a key, and returns the change that restores it, or `None` if its value would not change.
+    fn restored_key(&self, difference: Difference) -> Result<Option<RestoredKey>> {
         let mut record = None;
-        if let Some(index) = found.old_record {
+        if let Some(index) = difference.old_record {
             let copy = |old: &[u8]| record = Some(Bytes::copy_from_slice(old));
             self.old_records.read(index..index + 1, copy)?;
         }
-        if let (Some(old), Some(present)) = (&record, found.present)
+        if let (Some(old), Some(present)) = (&record, difference.present)
             && self.has_value_of(present.location(), old)?
         {
             return Ok(None);
         }
-        let present_revision = found.present.map_or(0, |item| item.main());
-        Ok(Some(RestoredKey { key: found.key, present_revision, record }))
+        let present_revision = difference.present.map_or(0, |item| item.main());
+        Ok(Some(RestoredKey { key: difference.key, present_revision, record }))
     }
 
     /// Returns true if the record at `present` has the same value as the record `old`.

@@ -1,4 +1,5 @@
-//! A search for keys by parts of their names, in steps of limited length. No record is read.
+//! A search for keys that contain given words, in steps of limited duration. No record is read. The *name* of a key is
+//! the key itself, as opposed to its value.
 //!
 //! Between two steps, the caller can send the results, or stop. Each step can use a newer [`View`], so a search whose
 //! client is slow does not keep an old state in memory.
@@ -20,11 +21,11 @@ limits::limit! {
 /// The fixed cost of visiting a key, in addition to the length of its name. The unit is that of `SEARCH_STEP_BYTES`.
 const KEY_COST: usize = 32;
 
-/// The divisor for the cost of the names in a skipped leaf. A leaf of the index stores its names concatenated. If the
-/// text does not occur in them, the whole leaf is skipped, which is faster than searching each name.
+/// The divisor for the cost of the names in a skipped leaf. A leaf of the index stores its names concatenated. If a
+/// word does not occur in them, the whole leaf is skipped, which is faster than searching each name.
 const SKIP_DISCOUNT: usize = 4;
 
-/// The texts that a name must contain.
+/// The words that a name must contain.
 #[derive(Clone, Debug)]
 pub struct SearchText {
     words: Vec<Finder<'static>>,
@@ -51,13 +52,13 @@ pub struct SearchStep {
     pub page: Page<KeyEntry>,
     /// The key from which to continue, or `None` at the end.
     pub next: Option<Bytes>,
-    /// The number of keys that this step has searched.
+    /// The number of keys that this step has searched, whether they match or not.
     pub searched: i64,
 }
 
 impl View {
-    /// Searches the keys in `ranges` from the key `from` on, until the page reaches `limits`, or the step has used its
-    /// share of time (`SEARCH_STEP_BYTES`).
+    /// Searches the keys in `ranges` from the key `from` on, until the page reaches `limits`, or the cost of the step
+    /// reaches `SEARCH_STEP_BYTES`.
     ///
     /// # Errors
     /// [`crate::Error::Compacted`] and [`crate::Error::FutureRev`].
@@ -70,7 +71,7 @@ impl View {
     ) -> Result<SearchStep> {
         let selection = Selection::new(self, ranges, query.revision, query.with_deleted)?;
         let mut step = SearchStep { page: Page::new(), next: None, searched: 0 };
-        let (cost, skipped) = (Cell::new(0), Cell::new(0));
+        let (cost, skipped_keys) = (Cell::new(0), Cell::new(0));
         let (mut folded, mut folded_names) = (Vec::new(), Vec::new());
         let (from, end) = (from.max(&query.prefix), prefix_end(&query.prefix));
         // Returns true to skip a leaf. `names` are its concatenated names, and `live` is the number of its keys that
@@ -81,7 +82,7 @@ impl View {
                 && !query.text.can_match_any(names, &mut folded_names);
             if is_skipped {
                 cost.set(cost.get() + names.len() / SKIP_DISCOUNT + KEY_COST);
-                skipped.set(skipped.get() + live);
+                skipped_keys.set(skipped_keys.get() + live);
             }
             is_skipped
         };
@@ -101,13 +102,13 @@ impl View {
             cost.set(cost.get() + key.len() + KEY_COST);
             ControlFlow::Continue(())
         });
-        step.searched += skipped.get();
+        step.searched += skipped_keys.get();
         Ok(step)
     }
 }
 
 impl SearchText {
-    /// Creates the condition for `text`. White space separates parts that must all occur, in any order. Without
+    /// Creates the condition for `text`. White space separates words that must all occur, in any order. Without
     /// `match_case`, upper and lower case are equal.
     #[must_use]
     pub fn new(text: &str, match_case: bool) -> Self {
@@ -126,12 +127,12 @@ impl SearchText {
     /// without separators.
     fn can_match_any(&self, names: &[u8], folded: &mut Vec<u8>) -> bool {
         // Names need not be valid UTF-8. The last bytes of one name and the first bytes of the next could form a
-        // letter, which `fold` would change. That could hide a match, so a search that ignores case never rules out
-        // names that are not ASCII.
+        // letter, which `fold` would change. That could hide a match, so a search that ignores case returns true if
+        // `names` is not ASCII.
         (!self.match_case && !names.is_ascii()) || self.matches(names, folded)
     }
 
-    /// Returns true if `name` contains all parts. `folded` is a buffer, which keeps its memory for the next name.
+    /// Returns true if `name` contains all words. `folded` is a buffer, which keeps its memory for the next name.
     fn matches(&self, name: &[u8], folded: &mut Vec<u8>) -> bool {
         let name = match self.match_case || self.words.is_empty() {
             true => name,
@@ -188,8 +189,10 @@ mod tests {
             with_deleted: false,
         };
         let limits = PageLimits { entries: 9, bytes: 1 << 20 };
-        let two_keys = 2 * (1 + KEY_COST);
-        for (step_bytes, searched, next) in [(two_keys, 2, "c"), (two_keys + 1, 3, "d")] {
+        let cost_of_two_keys = 2 * (1 + KEY_COST);
+        for (step_bytes, searched, next) in
+            [(cost_of_two_keys, 2, "c"), (cost_of_two_keys + 1, 3, "d")]
+        {
             let _limit = SEARCH_STEP_BYTES.set(step_bytes);
             let view = member.mvcc.views().latest();
             let step = view.search(&query, &KeyRanges::all(), b"", limits).unwrap();
@@ -207,8 +210,9 @@ mod tests {
             // Capital and small sigma, and the small one at the end of a word.
             ("\u{3a3}", "a\u{3c3}", true),
             ("\u{3c2}", "a\u{3a3}", true),
-            // The signs of kelvin and angstrom are letters.
+            // The Kelvin sign is an upper-case `k`, and the Angstrom sign an upper-case `a` with a ring.
             ("k\u{e5}", "\u{212a}\u{212b}", true),
+            // The small sharp s differs from `SS`, but equals the capital sharp s.
             ("\u{df}", "SS", false),
             ("\u{1e9e}", "\u{df}", true),
             ("\u{e9}", "e", false),

@@ -10,23 +10,22 @@ use super::node::{Child, Inner, NODE_CHILDREN_MAX, separator};
 use super::{Index, Node};
 
 /// Returns the number of keys or children that a new node has at first. An eighth of `max` stays free for keys that are
-/// added later. The result is not below `least`.
-fn initial_len(max: usize, least: usize) -> usize {
-    (max * 7 / 8).max(least)
+/// added later. The result is not below `min`.
+fn initial_len(max: usize, min: usize) -> usize {
+    (max * 7 / 8).max(min)
 }
 
 /// Builder of an index.
 #[derive(Debug, Default)]
 pub struct IndexBuilder {
-    /// Finished leaves, each with the separator between it and the previous leaf.
-    done: Vec<(Vec<u8>, Child)>,
+    /// The leaves in order, each with the separator between it and the previous leaf.
+    finished_leaves: Vec<(Vec<u8>, Child)>,
     /// The current leaf. Its memory is reused, and finished leaves are copied from it. Growing each leaf separately
-    /// would take half of the time of a start.
+    /// would take half of the time that a member needs to start.
     leaf: Leaf,
     /// The separator before the current leaf; empty for the first leaf.
     sep: Vec<u8>,
-    /// The number of keys that were added.
-    keys: usize,
+    key_count: usize,
 }
 
 impl IndexBuilder {
@@ -36,18 +35,18 @@ impl IndexBuilder {
         if items.is_empty() {
             return;
         }
-        // `is_full` also limits the total bytes of the keys, so it can be true for a leaf with few keys.
+        // `is_full` is true if the keys together exceed the size limit of a leaf, which can happen with few keys.
         if self.leaf.len() >= initial_len(LEAF_KEYS_MAX.get(), 1) || self.leaf.is_full() {
             let sep = separator(self.leaf.key(self.leaf.len() - 1), key).to_vec();
             self.end_leaf();
             self.sep = sep;
         }
         self.leaf.append_key(key, items);
-        self.keys += 1;
+        self.key_count += 1;
     }
 
     fn end_leaf(&mut self) {
-        self.done.push((std::mem::take(&mut self.sep), Child::leaf(self.leaf.clone())));
+        self.finished_leaves.push((std::mem::take(&mut self.sep), Child::leaf(self.leaf.clone())));
         self.leaf.clear();
     }
 
@@ -57,14 +56,14 @@ impl IndexBuilder {
         if self.leaf.len() > 0 {
             self.end_leaf();
         }
-        let children_at_first = initial_len(NODE_CHILDREN_MAX.get(), 2);
-        let mut level = self.done;
+        let children_per_node = initial_len(NODE_CHILDREN_MAX.get(), 2);
+        let mut level = self.finished_leaves;
         while level.len() > 1 {
-            let mut above = Vec::with_capacity(level.len() / children_at_first + 1);
+            let mut above = Vec::with_capacity(level.len() / children_per_node + 1);
             let mut rest = level.into_iter().peekable();
             while rest.peek().is_some() {
-                let mut children: Vec<_> = rest.by_ref().take(children_at_first).collect();
-                // A node must not have a single child. If only one child remains for the next node, add it to this one.
+                let mut children: Vec<_> = rest.by_ref().take(children_per_node).collect();
+                // If only one child remains, add it to this node, to avoid a node with a single child.
                 if rest.len() == 1 {
                     children.extend(rest.next());
                 }
@@ -74,6 +73,6 @@ impl IndexBuilder {
             level = above;
         }
         let root = level.pop().map_or_else(Node::empty, |(_, root)| root);
-        Index { root, keys: i64_of(self.keys) }
+        Index { root, keys: i64_of(self.key_count) }
     }
 }

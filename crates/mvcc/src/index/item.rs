@@ -7,11 +7,12 @@ use backend::{Location, RestoredRevision, Revision};
 pub struct Item {
     /// The main revision, which is that of the transaction.
     main: i64,
+    /// The revision that created the key.
     create: i64,
     version: i64,
     /// The sub revision (the position of the change in its transaction), shifted left by one bit. The lowest bit is set
     /// for a deletion.
-    sub_mark: u32,
+    sub_and_tombstone: u32,
     location: Location,
 }
 
@@ -19,17 +20,23 @@ impl Item {
     /// Creates the entry of a put at `revision`. The key was created at `create` and put `version` times since.
     #[must_use]
     pub fn put(revision: Revision, create: i64, version: i64, location: Location) -> Self {
-        Self { main: revision.main, create, version, sub_mark: sub_mark(revision, false), location }
+        Self {
+            main: revision.main,
+            create,
+            version,
+            sub_and_tombstone: sub_and_tombstone(revision, false),
+            location,
+        }
     }
 
     /// Creates the entry of a deletion.
     #[must_use]
     pub fn tombstone(revision: Revision, location: Location) -> Self {
-        let sub_mark = sub_mark(revision, true);
-        Self { main: revision.main, create: 0, version: 0, sub_mark, location }
+        let sub_and_tombstone = sub_and_tombstone(revision, true);
+        Self { main: revision.main, create: 0, version: 0, sub_and_tombstone, location }
     }
 
-    /// Creates the entry of a revision that was read from a segment's footer when the store was opened.
+    /// Creates the entry of a revision that the store has found on disk when it was opened.
     #[must_use]
     pub fn restored(found: &RestoredRevision<'_>) -> Self {
         match found.tombstone {
@@ -43,10 +50,10 @@ impl Item {
     /// Returns main and sub revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        Revision { main: self.main, sub: i64::from(self.sub_mark >> 1) }
+        Revision { main: self.main, sub: i64::from(self.sub_and_tombstone >> 1) }
     }
 
-    /// Returns the revision of the transaction.
+    /// Returns the main revision, which is that of the transaction. For a put, it is the `mod_revision` of the record.
     #[must_use]
     pub fn main(&self) -> i64 {
         self.main
@@ -55,7 +62,7 @@ impl Item {
     /// Returns true if the revision is a deletion.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
-        self.sub_mark & 1 == 1
+        self.sub_and_tombstone & 1 == 1
     }
 
     /// Returns the revision that created the key, or 0 for a deletion.
@@ -77,7 +84,7 @@ impl Item {
     }
 }
 
-fn sub_mark(revision: Revision, tombstone: bool) -> u32 {
+fn sub_and_tombstone(revision: Revision, tombstone: bool) -> u32 {
     let sub = u32::try_from(revision.sub).ok().filter(|sub| *sub < 1 << 31);
     sub.expect("a transaction has fewer than 2^31 changes") << 1 | u32::from(tombstone)
 }

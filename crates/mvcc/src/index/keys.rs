@@ -2,7 +2,7 @@
 //!
 //! The keys of a node often have a common prefix. The first four bytes after this prefix (the *head* of a key) are
 //! stored in a separate column. A search first reads this column, which needs two or three cache lines. Then it
-//! compares only one or two complete keys.
+//! usually compares only one or two complete keys.
 
 /// A sorted list of byte strings, each with a number that the owner of the list defines. A leaf, for example, stores
 /// the position at which the key's revisions end.
@@ -11,7 +11,7 @@ pub(crate) struct Keys {
     /// The keys, one after the other.
     bytes: Vec<u8>,
     /// Three columns of equal length, one after the other: all heads, all ends, all key numbers. See [`Columns`].
-    numbers: Vec<u32>,
+    table: Vec<u32>,
     /// Length of the common prefix of all keys.
     prefix_len: usize,
 }
@@ -28,7 +28,7 @@ struct Columns<'a> {
 
 impl Keys {
     pub(crate) fn len(&self) -> usize {
-        self.numbers.len() / 3
+        self.table.len() / 3
     }
 
     /// Returns all keys, one after the other without separators.
@@ -43,7 +43,7 @@ impl Keys {
 
     fn columns(&mut self) -> Columns<'_> {
         let len = self.len();
-        let (heads, rest) = self.numbers.split_at_mut(len);
+        let (heads, rest) = self.table.split_at_mut(len);
         let (ends, key_numbers) = rest.split_at_mut(len);
         Columns { heads, ends, key_numbers }
     }
@@ -55,7 +55,7 @@ impl Keys {
 
     #[inline]
     fn end(&self, index: usize) -> usize {
-        self.numbers[self.len() + index] as usize
+        self.table[self.len() + index] as usize
     }
 
     #[inline]
@@ -66,10 +66,10 @@ impl Keys {
     /// Returns the number that is stored with the key at `index`.
     #[inline]
     pub(crate) fn number(&self, index: usize) -> u32 {
-        self.numbers[2 * self.len() + index]
+        self.table[2 * self.len() + index]
     }
 
-    /// Returns the numbers of all keys.
+    /// Returns the number that is stored with each key, so that the caller can change it.
     pub(crate) fn key_numbers(&mut self) -> &mut [u32] {
         self.columns().key_numbers
     }
@@ -77,7 +77,7 @@ impl Keys {
     /// Returns `Ok` with the index of `key`, or `Err` with the index at which to insert it, like
     /// `slice::binary_search`.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let heads = &self.numbers[..self.len()];
+        let heads = &self.table[..self.len()];
         let head = head(key, self.prefix_len);
         // Count the heads that are less than the key's head. The compiler turns this linear scan into vector
         // instructions, whereas a binary search would wait for memory several times.
@@ -125,13 +125,14 @@ impl Keys {
             self.bytes.copy_within(start..old_len, start + key.len());
             self.bytes[start..start + key.len()].copy_from_slice(key);
         }
-        reserve_space(&mut self.numbers, 3);
-        // Insert into the last column first, because each insertion moves the columns after it.
-        self.numbers.insert(2 * len + index, number);
-        self.numbers.insert(len + index, u32_of(start));
-        self.numbers.insert(index, head(key, self.prefix_len));
-        let more = u32_of(key.len());
-        self.columns().ends[index..].iter_mut().for_each(|end| *end += more);
+        reserve_space(&mut self.table, 3);
+        // Insert into the last column first, because each insertion moves the columns after it. The key's end is
+        // inserted as `start`, and increased below together with the following ends.
+        self.table.insert(2 * len + index, number);
+        self.table.insert(len + index, u32_of(start));
+        self.table.insert(index, head(key, self.prefix_len));
+        let key_len = u32_of(key.len());
+        self.columns().ends[index..].iter_mut().for_each(|end| *end += key_len);
         if index == 0 || index == len {
             self.update_prefix();
         }
@@ -141,7 +142,7 @@ impl Keys {
         let (start, end, len) = (self.start(index), self.end(index), self.len());
         self.bytes.drain(start..end);
         for column in [2, 1, 0] {
-            self.numbers.remove(column * len + index);
+            self.table.remove(column * len + index);
         }
         self.columns().ends[index..].iter_mut().for_each(|other| *other -= u32_of(end - start));
         if index == 0 || index + 1 == len {
@@ -156,9 +157,9 @@ impl Keys {
         self.bytes.truncate(start);
         let Columns { heads, ends, key_numbers } = self.columns();
         ends[index..].iter_mut().for_each(|end| *end -= u32_of(start));
-        let numbers = [&heads[index..], &ends[index..], &key_numbers[index..]].concat();
-        self.numbers = [&heads[..index], &ends[..index], &key_numbers[..index]].concat();
-        let mut right = Self { bytes, numbers, prefix_len: self.prefix_len };
+        let table = [&heads[index..], &ends[index..], &key_numbers[index..]].concat();
+        self.table = [&heads[..index], &ends[..index], &key_numbers[..index]].concat();
+        let mut right = Self { bytes, table, prefix_len: self.prefix_len };
         right.update_prefix();
         self.update_prefix();
         right
@@ -166,28 +167,32 @@ impl Keys {
 
     pub(crate) fn shrink(&mut self) {
         self.bytes.shrink_to_fit();
-        self.numbers.shrink_to_fit();
+        self.table.shrink_to_fit();
     }
 
     /// Removes all keys, but keeps the memory.
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
-        self.numbers.clear();
+        self.table.clear();
         self.prefix_len = 0;
     }
 
-    /// Appends the keys of `other`, which must all be greater than this list's keys, and adds `more` to their numbers.
-    pub(crate) fn append(&mut self, other: &Self, more: u32) {
+    /// Appends the keys of `other`, which must all be greater than this list's keys. Adds `number_offset` to the
+    /// number that is stored with each of them.
+    pub(crate) fn append(&mut self, other: &Self, number_offset: u32) {
         let start = u32_of(self.bytes.len());
         reserve_space(&mut self.bytes, other.bytes.len());
         self.bytes.extend_from_slice(&other.bytes);
-        let (len, others) = (self.len(), other.len());
+        let (len, other_len) = (self.len(), other.len());
         let column = |column: usize, add: u32| {
-            let (own, other) = (&self.numbers[column * len..], &other.numbers[column * others..]);
-            own[..len].iter().copied().chain(other[..others].iter().map(move |number| number + add))
+            let (own, other) = (&self.table[column * len..], &other.table[column * other_len..]);
+            own[..len]
+                .iter()
+                .copied()
+                .chain(other[..other_len].iter().map(move |number| number + add))
         };
         // Join each column: the heads (0), the ends (1), which move by `start`, and the key numbers (2).
-        self.numbers = column(0, 0).chain(column(1, start)).chain(column(2, more)).collect();
+        self.table = column(0, 0).chain(column(1, start)).chain(column(2, number_offset)).collect();
         // The appended heads were computed for another prefix. This value makes `update_prefix`
         // compute all heads again.
         self.prefix_len = usize::MAX;
@@ -206,7 +211,7 @@ impl Keys {
         };
         if std::mem::replace(&mut self.prefix_len, prefix_len) != prefix_len {
             for index in 0..self.len() {
-                self.numbers[index] = head(self.get(index), prefix_len);
+                self.table[index] = head(self.get(index), prefix_len);
             }
         }
     }

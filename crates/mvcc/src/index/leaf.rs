@@ -15,8 +15,8 @@ limits::limit! {
     /// Maximum number of keys of a leaf of the index. A higher limit makes writes slower, because a write copies the
     /// whole leaf if a reader uses it. A lower limit needs more leaves, and so more memory.
     pub(crate) const LEAF_KEYS_MAX: usize = 48, random_min 1;
-    /// Maximum size in bytes of the keys of a leaf, unless it has a single key. A write copies the whole leaf if a
-    /// reader uses it.
+    /// Total size in bytes of the keys of a leaf above which a write splits it, unless it has a single key. A write
+    /// copies the whole leaf if a reader uses it.
     pub(crate) const LEAF_KEY_BYTES_MAX: usize = 16 << 10, random_min 1;
     /// Maximum number of revisions of a key in its leaf. When a further revision is added, all previous ones move to
     /// `OlderRevisions` together, which is faster than moving one with each write.
@@ -30,11 +30,12 @@ pub(crate) struct Leaf {
     keys: Keys,
     /// The newest revisions of all keys, in the order of the keys.
     items: Vec<Item>,
+    /// The revisions that are no longer in `items`. `older.change(index)` returns those of a key for writing.
     older: OlderRevisions,
 }
 
 impl Clone for Leaf {
-    /// Copies the leaf with space for another revision, because `Arc::make_mut` makes most copies for adding one.
+    /// Copies the leaf with space for another revision, because most copies are made just before one is added.
     fn clone(&self) -> Self {
         let mut items = Vec::with_capacity(self.items.len() + 1);
         items.extend_from_slice(&self.items);
@@ -144,6 +145,8 @@ impl Leaf {
         }
     }
 
+    /// Appends a revision to the key at `index`. If the key already has `LEAF_REVISIONS_MAX` revisions in `items`,
+    /// moves all of them to `older`.
     fn append_item(&mut self, index: usize, item: Item) {
         let (start, end) = (self.start(index), self.end(index));
         if end - start < LEAF_REVISIONS_MAX.get() {
@@ -155,11 +158,11 @@ impl Leaf {
         let older = Arc::make_mut(self.older.change(index).get_or_insert_default());
         self.items[start..end].iter().for_each(|item| older.push(*item));
         self.items[start] = item;
-        self.cut(index, start + 1, end);
+        self.remove_items(index, start + 1, end);
     }
 
     /// Removes the revisions `from..to` in `items`, which belong to the key at `index`.
-    fn cut(&mut self, index: usize, from: usize, to: usize) {
+    fn remove_items(&mut self, index: usize, from: usize, to: usize) {
         self.items.drain(from..to);
         self.keys.key_numbers()[index..].iter_mut().for_each(|end| *end -= u32_of(to - from));
     }
@@ -195,7 +198,7 @@ impl Leaf {
             history::prune(&mut recent, &mut None, main, dropped);
         }
         // A compaction drops the oldest revisions, so the key keeps its last `recent.len()` revisions in `items`.
-        self.cut(index, start, end - recent.len());
+        self.remove_items(index, start, end - recent.len());
         if !recent.is_empty() {
             return Delta::default();
         }
@@ -259,6 +262,7 @@ mod tests {
         for main in 1..=7 {
             leaf.push(b"key", put(main));
             leaf.push(b"other", put(100 + main));
+            // For the first key, `end` is the number of its revisions in `items`.
             counts_in_leaf.push(leaf.end(0));
             assert!(leaf.history(0).iter().map(Item::main).eq(1..=main));
         }
@@ -299,8 +303,8 @@ mod tests {
                         let index = 1 + random.below(leaf.len() - 1);
                         let right = leaf.split_off(index);
                         let (first, _) = model.iter().nth(index).unwrap();
-                        let above = model.clone().split_off(first);
-                        check(&right, &above);
+                        let right_model = model.clone().split_off(first);
+                        check(&right, &right_model);
                         leaf.append(&right);
                     }
                     _ => {

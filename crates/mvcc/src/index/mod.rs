@@ -62,6 +62,7 @@ impl<'a> KeyRange<'a> {
 #[derive(Clone, Debug)]
 pub struct Index {
     root: Child,
+    /// The number of keys.
     keys: i64,
 }
 
@@ -141,8 +142,8 @@ impl Index {
     }
 
     /// Passes the keys in `range` to `take` in order, until `take` returns `Break`. Skips subtrees in which no key has
-    /// changed at revision `since` or later; 0 skips nothing. `take` still receives the unchanged keys of other
-    /// subtrees.
+    /// changed at revision `since` or later; 0 skips nothing. `take` receives all keys of the other subtrees, including
+    /// unchanged ones.
     pub fn visit(
         &self,
         range: KeyRange<'_>,
@@ -200,7 +201,7 @@ impl Index {
     }
 }
 
-/// The first key of a range, or its exclusive end. `None` means that the current subtree has no key beyond this bound.
+/// The first key of a range, or its exclusive end. `None` means that the bound excludes no key of the current subtree.
 type Bound<'a> = Option<&'a [u8]>;
 
 /// Returns the number of keys of a subtree that are between the bounds and live at revision `main`. The counter `live`
@@ -212,8 +213,8 @@ fn count(child: &Child, from: Bound<'_>, end: Bound<'_>, main: i64) -> i64 {
     match &child.node {
         Node::Leaf(leaf) => {
             let first = from.map_or(0, |from| leaf.below(from));
-            let after = end.map_or(leaf.len(), |end| leaf.below(end));
-            let live = (first..after).filter(|index| leaf.history(*index).at(main).is_some());
+            let end_index = end.map_or(leaf.len(), |end| leaf.below(end));
+            let live = (first..end_index).filter(|index| leaf.history(*index).at(main).is_some());
             i64_of(live.count())
         }
         Node::Inner(inner) => {
@@ -241,8 +242,8 @@ fn visit(
     match &child.node {
         Node::Leaf(leaf) => {
             let first = from.map_or(0, |from| leaf.below(from));
-            let after = end.map_or(leaf.len(), |end| leaf.below(end));
-            (first..after).try_for_each(|index| take(leaf.key(index), leaf.history(index)))
+            let end_index = end.map_or(leaf.len(), |end| leaf.below(end));
+            (first..end_index).try_for_each(|index| take(leaf.key(index), leaf.history(index)))
         }
         Node::Inner(inner) => {
             let (first, last) = child_range(inner, from, end);
@@ -254,7 +255,7 @@ fn visit(
     }
 }
 
-/// Returns the first and the last child with keys between the bounds.
+/// Returns the indexes of the first and the last child that can have keys between the bounds.
 fn child_range(inner: &Inner, from: Bound<'_>, end: Bound<'_>) -> (usize, usize) {
     let first = from.map_or(0, |from| inner.child_index(from));
     let last = end.map_or(inner.children().len() - 1, |end| inner.last_child_below(end));

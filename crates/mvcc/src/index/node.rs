@@ -13,8 +13,9 @@ limits::limit! {
     /// Maximum number of children of a node of the index. A write copies the whole node if a reader uses it; a lower
     /// limit would make the tree deeper.
     pub(crate) const NODE_CHILDREN_MAX: usize = 32, random_min 3;
-    /// Maximum size in bytes of the keys in a node of the index, unless it has at most three children. A write copies
-    /// the whole node if a reader uses it.
+    /// Total size in bytes of the separator keys of an inner node of the index above which a write splits it. A node
+    /// with fewer than four children is not split, because each half needs two. A write copies the whole node if a
+    /// reader uses it.
     pub(crate) const NODE_KEY_BYTES_MAX: usize = 64 << 10, random_min 1;
 }
 
@@ -60,7 +61,7 @@ impl Child {
         Self { node: Node::Inner(Arc::new(inner)), live, newest }
     }
 
-    fn recount(&mut self) {
+    fn recount_live(&mut self) {
         self.live = match &self.node {
             Node::Leaf(leaf) => leaf.live(),
             Node::Inner(inner) => inner.children.iter().map(|child| child.live).sum(),
@@ -99,7 +100,7 @@ impl Child {
             Node::Inner(inner) => Arc::make_mut(inner).push(key, item, is_last),
         };
         match &split {
-            Some(_) => self.recount(),
+            Some(_) => self.recount_live(),
             None => self.live += delta.live,
         }
         (delta, split)
@@ -123,8 +124,8 @@ impl Child {
         delta
     }
 
-    /// Appends the content of the next node, which is separated by `sep`, if both fit into one node. Returns false
-    /// otherwise.
+    /// Appends the content of the neighbor `right` if both fit into one node, and returns true if they did. `sep` is
+    /// the separator between them.
     fn join(&mut self, sep: &[u8], right: &Self) -> bool {
         match (&mut self.node, &right.node) {
             (Node::Leaf(left), Node::Leaf(right)) if left.fits(right) => {
@@ -155,7 +156,8 @@ fn split_leaf(leaf: &mut Leaf, key: &[u8], is_last: bool) -> Split {
     Split { sep, right: Child::leaf(right) }
 }
 
-/// Returns the shortest string that is greater than `left`, and not greater than `right`.
+/// Returns the shortest string that is greater than `left`, and not greater than `right`. `left` must be less than
+/// `right`.
 pub(crate) fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     let same = left.iter().zip(right).take_while(|(a, b)| a == b).count();
     &right[..(same + 1).min(right.len())]
@@ -248,7 +250,7 @@ impl Inner {
         }
     }
 
-    /// Joins the child at `index` with the next one if possible.
+    /// Joins the child at `index` with the next one if both fit into one node. Returns true if they were joined.
     fn join(&mut self, index: usize) -> bool {
         let [left, right] = match self.children.get_mut(index..index + 2) {
             Some([left, right]) => [left, right],
@@ -262,7 +264,7 @@ impl Inner {
         joined
     }
 
-    /// Returns the number of live keys and of children, to check the counters in tests.
+    /// Returns the sum of the children's `live` counters, and the number of children.
     #[cfg(test)]
     pub(crate) fn counted(&self) -> (i64, usize) {
         (self.children.iter().map(|child| child.live).sum(), self.children.len())

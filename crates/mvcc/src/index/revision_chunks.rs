@@ -1,10 +1,10 @@
 //! The older revisions of a key, in chunks that all copies of a leaf of the index share.
 //!
-//! A frequently written key can have a million older revisions. If a reader uses them, the writer must copy them before
-//! it adds one. With chunks, it copies only the pointers to the chunks, and a short tail to which it adds new
-//! revisions. A full tail becomes a chunk, and neighboring chunks of similar size are joined, up to
-//! `HISTORY_CHUNK_MAX`. So each revision is copied O(log n) times, and a lookup needs a binary search over the chunks
-//! and another one in a chunk.
+//! A frequently written key can have a million older revisions. If they were in a single list that a reader uses, the
+//! writer would have to copy all of them to add one. With chunks, it copies only the pointers to the chunks, and a
+//! short tail to which it adds new revisions. A full tail becomes a chunk, and neighboring chunks of similar size are
+//! joined, up to `HISTORY_CHUNK_MAX`. So each revision is copied O(log n) times, and a lookup needs a binary search
+//! over the chunks and another one in a chunk.
 
 use super::item::Item;
 use backend::Revision;
@@ -83,16 +83,17 @@ impl RevisionChunks {
     /// Returns the items whose main revision is at least `main`, in ascending order. A binary search skips the earlier
     /// chunks, because a history can be very long.
     pub(crate) fn since(&self, main: i64) -> impl Iterator<Item = &Item> {
-        let earlier = self.chunks.partition_point(|chunk| chunk[chunk.len() - 1].main() < main);
-        let chunks = self.chunks[earlier..].iter().flat_map(|chunk| chunk.iter());
+        let earlier_chunks =
+            self.chunks.partition_point(|chunk| chunk[chunk.len() - 1].main() < main);
+        let chunks = self.chunks[earlier_chunks..].iter().flat_map(|chunk| chunk.iter());
         chunks.chain(&self.tail).skip_while(move |item| item.main() < main)
     }
 
     /// Removes the revisions before `keep_from`, and passes them to `dropped`.
     pub(crate) fn drop_before(&mut self, keep_from: &Item, dropped: &mut impl FnMut(&Item)) {
         let is_unused = |item: &Item| item.revision() < keep_from.revision();
-        let whole = self.chunks.partition_point(|chunk| is_unused(&chunk[chunk.len() - 1]));
-        self.chunks.drain(..whole).for_each(|chunk| chunk.iter().for_each(&mut *dropped));
+        let unused_chunks = self.chunks.partition_point(|chunk| is_unused(&chunk[chunk.len() - 1]));
+        self.chunks.drain(..unused_chunks).for_each(|chunk| chunk.iter().for_each(&mut *dropped));
         if let Some(first) = self.chunks.first_mut() {
             let cut = first.partition_point(is_unused);
             first[..cut].iter().for_each(&mut *dropped);
@@ -128,11 +129,12 @@ mod tests {
         let mut older = RevisionChunks::default();
         for main in 1..=5000 {
             older.push(put(main));
+            // Without joining, there would be up to 156 chunks of 32 revisions.
             assert!(older.chunks.len() < 12);
         }
     }
 
-    fn chunks(older: &RevisionChunks) -> Vec<usize> {
+    fn chunk_lengths(older: &RevisionChunks) -> Vec<usize> {
         older.chunks.iter().map(|chunk| chunk.len()).collect()
     }
 
@@ -141,9 +143,9 @@ mod tests {
         let _limit = HISTORY_TAIL_MAX.set(3);
         let mut older = RevisionChunks::default();
         (1..=3).for_each(|main| older.push(put(main)));
-        assert_eq!((chunks(&older), older.tail.len()), (vec![], 3));
+        assert_eq!((chunk_lengths(&older), older.tail.len()), (vec![], 3));
         older.push(put(4));
-        assert_eq!((chunks(&older), older.tail.len()), (vec![3], 1));
+        assert_eq!((chunk_lengths(&older), older.tail.len()), (vec![3], 1));
         assert_eq!(mains(&older), [1, 2, 3, 4]);
     }
 
@@ -153,13 +155,13 @@ mod tests {
         let mut older = RevisionChunks::default();
         (1..=5).for_each(|main| older.push(put(main)));
         // Two chunks of 2 revisions were joined. Below, chunks of 4 + 4 and of 1 + 4 revisions stay separate.
-        assert_eq!(chunks(&older), [4], "the joined chunk has exactly the maximum length");
+        assert_eq!(chunk_lengths(&older), [4], "the joined chunk has exactly the maximum length");
         (6..=9).for_each(|main| older.push(put(main)));
-        assert_eq!(chunks(&older), [4, 4], "a joined chunk would exceed the limit");
+        assert_eq!(chunk_lengths(&older), [4, 4], "a joined chunk would exceed the limit");
         // After a compaction, the first chunk has fewer revisions.
         older.drop_before(&put(4), &mut |_| {});
         older.join();
-        assert_eq!(chunks(&older), [1, 4], "a joined chunk would exceed the limit by one");
+        assert_eq!(chunk_lengths(&older), [1, 4], "a joined chunk would exceed the limit by one");
         assert_eq!(mains(&older), [4, 5, 6, 7, 8, 9]);
     }
 }
