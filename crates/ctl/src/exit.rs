@@ -50,12 +50,12 @@ impl Exit {
         Exit::new(3, text)
     }
 
-    /// Creates an error for an invalid value of a flag.
+    /// Creates an error for an invalid value of a flag. The name comes from etcdctl's `ExitBadFeature`.
     pub fn bad_feature(text: impl Into<String>) -> Exit {
         Exit::new(4, text)
     }
 
-    /// Creates an error for a long operation that ended early.
+    /// Creates an error for a long operation, such as a watch or a backup, that has failed or was canceled.
     pub(crate) fn interrupted(text: impl Into<String>) -> Exit {
         Exit::new(5, text)
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub struct Flag {
     /// The long name.
     pub name: &'static str,
-    /// The name with one letter, as in `-w`.
+    /// The one-letter name, as in `-w`.
     pub short: Option<char>,
     /// The type of the value.
     pub kind: Kind,
@@ -67,7 +67,7 @@ impl Flag {
         Flag::new(name, Kind::Int, "0", about)
     }
 
-    /// Sets the name with one letter.
+    /// Sets the one-letter name.
     #[must_use]
     pub const fn short(mut self, letter: char) -> Flag {
         self.short = Some(letter);
@@ -166,15 +166,19 @@ impl Kind {
 /// Splits a list at its commas, like a line of CSV: an item that contains a comma is in double quotes, and `""` within
 /// quotes is one quote. The error texts are those of Go's `encoding/csv`.
 fn split_list(text: &str) -> Result<Vec<String>, String> {
-    let wrong =
+    let parse_error =
         |column: usize, what: &str| Err(format!("parse error on line 1, column {column}: {what}"));
     let mut parts = Vec::new();
     let mut rest = text;
+    // `text` never changes, so this condition only makes an empty text an empty list. `break` ends the loop.
     while !text.is_empty() {
         let Some(mut quoted) = rest.strip_prefix('"') else {
             let (part, after) = rest.split_once(',').map_or((rest, None), |(p, a)| (p, Some(a)));
             if let Some(at) = part.find('"') {
-                return wrong(text.len() - rest.len() + at + 1, "bare \" in non-quoted-field");
+                return parse_error(
+                    text.len() - rest.len() + at + 1,
+                    "bare \" in non-quoted-field",
+                );
             }
             parts.push(part.to_owned());
             match after {
@@ -186,7 +190,7 @@ fn split_list(text: &str) -> Result<Vec<String>, String> {
         let mut part = String::new();
         loop {
             let Some((before, after)) = quoted.split_once('"') else {
-                return wrong(text.len() + 1, "extraneous or missing \" in quoted-field");
+                return parse_error(text.len() + 1, "extraneous or missing \" in quoted-field");
             };
             part.push_str(before);
             quoted = after;
@@ -204,7 +208,7 @@ fn split_list(text: &str) -> Result<Vec<String>, String> {
             (Some(after), _) => rest = after,
             (None, false) => {
                 let column = text.len() - quoted.len();
-                return wrong(column, "extraneous or missing \" in quoted-field");
+                return parse_error(column, "extraneous or missing \" in quoted-field");
             }
         }
     }
@@ -219,6 +223,7 @@ pub(crate) struct Flags(BTreeMap<&'static str, FlagValue>);
 struct FlagValue {
     flag: &'static Flag,
     value: Value,
+    /// False while `value` is the default because nothing has set the flag.
     is_set: bool,
 }
 
@@ -226,7 +231,7 @@ impl Flags {
     /// Returns flags with their defaults.
     pub(crate) fn new(flags: impl Iterator<Item = &'static Flag>) -> Flags {
         let flag_value = |flag: &'static Flag| {
-            let value = flag.kind.parse(flag.default).expect("defaults can be read");
+            let value = flag.kind.parse(flag.default).expect("the default of a flag is valid");
             (flag.name, FlagValue { flag, value, is_set: false })
         };
         Flags(flags.map(flag_value).collect())

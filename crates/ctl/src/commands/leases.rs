@@ -17,10 +17,11 @@ fn parse_lease_id(word: &Word) -> Result<i64, Exit> {
 pub(crate) async fn grant(call: &mut Call) -> Result<(), Exit> {
     let ttl = one_argument(call, "lease grant command needs TTL argument")?;
     let seconds = parse_int(ttl, 10).or_else(|why| {
-        // Compat: etcdctl accepts seconds only, so reject a duration such as `5m` if this program runs as `etcdctl`.
-        let duration = str::from_utf8(ttl).ok().filter(|_| !is_etcd_program(call.program));
-        let nanos = duration.and_then(|text| parse_duration(text).ok()).filter(|nanos| *nanos > 0);
-        // Rounded up, so that the lease is not too short.
+        // The TTL can also be a duration such as `5m`. Compat: etcdctl accepts seconds only, so a duration is rejected
+        // if this program runs as `etcdctl`.
+        let text = str::from_utf8(ttl).ok().filter(|_| !is_etcd_program(call.program));
+        let nanos = text.and_then(|text| parse_duration(text).ok()).filter(|nanos| *nanos > 0);
+        // Round up to whole seconds, so that the lease is not too short.
         let seconds = nanos.map(|nanos| nanos.unsigned_abs().div_ceil(1_000_000_000));
         seconds.and_then(|seconds| i64::try_from(seconds).ok()).ok_or(why)
     });
@@ -75,8 +76,8 @@ pub(crate) async fn keep_alive(call: &mut Call) -> Result<(), Exit> {
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Renews a lease until the server no longer finds it, or a renewal fails. After an error with an unknown outcome, such
-/// as a timeout, retries until the TTL of the last successful renewal has passed. So the first renewal is not retried
-/// here.
+/// as a timeout, retries until the TTL of the last successful renewal has passed. Any error of the first renewal is
+/// returned at once, because no TTL is known yet.
 async fn renew_until_expired(call: &mut Call, client: &Client, id: i64) -> Result<(), Exit> {
     let mut expires_at = Instant::now();
     loop {
@@ -87,7 +88,7 @@ async fn renew_until_expired(call: &mut Call, client: &Client, id: i64) -> Resul
                 let time_to_live = Duration::from_secs(seconds);
                 expires_at = sent_at + time_to_live;
                 call.show(&RenewedLease(renewed))?;
-                // Renewing after a third of the TTL leaves time to retry.
+                // Renewing after a third of the TTL leaves the other two thirds for retries.
                 sleep(time_to_live / 3).await;
             }
             Err(Error::Refused(EtcdError::LeaseNotFound)) => {
@@ -164,11 +165,12 @@ mod tests {
     async fn renewals_stop_when_the_lease_must_have_expired_or_the_server_rejects_them() {
         let renewed =
             Outcome::message(&LeaseKeepAliveResponse { id: 7, ttl: 20, ..Default::default() });
-        // The second renewal is sent after a third of the TTL of 20 seconds. If it is ignored, the client times out 15
-        // seconds later, when the TTL has passed. So neither outcome leads to a third renewal.
+        // The second renewal is sent after a third of the TTL of 20 seconds. If the server ignores it, the client's
+        // default timeout ends it 15 seconds later, after the TTL has passed. So neither case has a third renewal.
         for outcome in [Outcome::Ignore, Outcome::Fail(EtcdError::PermissionDenied)] {
             let server = FakeServer::default();
             server.set_next_outcome("LeaseKeepAlive", renewed.clone());
+            // Any retries would get the same outcome.
             for _ in 0..9 {
                 server.set_next_outcome("LeaseKeepAlive", outcome.clone());
             }

@@ -1,5 +1,8 @@
 //! `lock` and `elect`: wait for a lock or the leadership of an election, and keep it until a signal arrives, or until
 //! the program that `lock` runs exits.
+//!
+//! Each client creates a key below `<name>/`, with the lease of its session. These keys form a queue: the client with
+//! the oldest key has the lock, or is the leader. The session is lost when the client can no longer keep its lease.
 
 use crate::command::{Call, Word};
 use crate::exit::Exit;
@@ -51,7 +54,8 @@ async fn lock_with(
         ("ETCD_LOCK_KEY", OsStr::from_bytes(&queue_entry.key).to_owned()),
         ("ETCD_LOCK_REV", revision.to_string().into()),
     ];
-    // Compat: a signal that only this process receives has no effect while the program runs.
+    // Compat: `stop` is not awaited while the program runs. So a SIGINT or SIGTERM has no effect unless the program
+    // receives it too.
     let mut running = pin!(subprocess::run(program, env, Stdio::null()));
     let ended = tokio::select! {
         ended = &mut running => ended,
@@ -80,7 +84,7 @@ async fn while_session_lives<T>(
     }
 }
 
-/// Completes when a signal arrives. The wait in the queue of a lock or an election then stops.
+/// Completes when SIGINT or SIGTERM arrives. `steps::lock` and `steps::campaign` then delete their key and fail.
 async fn canceled_by_signal(stop: Stop) -> CancelReason {
     stop.wait().await;
     CancelReason::Canceled
@@ -99,8 +103,8 @@ async fn keep_until_signal(
     stop: &Stop,
     lost_text: &str,
 ) -> Result<(), Exit> {
-    let found = client.get(&queue_entry.key[..]).await?;
-    call.show(&found)?;
+    let response = client.get(&queue_entry.key[..]).await?;
+    call.show(&response)?;
     tokio::select! {
         _ = stop.wait() => Ok(()),
         _ = session.lost() => Err(Exit::error(lost_text)),
@@ -165,7 +169,7 @@ mod tests {
         let (server, errors) = (FakeServer::default(), Output::default());
         let (mut call, _) = call("lock k --ttl 60");
         call.io.errors = Box::new(errors.clone());
-        // The command runs until the pipe is closed.
+        // `cat` runs until the pipe is closed.
         let program = [b"cat".to_vec(), pipe.as_os_str().as_bytes().to_vec()];
         let client = connect(&server);
         let locking = lock_with(&mut call, &client, b"k", &program);
@@ -174,8 +178,9 @@ mod tests {
             let writer = opening
                 .await
                 .expect("the task does not panic")
-                .expect("the command reads the pipe");
-            // The session has lease 1. The client notices the loss at its next renewal, and then prints the note.
+                .expect("the program reads the pipe");
+            // The session has lease 1. The client notices the loss at its next renewal, after 20 seconds. The yields
+            // let `lock_with` print the note before the program exits.
             server.expire(1);
             advance(Duration::from_secs(30)).await;
             for _ in 0..1000 {
@@ -247,8 +252,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_command_releases_its_lock() {
+    fn the_lock_is_released_after_the_program_fails() {
         let test_server = TestServer::start();
+        // `lock` exits with the program's code, or with 255 if a signal has killed the program.
         for (program, code) in [("exit 3", 3), ("kill -9 $$", 255)] {
             let ended = test_server.run(&["lock", "k", "--", "sh", "-c", program], "");
             assert_eq!(ended.code, code, "{ended:?}");

@@ -34,13 +34,13 @@ struct Mirror {
 pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     let destination =
         super::utf8_name(super::one_argument(call, "make-mirror takes one destination argument")?)?;
-    let from = call.prepare_config()?;
+    let from_config = call.prepare_config()?;
     let user = call.credentials("dest-user", "dest-password", "Destination Password: ")?;
     let files = ["dest-cert", "dest-key", "dest-cacert"].map(|flag| call.text(flag));
     // The certificate of the destination is always verified (`false`), and no token (`""`) is sent to it.
     let tls = tls(files, call.switch("dest-insecure-transport"), false)?;
-    let to = call.cluster_config(vec![destination], tls, user, "")?;
-    let (to, from) = (call.connect_with(to).await?, call.connect_with(from).await?);
+    let to_config = call.cluster_config(vec![destination], tls, user, "")?;
+    let (to, from) = (call.connect_with(to_config).await?, call.connect_with(from_config).await?);
     let (destination_prefix, strips_prefix) =
         (call.text("dest-prefix"), call.switch("no-dest-prefix"));
     if strips_prefix && !destination_prefix.is_empty() {
@@ -60,11 +60,11 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     };
     // Compat: as in etcdctl, `--rev=1` is treated like no `--rev`: all present keys are copied first. With a higher
     // revision, only the changes from that revision on are copied.
-    let first = match call.number("rev") {
+    let first_revision = match call.number("rev") {
         revision @ 2.. => revision,
         _ => mirror.copy(&from).await? + 1,
     };
-    mirror.follow(call, &from, first).await
+    mirror.follow(call, &from, first_revision).await
 }
 
 impl Mirror {
@@ -74,15 +74,15 @@ impl Mirror {
         [&self.destination_prefix[..], rest].concat()
     }
 
-    /// Copies all keys at the present revision, and returns this revision.
+    /// Copies all keys with `prefix` as they are at the present revision, and returns this revision.
     async fn copy(&mut self, from: &Client) -> Result<i64, Exit> {
         // 0 reads the latest revision. All later pages are read at the revision of the first one.
         let mut revision = 0;
-        let mut next = self.prefix.clone();
+        let mut next_key = self.prefix.clone();
         let end = Get::new(&self.prefix[..]).prefix().into_request().range_end;
         loop {
             // The server rejects an empty key. `\0` is the first possible key.
-            let key = if next.is_empty() { vec![0] } else { next };
+            let key = if next_key.is_empty() { vec![0] } else { next_key };
             let page = from
                 .get(key)
                 .until(&end[..])
@@ -103,7 +103,7 @@ impl Mirror {
             self.copy_batch(&mut batch).await?;
             match page.kvs.last() {
                 // Appending `\0` gives the smallest key after the last one.
-                Some(last) if page.more => next = [&last.key[..], &[0]].concat(),
+                Some(last) if page.more => next_key = [&last.key[..], &[0]].concat(),
                 _ => return Ok(revision),
             }
         }
@@ -115,10 +115,15 @@ impl Mirror {
         Ok(result?)
     }
 
-    /// Copies all changes from the revision `first` on, until an error occurs. Each revision becomes one transaction,
-    /// or several if the revision has more than `ops_max` changes.
-    async fn follow(&mut self, call: &mut Call, from: &Client, first: i64) -> Result<(), Exit> {
-        let mut watcher = from.watch(&self.prefix[..]).prefix().revision(first).await?;
+    /// Copies all changes from `first_revision` on, until an error occurs. Each revision becomes one transaction, or
+    /// several if the revision has more than `ops_max` changes.
+    async fn follow(
+        &mut self,
+        call: &mut Call,
+        from: &Client,
+        first_revision: i64,
+    ) -> Result<(), Exit> {
+        let mut watcher = from.watch(&self.prefix[..]).prefix().revision(first_revision).await?;
         let mut report = interval_at(Instant::now() + REPORT_INTERVAL, REPORT_INTERVAL);
         loop {
             let response = tokio::select! {
@@ -128,25 +133,26 @@ impl Mirror {
                     continue;
                 }
             };
-            let mut success: Vec<RequestOp> = Vec::new();
-            let mut revision = 0;
+            let mut operations: Vec<RequestOp> = Vec::new();
+            let mut previous_revision = 0;
             for event in &response.events {
                 let kv = event.kv.clone().unwrap_or_default();
-                if kv.mod_revision != revision || success.len() == self.ops_max {
-                    self.send(std::mem::take(&mut success)).await?;
+                if kv.mod_revision != previous_revision || operations.len() == self.ops_max {
+                    self.send_txn(std::mem::take(&mut operations)).await?;
                 }
-                revision = kv.mod_revision;
+                previous_revision = kv.mod_revision;
                 let key = self.destination_key(&kv.key);
-                success.push(match event.r#type() {
+                operations.push(match event.r#type() {
                     EventType::Put => Put::new(key, kv.value).into(),
                     EventType::Delete => Delete::new(key).into(),
                 });
             }
-            self.send(success).await?;
+            self.send_txn(operations).await?;
         }
     }
 
-    async fn send(&mut self, success: Vec<RequestOp>) -> Result<(), Exit> {
+    /// Runs the operations in `success` at the destination, as one transaction without conditions.
+    async fn send_txn(&mut self, success: Vec<RequestOp>) -> Result<(), Exit> {
         if !success.is_empty() {
             self.changes += success.len() as u64;
             self.to.txn_request(TxnRequest { success, ..TxnRequest::default() }).await?;

@@ -1,4 +1,5 @@
-//! The functions of the commands, with one file for each group of commands. The table in `table.rs` refers to them.
+//! The functions of the commands, with one file for each group of commands. `crate::table` assigns them to the
+//! command names.
 
 pub(crate) mod check;
 pub(crate) mod cluster;
@@ -52,7 +53,7 @@ pub(crate) fn complete_key(call: &mut Call, typed: &[u8]) -> Result<(), Exit> {
     block_on(completion::print_keys(call, typed))
 }
 
-/// Prints the flags that all commands accept.
+/// Prints the flags that all commands accept. These belong to the root command, `call.path[0]`.
 pub(crate) fn options(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "options command accepts no arguments")?;
     call.io.print(crate::help::options(call.path[0]))

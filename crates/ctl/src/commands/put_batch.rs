@@ -25,7 +25,8 @@ impl PutBatch {
         Self { keys_max, puts: Vec::new(), bytes: 0 }
     }
 
-    /// Returns false if the batch must be sent before this key is added.
+    /// Returns false if the batch must be sent before this key is added: it would exceed a limit, or already has the
+    /// key. An empty batch accepts a key and value of any size.
     pub(super) fn has_space_for(&self, key: &[u8], value: &[u8]) -> bool {
         let has_space =
             || self.puts.len() < self.keys_max && self.bytes + key.len() + value.len() <= BYTES_MAX;
@@ -38,9 +39,9 @@ impl PutBatch {
         self.puts.push(Put::new(key, value).into_request());
     }
 
-    /// Puts all keys, and empties the batch, even after an error. Returns the number of keys that were certainly set,
-    /// which are the first ones, and the error that stopped the rest. If the outcome of the failed request is
-    /// uncertain, as after a timeout, its keys may have been set too.
+    /// Puts all keys, and empties the batch, even after an error. Returns how many keys were certainly set, counted
+    /// from the start of the batch, and the error that prevented the remaining puts. If the outcome of the failed
+    /// request is uncertain, as after a timeout, its keys may have been set too.
     pub(super) async fn send(&mut self, client: &Client) -> (usize, client::Result<()>) {
         self.bytes = 0;
         let puts = std::mem::take(&mut self.puts);

@@ -8,8 +8,8 @@
 //! surplus members are removed only if none of them accepts a connection for some time, while a remaining member of the
 //! set does accept one.
 //!
-//! A member on a lost node does not respond at all. It cannot be distinguished from one behind a broken network, but its
-//! removal is safe: the servers reject a removal that would cost the cluster its quorum.
+//! A member on a lost node does not respond at all. It cannot be distinguished from one behind a broken network, but
+//! its removal is safe: the servers reject a removal that would cost the cluster its quorum.
 
 use crate::command::Call;
 use crate::commands::utf8_name;
@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time limit for the surplus members to stop, if `--command-timeout` is not set. It is longer than Kubernetes
-/// waits for a pod to stop.
+/// waits for a pod to stop (30 s by default).
 const STOP_TIMEOUT: Duration = Duration::from_mins(2);
 
 limits::limit! {
@@ -59,9 +59,9 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
         Exit::bad_args("the number of replicas must be at least 1, because one member must remain")
     })?;
     let client = call.connect().await?;
-    let is_limited = call.is_set("command-timeout");
-    let limit = if is_limited { call.duration("command-timeout") } else { STOP_TIMEOUT };
-    let deadline = Instant::now() + limit;
+    let has_timeout = call.is_set("command-timeout");
+    let stop_timeout = if has_timeout { call.duration("command-timeout") } else { STOP_TIMEOUT };
+    let deadline = Instant::now() + stop_timeout;
     let members = client.members().await.map_err(with_remedy)?.members;
     let (mut surplus, mut remaining) = (Vec::new(), Vec::new());
     for member in &members {
@@ -103,8 +103,8 @@ fn with_remedy(error: client::Error) -> Exit {
     })
 }
 
-/// Returns the name of a member's pod. A member that has never started has no name in the list, but the host of its peer
-/// URL begins with the pod's name.
+/// Returns the name of a member's pod. A member that has never started has no name in the list, but the host of its
+/// peer URL begins with the pod's name.
 fn pod_name(member: &Member) -> &str {
     let host = || member.peer_urls.first().and_then(|url| url.split("://").nth(1));
     if member.name.is_empty() {
@@ -144,13 +144,13 @@ async fn wait_until_stopped(
     }
 }
 
-/// Checks that no surplus member accepts connections, and that at least one remaining member does. Returns the time for
-/// which this must be the case before the surplus members count as stopped.
+/// Checks that no surplus member accepts connections, and that at least one remaining member does. Returns how long
+/// these checks must succeed in a row before the surplus members count as stopped, or otherwise a message for the user.
 async fn check_stopped(surplus: &[&Member], remaining: &[&Member]) -> Result<Duration, String> {
     let mut required_time = POD_STOPPED_TIME.get();
     for member in surplus {
         let (id, name) = (member.id, pod_name(member));
-        match peer_port(member).await {
+        match probe_peer_port(member).await {
             PeerPort::Closed => {}
             PeerPort::Unreachable => required_time = POD_LOST_TIME.get(),
             PeerPort::Open => {
@@ -187,16 +187,16 @@ enum PeerPort {
 
 async fn is_any_open(members: &[&Member]) -> bool {
     for member in members {
-        if matches!(peer_port(member).await, PeerPort::Open) {
+        if matches!(probe_peer_port(member).await, PeerPort::Open) {
             return true;
         }
     }
     false
 }
 
-/// Connects to the peer URLs of a member. The result is `Open` if one port is open, and `Closed` if all are closed.
-/// Otherwise, `Unknown` takes precedence over `Unreachable`.
-async fn peer_port(member: &Member) -> PeerPort {
+/// Tries to connect to each peer URL of a member. The result is `Open` if one port is open, and `Closed` if all are
+/// closed. Otherwise, `Unknown` takes precedence over `Unreachable`.
+async fn probe_peer_port(member: &Member) -> PeerPort {
     let mut port = PeerPort::Closed;
     for url in &member.peer_urls {
         let address = url.split("://").nth(1).unwrap_or_default();
@@ -217,13 +217,14 @@ async fn peer_port(member: &Member) -> PeerPort {
 
 fn is_closed(error: &Error) -> bool {
     let text = error.to_string();
-    error.kind() == ErrorKind::ConnectionRefused || NO_SUCH_HOST.iter().any(|no| text.ends_with(no))
+    error.kind() == ErrorKind::ConnectionRefused
+        || NO_SUCH_HOST.iter().any(|suffix| text.ends_with(suffix))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{
-        POD_LOST_TIME, POD_STOPPED_TIME, PeerPort, peer_port, pod_name, wait_until_stopped,
+        POD_LOST_TIME, POD_STOPPED_TIME, PeerPort, pod_name, probe_peer_port, wait_until_stopped,
     };
     use crate::testing::{TestServer, millis};
     use api::etcdserverpb::{
@@ -248,7 +249,7 @@ mod tests {
         test_server.server.set_next_outcome("MemberList", Outcome::message(&list));
     }
 
-    /// Returns the URL of a member whose port is closed. The socket reserves the port, but does not listen.
+    /// Returns a socket that reserves a port without listening, and the URL of this closed port.
     fn closed_port() -> (TcpSocket, String) {
         let socket = TcpSocket::new_v4().expect("the socket is created");
         socket.bind("127.0.0.1:0".parse().expect("the address is valid")).expect("a port is free");
@@ -256,7 +257,7 @@ mod tests {
         (socket, url)
     }
 
-    /// A host name that cannot exist, because it is too long. So no name server receives a query.
+    /// A URL whose host name cannot exist, because it is too long. So no name server receives a query.
     const NO_HOST: &str =
         "http://a-name-with-more-than-sixty-three-characters-between-two-of-its-dots.test:2380";
 
@@ -309,7 +310,7 @@ mod tests {
         let (_socket, closed) = closed_port();
         for (remaining, surplus, text) in [
             (&*open, &*open, "db-1 still runs: first reduce the number of replicas"),
-            // The connection fails for another reason than a closed port.
+            // This URL has no port number, so the connection fails for another reason than a closed port.
             (
                 &open,
                 "http://db-1",
@@ -337,16 +338,18 @@ mod tests {
     fn a_member_that_restarts_is_not_removed() {
         let _limit = POD_STOPPED_TIME.set(Duration::from_hours(1));
         let (test_server, runtime) = (TestServer::start(), runtime());
-        let other = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port is free");
-        let open = format!("http://{}", other.local_addr().expect("a listener has an address"));
+        let remaining_port =
+            runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port is free");
+        let open =
+            format!("http://{}", remaining_port.local_addr().expect("a listener has an address"));
         let (socket, restarting) = closed_port();
         runtime.spawn(async move {
-            // The command connects to db-0 (`other`) only after it has found the port of db-1 closed. Then db-1
-            // restarts.
-            let _first = other.accept().await;
+            // The command connects to db-0 (`remaining_port`) only after it has found the port of db-1 closed. Then
+            // db-1 restarts.
+            let _first = remaining_port.accept().await;
             let port = socket.listen(1024).expect("the socket is bound");
             loop {
-                let _connection = tokio::join!(port.accept(), other.accept());
+                let _connection = tokio::join!(port.accept(), remaining_port.accept());
             }
         });
         set_members(&test_server, &[(1, "db-0", &open), (2, "db-1", &restarting)]);
@@ -360,8 +363,9 @@ mod tests {
     async fn the_wait_starts_again_after_a_pod_has_restarted() {
         let _limit = POD_STOPPED_TIME.set(millis(2000));
         let member = |url| Member { peer_urls: vec![url], ..Member::default() };
-        let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let open = format!("http://{}", other.local_addr().expect("a listener has an address"));
+        let remaining_port = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let open =
+            format!("http://{}", remaining_port.local_addr().expect("a listener has an address"));
         let (socket, restarting) = closed_port();
         // The socket reserves the port before and after the pod listens on it.
         socket.set_reuseaddr(true).expect("the option exists");
@@ -400,7 +404,7 @@ mod tests {
         let (listener, _waiting) = runtime.block_on(unresponsive_port());
         let address = listener.local_addr().expect("a listener has an address");
         let peer_urls = vec!["http://db-1".to_owned(), format!("http://{address}")];
-        let port = runtime.block_on(peer_port(&Member { peer_urls, ..Member::default() }));
+        let port = runtime.block_on(probe_peer_port(&Member { peer_urls, ..Member::default() }));
         assert!(matches!(port, PeerPort::Unknown(text) if text == "db-1: invalid socket address"));
     }
 
@@ -435,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_numbers_of_replicas_are_rejected() {
+    fn missing_or_invalid_numbers_of_replicas_are_rejected() {
         let test_server = TestServer::start();
         for (words, text) in [
             (&["member", "scale-down", "db"][..], "expects two arguments"),

@@ -46,23 +46,25 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
     let part = PathBuf::from(part);
     // Handle signals before the file exists, so that no signal leaves it behind.
     let stop = Stop::new()?;
-    // The lock is kept until the file is renamed.
-    let locked = create(&part)?;
-    let saving = download(&client, &locked);
+    // The file stays open, and so locked, until this function returns, which is after the rename.
+    let part_file = create_locked(&part)?;
+    let saving = download(&client, &part_file);
     // A download can take long, so the default of `--command-timeout` does not apply.
     let timeout = call.is_set("command-timeout").then(|| call.duration("command-timeout"));
     let saved = tokio::select! {
         saved = saving => saved,
-        () = elapsed(timeout) => {
+        () = sleep_or_pending(timeout) => {
             Err(Exit::interrupted("could not write snapshot: context deadline exceeded"))
         }
         signal = stop.wait() => {
             drop(std::fs::remove_file(&part));
+            // `Stop::end` terminates the process with the signal, and normally does not return.
             return Err(Stop::end(signal));
         }
     };
     let (name, part_name) = (file.display(), part.display());
     let renamed = saved.and_then(|version| {
+        // This also syncs the folder, so that the new name survives a crash.
         let renamed = vfs::OsFs.rename(&part, file);
         let why = |error| format!("could not rename {part_name} to {name} ({error})");
         renamed.map(|()| version).map_err(|error| Exit::interrupted(why(error)))
@@ -71,12 +73,13 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
         drop(std::fs::remove_file(&part));
     }
     let version = renamed?;
-    let version = if version.is_empty() { version } else { format!("Server version {version}\n") };
-    call.io.print(format!("Snapshot saved at {name}\n{version}"))
+    let version_line =
+        if version.is_empty() { version } else { format!("Server version {version}\n") };
+    call.io.print(format!("Snapshot saved at {name}\n{version_line}"))
 }
 
 /// Waits for `timeout`, or forever if it is `None`.
-async fn elapsed(timeout: Option<Duration>) {
+async fn sleep_or_pending(timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => tokio::time::sleep(timeout).await,
         None => std::future::pending().await,
@@ -90,7 +93,7 @@ async fn elapsed(timeout: Option<Duration>) {
 /// to finish would report a success, and the other command would then write into the saved image.
 ///
 /// A link is rejected, because the command would overwrite another file through it.
-fn create(part: &Path) -> Result<File, Exit> {
+fn create_locked(part: &Path) -> Result<File, Exit> {
     let name = part.display();
     let failed = |error: io::Error| {
         let why = io_error_text(&error);
@@ -127,16 +130,17 @@ fn create(part: &Path) -> Result<File, Exit> {
     Ok(file)
 }
 
-/// Writes an image to a file, checks its hash, and returns the server's version.
+/// Writes an image to a file, checks its hash, and returns the server's version, which is empty if the server
+/// sends none.
 async fn download(client: &Client, mut file: &File) -> Result<String, Exit> {
     let mut snapshot = client.snapshot().await.map_err(|error| Exit::from(error).with_code(5))?;
     let mut version = String::new();
     let mut hash = Context::new(&SHA256);
-    // The last `HASH_LEN` bytes of the image are the hash of all bytes before them. So `end` keeps that many of the
+    // The last `HASH_LEN` bytes of the image are the hash of all bytes before them. So `tail` keeps that many of the
     // most recent bytes, which are hashed only when more bytes follow.
-    let mut end: Vec<u8> = Vec::new();
+    let mut tail: Vec<u8> = Vec::new();
     let (mut progress, mut received) = (Progress::new(), 0_u64);
-    while let Some(next) = snapshot.next().await.map_err(|error| match error {
+    while let Some(chunk) = snapshot.next().await.map_err(|error| match error {
         // Compat: if the server rejects the request before it sends any data, etcdctl prints the gRPC status.
         Error::Refused(_) | Error::Other { .. } if received == 0 => {
             Exit::interrupted(status_text(&error))
@@ -145,22 +149,22 @@ async fn download(client: &Client, mut file: &File) -> Result<String, Exit> {
             .with_code(5)
             .map_text(|why| format!("could not write snapshot: {why}")),
     })? {
-        write(&mut file, &next.blob)?;
-        received += next.blob.len() as u64;
+        write(&mut file, &chunk.blob)?;
+        received += chunk.blob.len() as u64;
         progress.show(|| {
             let received = i64::try_from(received).unwrap_or(i64::MAX);
-            let total = size(received.saturating_add_unsigned(next.remaining_bytes));
+            let total = size(received.saturating_add_unsigned(chunk.remaining_bytes));
             format!("{} of {total} received", size(received))
         });
-        if !next.version.is_empty() {
-            version = next.version;
+        if !chunk.version.is_empty() {
+            version = chunk.version;
         }
-        end.extend(&next.blob);
-        let hashed = end.len().saturating_sub(HASH_LEN);
-        hash.update(&end[..hashed]);
-        end.drain(..hashed);
+        tail.extend(&chunk.blob);
+        let data_len = tail.len().saturating_sub(HASH_LEN);
+        hash.update(&tail[..data_len]);
+        tail.drain(..data_len);
     }
-    if hash.finish().as_ref() != end {
+    if hash.finish().as_ref() != tail {
         return Err(Exit::interrupted("the snapshot is damaged: its SHA-256 hash does not match"));
     }
     let synced = file.sync_all();

@@ -23,18 +23,19 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     super::no_arguments(call, "txn command does not accept argument")?;
     let client = call.connect().await?;
     let mut request = pb::TxnRequest::default();
-    prompt(call, "compares:")?;
+    prompt_if_interactive(call, "compares:")?;
+    // This removes a byte-order mark, and converts UTF-16 to UTF-8.
     call.io.decode_input()?;
     while let Some(line) = next_line(call, "conditions")? {
-        request.compare.push(condition(&line).map_err(|exit| with_cause(exit, &line))?);
+        request.compare.push(parse_condition(&line).map_err(|exit| with_hint(exit, &line))?);
     }
-    prompt(call, "success requests (get, put, del):")?;
+    prompt_if_interactive(call, "success requests (get, put, del):")?;
     while let Some(line) = next_line(call, "success requests")? {
-        request.success.push(operation(call, &line).map_err(|exit| with_cause(exit, &line))?);
+        request.success.push(parse_operation(call, &line).map_err(|exit| with_hint(exit, &line))?);
     }
-    prompt(call, "failure requests (get, put, del):")?;
+    prompt_if_interactive(call, "failure requests (get, put, del):")?;
     while let Some(line) = next_line(call, FAILURE_REQUESTS)? {
-        request.failure.push(operation(call, &line).map_err(|exit| with_cause(exit, &line))?);
+        request.failure.push(parse_operation(call, &line).map_err(|exit| with_hint(exit, &line))?);
     }
     if let Some(line) = surplus_line(call).await {
         let text = format!(
@@ -46,17 +47,17 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     call.show(&response)
 }
 
-fn prompt(call: &mut Call, text: &str) -> Result<(), Exit> {
+fn prompt_if_interactive(call: &mut Call, text: &str) -> Result<(), Exit> {
     if call.switch("interactive") { call.io.print(format!("{text}\n")) } else { Ok(()) }
 }
 
 /// Adds a probable cause to an error that has none, if `line` contains a typographic character such as a curved quote.
 /// Such characters often come from text that was copied from a web page.
-fn with_cause(exit: Exit, line: &[u8]) -> Exit {
+fn with_hint(exit: Exit, line: &[u8]) -> Exit {
     Exit { cause: exit.cause.or_else(|| replaced_character(line)), ..exit }
 }
 
-/// The name of the last list. After this list, the empty line can be missing.
+/// The name of the last list. The end of the input can replace the empty line after this list.
 const FAILURE_REQUESTS: &str = "failure requests";
 
 limits::limit! {
@@ -75,8 +76,9 @@ fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
     }
 }
 
-/// Returns the first non-empty line after the last list, if there is one. Such a line means that a surplus empty line
-/// has ended a list too early. Requests for success, for example, would then run as requests for failure.
+/// Returns the first non-empty line after the last list, in quotes, if it arrives within `SURPLUS_INPUT_WAIT`. Such a
+/// line means that a surplus empty line has ended a list too early. Requests for success, for example, would then run
+/// as requests for failure.
 async fn surplus_line(call: &mut Call) -> Option<String> {
     // On a terminal, the next line is the next command for the shell.
     if std::io::stdin().is_terminal() {
@@ -91,16 +93,16 @@ async fn surplus_line(call: &mut Call) -> Option<String> {
     Some(quote(line.trim_ascii()))
 }
 
-/// Parses one operation, which is written like the command with the same name.
-fn operation(call: &mut Call, line: &[u8]) -> Result<pb::RequestOp, Exit> {
+/// Parses one operation, which has the syntax of the command `get`, `put` or `del`.
+fn parse_operation(call: &mut Call, line: &[u8]) -> Result<pb::RequestOp, Exit> {
     let text = String::from_utf8_lossy(line);
     let words = words(line)?;
     if words.len() < 2 {
         // Compat: etcdctl's message mentions a comparison for operations too.
         return Err(Exit::invalid_input(format!("invalid txn compare request: {text}")));
     }
-    let found = match parse("", &TXN_COMMANDS, &words) {
-        Parsed::Run(found) => found,
+    let parsed = match parse("", &TXN_COMMANDS, &words) {
+        Parsed::Run(parsed) => parsed,
         Parsed::InvalidArguments(path, why) => {
             call.io.print_error(&crate::help::usage("", &path));
             call.io.print_error(&format!("Note: {why}"));
@@ -110,13 +112,14 @@ fn operation(call: &mut Call, line: &[u8]) -> Result<pb::RequestOp, Exit> {
             return Err(Exit::invalid_input(format!("invalid txn request: {text}")));
         }
     };
-    found.warnings().iter().for_each(|why| call.io.print_error(&format!("Note: {why}: {text}")));
-    let command = found.path.last().map(|command| command.name);
-    let mut inner = Call::new(call.program, found, Vec::new(), Io::none());
+    parsed.warnings().iter().for_each(|why| call.io.print_error(&format!("Note: {why}: {text}")));
+    let command = parsed.path.last().map(|command| command.name);
+    let mut operation_call = Call::new(call.program, parsed, Vec::new(), Io::none());
     let request = match command {
-        Some("get") => Request::RequestRange(range(&inner)?),
-        Some("del") => Request::RequestDeleteRange(deletion(&inner)?.0),
-        _ => Request::RequestPut(put_request(&mut inner)?),
+        Some("get") => Request::RequestRange(range(&operation_call)?),
+        // `deletion` also returns a warning about deleting a range, which is not printed in a transaction.
+        Some("del") => Request::RequestDeleteRange(deletion(&operation_call)?.0),
+        _ => Request::RequestPut(put_request(&mut operation_call)?),
     };
     Ok(pb::RequestOp { request: Some(request) })
 }
@@ -131,8 +134,9 @@ struct ParsedCondition {
     remaining: Vec<u8>,
 }
 
-/// Parses the part of a condition after its target: `"key") operator "value"`. `text` must not end with white space.
-fn parse_condition(text: &[u8]) -> ParsedCondition {
+/// Splits the text after the opening parenthesis of a condition: `"key") operator "value"`. `text` must not end with
+/// white space.
+fn split_condition(text: &[u8]) -> ParsedCondition {
     let mut parsed = ParsedCondition::default();
     let Some((key, remaining)) = unquote(text.trim_ascii_start()) else { return parsed };
     parsed.key = Some(key);
@@ -156,15 +160,15 @@ fn is_ignored_suffix(remaining: &[u8]) -> bool {
 }
 
 /// Parses a condition, as in `mod("key") > "7"`.
-fn condition(line: &[u8]) -> Result<pb::Compare, Exit> {
+fn parse_condition(line: &[u8]) -> Result<pb::Compare, Exit> {
     let text = String::from_utf8_lossy(line);
     let malformed =
-        |more: String| Exit::invalid_input(format!("malformed comparison: {text}{more}"));
-    let Some(bracket) = line.iter().position(|byte| *byte == b'(') else {
+        |detail: String| Exit::invalid_input(format!("malformed comparison: {text}{detail}"));
+    let Some(parenthesis) = line.iter().position(|byte| *byte == b'(') else {
         return Err(malformed(String::new()));
     };
-    let target = String::from_utf8_lossy(&line[..bracket]);
-    let (key, operator, value) = match parse_condition(&line[bracket + 1..]) {
+    let target = String::from_utf8_lossy(&line[..parenthesis]);
+    let (key, operator, value) = match split_condition(&line[parenthesis + 1..]) {
         ParsedCondition {
             key: Some(key),
             operator: Some(operator),
@@ -258,6 +262,7 @@ mod tests {
         }
         let _limit = SURPLUS_INPUT_WAIT.set(millis(60_000));
         let test_server = TestServer::start();
+        // Three empty lines end all three lists.
         for empty_lines in 3..6 {
             let result = test_server.run(&["txn"], &("\n".repeat(empty_lines) + "put a 1\n"));
             let error = "Error: the input continues after the failure requests: \"put a 1\". ";

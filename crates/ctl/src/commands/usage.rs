@@ -24,32 +24,36 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     }
     let client = call.connect().await?;
     let mut request = StorageRequest { prefix, limit, depth };
-    let mut response = storage(&client, &request).await;
-    // If all keys share a prefix, such as `/registry/`, the response has only one row. So without `--depth` (0), repeat
-    // the request with that prefix until there are several rows.
+    let mut response = request_storage(&client, &request).await;
+    // If all keys share a prefix, such as `/registry/`, the response has only one row. So if `depth` is 0, which is the
+    // default, repeat the request with that prefix until there are several rows.
     for _ in 0..SKIPPED_LEVELS_MAX {
         let common = response.as_ref().ok().and_then(common_prefix);
         // A key can end with a slash, and so be equal to the requested prefix. Its row then repeats that prefix, and
         // another request would have the same response.
-        let is_new = |common: &Bytes| depth == 0 && *common != request.prefix;
-        let Some(common) = common.filter(is_new) else { break };
+        let should_descend = |common: &Bytes| depth == 0 && *common != request.prefix;
+        let Some(common) = common.filter(should_descend) else { break };
         request.prefix = common;
-        response = storage(&client, &request).await;
+        response = request_storage(&client, &request).await;
     }
     let response = response.map_err(|error| Exit::error(reason(&error)))?;
     call.show(&StorageList(response))
 }
 
-/// Returns the prefix that all keys share, if the response has a single row that counts all keys and ends with a slash.
+/// Returns the prefix that all keys share, if the response has a single row, this row counts all keys, and its prefix
+/// ends with a slash.
 fn common_prefix(response: &StorageResponse) -> Option<Bytes> {
     let ([row], Some(total)) = (&response.rows[..], &response.total) else { return None };
-    let has_all = (row.keys, row.old_revisions) == (total.keys, total.old_revisions);
-    (has_all && row.prefix.ends_with(b"/")).then(|| row.prefix.clone())
+    let covers_all_keys = (row.keys, row.old_revisions) == (total.keys, total.old_revisions);
+    (covers_all_keys && row.prefix.ends_with(b"/")).then(|| row.prefix.clone())
 }
 
 /// Sends the request. If the member does not implement it, tries each endpoint in turn: in a mixed cluster, the members
 /// that run etcd lack this method.
-async fn storage(client: &Client, request: &StorageRequest) -> Result<StorageResponse, Error> {
+async fn request_storage(
+    client: &Client,
+    request: &StorageRequest,
+) -> Result<StorageResponse, Error> {
     let mut response = client.storage(request).await;
     for endpoint in client.endpoints() {
         if !matches!(response, Err(Error::Other { code: Code::Unimplemented, .. })) {
@@ -96,17 +100,19 @@ mod tests {
     #[test]
     fn the_common_prefix_of_all_keys_is_skipped() {
         let test_server = TestServer::start();
-        let only = |prefix| {
+        let single_row = |prefix| {
             let (rows, total) = (vec![storage(prefix, 2, 9, 1)], Some(storage(b"", 2, 9, 1)));
             Outcome::message(&StorageResponse { header: None, rows, total })
         };
-        for response in [only(b"/"), only(b"/registry/"), response(), only(b"/")] {
+        for response in [single_row(b"/"), single_row(b"/registry/"), response(), single_row(b"/")]
+        {
             test_server.server.set_next_outcome("Storage", response);
         }
         assert!(test_server.succeed(&["usage"], "").contains("/app/jobs/"));
         let requests: Vec<StorageRequest> = test_server.server.requests("Storage");
         let prefixes: Vec<&[u8]> = requests.iter().map(|request| &request.prefix[..]).collect();
         assert_eq!(prefixes, [&b""[..], b"/", b"/registry/"]);
+        // With `--depth`, the single row of the last response is shown.
         assert!(test_server.succeed(&["usage", "--depth", "1"], "").contains("  /\n"));
     }
 
@@ -134,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn members_without_the_service_are_skipped() {
+    fn a_request_that_is_not_implemented_is_repeated_once_for_each_endpoint() {
         let test_server = TestServer::start();
-        let missing = || Outcome::FailWith(Code::Unimplemented, "unknown service");
-        test_server.server.set_next_outcome("Storage", missing());
+        let not_implemented = || Outcome::FailWith(Code::Unimplemented, "unknown service");
+        test_server.server.set_next_outcome("Storage", not_implemented());
         test_server.server.set_next_outcome("Storage", response());
         assert!(test_server.succeed(&["usage"], "").contains("/app/jobs/"));
         for _ in 0..2 {
-            test_server.server.set_next_outcome("Storage", missing());
+            test_server.server.set_next_outcome("Storage", not_implemented());
         }
         let ended = test_server.run(&["usage"], "");
         assert!(ended.code == 1 && ended.errors.contains("has no usage figures"), "{ended:?}");

@@ -13,15 +13,14 @@ pub(crate) async fn enable(call: &mut Call) -> Result<(), Exit> {
     call.io.print("Authentication Enabled\n")
 }
 
-/// Enables authentication. If the user `root` lacks the role `root`, creates and grants the role first. Compat: etcdctl
-/// fails if the role exists but is not granted. This function fails in the same way only if `is_etcd_program` is true,
-/// which means that the program runs under the name `etcdctl`.
-async fn enable_for_root(client: &Client, is_etcd_program: bool) -> Result<(), Exit> {
+/// Enables authentication. If the user `root` lacks the role `root`, creates and grants the role, and retries once.
+/// Compat: etcdctl fails if the role exists but is not granted. `fails_if_role_exists` selects this behaviour.
+async fn enable_for_root(client: &Client, fails_if_role_exists: bool) -> Result<(), Exit> {
     let mut enabled = client.auth_enable().await;
     if matches!(enabled, Err(Error::Refused(EtcdError::RootRoleNotExist))) {
         // The server also returns this error if the role exists, but the user `root` lacks it.
         match client.role_add("root").await {
-            Err(Error::Refused(EtcdError::RoleAlreadyExist)) if !is_etcd_program => {}
+            Err(Error::Refused(EtcdError::RoleAlreadyExist)) if !fails_if_role_exists => {}
             added => drop(added?),
         }
         client.user_grant_role("root", "root").await?;
@@ -35,7 +34,7 @@ async fn enable_for_root(client: &Client, is_etcd_program: bool) -> Result<(), E
 /// if authentication is already enabled. So scripts can repeat this command, unlike `user add root`.
 pub(crate) async fn init(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "auth init command does not accept any arguments")?;
-    // This must come first, because it also sets the flags from environment variables such as `ETCDCTL_USER`.
+    // `prepare_config` must run before `credentials`, because it sets the flags from variables such as `ETCDCTL_USER`.
     let config = call.prepare_config()?;
     let user = call.credentials("user", "password", "Password: ")?;
     let Some((name, password)) = user.filter(|(name, _)| name == "root") else {
@@ -72,22 +71,23 @@ pub(crate) async fn status(call: &mut Call) -> Result<(), Exit> {
     call.show(&Summary { text, response, has_hex_ids: false })
 }
 
+/// `user add`. The argument is split into `name:password` only without `--no-password` and `--new-user-password`.
 pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
-    let given =
+    let argument =
         utf8_name(one_argument(call, "user add command requires user name as its argument")?)?;
-    let from_flag = call.text("new-user-password").to_owned();
+    let flag_password = call.text("new-user-password").to_owned();
     let (user, password) = if call.switch("no-password") {
-        (given, None)
-    } else if !from_flag.is_empty() {
-        (given, Some(from_flag))
-    } else if let Some((user, password)) = given.split_once(':') {
+        (argument, None)
+    } else if !flag_password.is_empty() {
+        (argument, Some(flag_password))
+    } else if let Some((user, password)) = argument.split_once(':') {
         if user.is_empty() {
             return Err(Exit::bad_args("empty user name is not allowed"));
         }
         (user.to_owned(), Some(password.to_owned()))
     } else {
-        let password = new_password(call, &given)?;
-        (given, Some(password))
+        let password = new_password(call, &argument)?;
+        (argument, Some(password))
     };
     password.as_deref().map_or(Ok(()), check_password)?;
     let client = call.connect().await?;
@@ -241,7 +241,7 @@ mod tests {
             let status = AuthStatusResponse { enabled, ..Default::default() };
             server.set_next_outcome("AuthStatus", Outcome::message(&status));
         };
-        // The second command runs as if the first one had been interrupted after it had added the user.
+        // In the second iteration, the user already exists, as after an interrupted `auth init`.
         let added = Outcome::message(&AuthUserAddResponse::default());
         let changed = Outcome::message(&AuthUserChangePasswordResponse::default());
         server.set_next_outcome("UserChangePassword", changed);

@@ -28,7 +28,7 @@ limits::limit! {
 }
 
 /// A watch, and the program that runs for each of its events.
-struct WatchWithCommand {
+struct WatchWithProgram {
     watcher: Watcher,
     /// The program and its arguments; empty if no program runs.
     program: Vec<Word>,
@@ -45,11 +45,11 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
     if call.switch("interactive") {
         return interactive(call).await;
     }
-    let (range, program) = range_and_command(call, &call.args, call.args_before_dash)?;
+    let (range, program) = range_and_program(call, &call.args, call.args_before_dash)?;
     let client = call.connect().await?;
     match start_watch(&client, call, &range).await? {
         Ok(watcher) => {
-            let mut watch = WatchWithCommand { watcher, program };
+            let mut watch = WatchWithProgram { watcher, program };
             loop {
                 match watch.watcher.next().await {
                     Ok(response) => show(call, &response, &watch.program).await?,
@@ -65,7 +65,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
 /// Returns the words that specify the range to watch (a key, and optionally the end of the range), and the program to
 /// run for each event. The range consists of the arguments before `--`, or comes from the environment variables. The
 /// program consists of the arguments after `--`. `args_before_dash` is `None` if there is no `--`.
-fn range_and_command(
+fn range_and_program(
     call: &Call,
     args: &[Word],
     args_before_dash: Option<usize>,
@@ -92,8 +92,8 @@ fn range_and_command(
     }
 }
 
-/// Starts a watch with the options in `flags`. The outer error reports invalid arguments. The inner error comes from
-/// the server.
+/// Starts a watch. `flags` is the command line, or a line of `watch -i`, whose flags apply. The outer error reports
+/// invalid arguments. The inner error comes from the server.
 async fn start_watch(
     client: &Client,
     flags: &Call,
@@ -119,7 +119,7 @@ async fn start_watch(
     Ok(watch.await)
 }
 
-/// Prints a response, and runs the program for each of its events.
+/// Prints a response, and runs the program for each of its events. Fails with exit code 1 if the program fails.
 async fn show(call: &mut Call, response: &WatchResponse, program: &[Word]) -> Result<(), Exit> {
     let revision = response.header.unwrap_or_default().revision;
     if response.events.is_empty() {
@@ -147,8 +147,8 @@ async fn show(call: &mut Call, response: &WatchResponse, program: &[Word]) -> Re
 fn print_cancellation(call: &mut Call, error: &Error) -> Result<(), Exit> {
     let (why, compact_revision) = match error {
         Error::Compacted(revision) => (error_text(error), *revision),
-        // The server sends these cancel reasons as plain text. It formats other reasons, such as a missing permission,
-        // like a gRPC status (`rpc error: code = ...`). The output has the same form.
+        // Each reason is printed in the form in which the server sends it: these two as plain text, and all others,
+        // such as a missing permission, as a gRPC status (`rpc error: code = ...`).
         Error::Refused(EtcdError::Compacted) | Error::Other { code: Code::Cancelled, .. } => {
             (error.to_string(), 0)
         }
@@ -171,12 +171,12 @@ async fn interactive(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
     call.io.decode_input()?;
     let mut lines = read_lines(std::mem::replace(&mut call.io, Io::none()), call);
-    let mut watches: Vec<WatchWithCommand> = Vec::new();
-    let mut first = 0;
+    let mut watches: Vec<WatchWithProgram> = Vec::new();
+    let mut poll_start = 0;
     loop {
         let next = tokio::select! {
             line = lines.recv() => Input::Line(line),
-            (at, response) = next_response(&mut watches, first) => Input::Response(at, response),
+            (at, response) = next_response(&mut watches, poll_start) => Input::Response(at, response),
         };
         match next {
             Input::Line(Some(line)) => run_line(call, &client, &mut watches, &line).await?,
@@ -184,7 +184,7 @@ async fn interactive(call: &mut Call) -> Result<(), Exit> {
                 return Err(Exit::invalid_input("error reading watch request line: EOF"));
             }
             Input::Response(at, Ok(response)) => {
-                first = at + 1;
+                poll_start = at + 1;
                 let program = watches[at].program.clone();
                 show(call, &response, &program).await?;
             }
@@ -216,15 +216,15 @@ fn read_lines(io: Io, call: &mut Call) -> mpsc::Receiver<Vec<u8>> {
 
 /// Waits for the next response to any of the watches, and returns it with the position of the watch.
 ///
-/// The watches are polled in turn, starting with the one at `first`. Callers pass the position after that of the last
-/// response. Otherwise, a watch with constant events would delay the others.
+/// The watches are polled in turn, starting with the one at `poll_start`. The caller passes the position after the
+/// watch that has responded last. Otherwise, a watch with constant events would delay the others.
 async fn next_response(
-    watches: &mut [WatchWithCommand],
-    first: usize,
+    watches: &mut [WatchWithProgram],
+    poll_start: usize,
 ) -> (usize, Result<WatchResponse, Error>) {
     poll_fn(|cx| {
         let count = watches.len();
-        for at in (0..count).map(|offset| (first + offset) % count) {
+        for at in (0..count).map(|offset| (poll_start + offset) % count) {
             if let Poll::Ready(response) = pin!(watches[at].watcher.next()).poll(cx) {
                 return Poll::Ready((at, response));
             }
@@ -238,7 +238,7 @@ async fn next_response(
 async fn run_line(
     call: &mut Call,
     client: &Client,
-    watches: &mut Vec<WatchWithCommand>,
+    watches: &mut Vec<WatchWithProgram>,
     line: &[u8],
 ) -> Result<(), Exit> {
     let shown = String::from_utf8_lossy(line).into_owned();
@@ -246,6 +246,7 @@ async fn run_line(
     let complaint = match words.split_first() {
         None => format!("Invalid command: {shown} (watch and progress supported)"),
         Some((word, _)) if word == b"progress" => {
+            // All watches share one stream, and a progress request applies to the whole stream.
             if let Some(watch) = watches.first() {
                 watch.watcher.request_progress();
             }
@@ -258,15 +259,16 @@ async fn run_line(
             format!("Invalid command {shown} (command type or key is not provided)")
         }
         Some((_, args)) => {
+            // The path omits the parent command, so a line accepts only the flags of `watch`, and no global flags.
             let watch_command = call.path[call.path.len() - 1..].to_vec();
             let parsed = parse_arguments(watch_command, args).map_err(Exit::bad_args)?;
             // A line with `--help` is ignored.
             let Some(parsed) = parsed else { return Ok(()) };
-            let (range, program) = range_and_command(call, &parsed.args, parsed.args_before_dash)?;
+            let (range, program) = range_and_program(call, &parsed.args, parsed.args_before_dash)?;
             let flags = Call::new(call.program, parsed, Vec::new(), Io::none());
             match start_watch(client, &flags, &range).await {
                 Ok(Ok(watcher)) => {
-                    watches.push(WatchWithCommand { watcher, program });
+                    watches.push(WatchWithProgram { watcher, program });
                     return Ok(());
                 }
                 Ok(Err(error)) => return print_cancellation(call, &error),
@@ -307,6 +309,7 @@ mod tests {
         let (server, (mut call, output)) =
             (FakeServer::default(), crate::testing::call("watch -i"));
         let (client, mut watches) = (connect(&server), Vec::new());
+        // The first `progress` has no effect, because no watch exists yet.
         for line in ["progress", "watch a --progress-notify", "watch --help", "progress"] {
             let result = run_line(&mut call, &client, &mut watches, line.as_bytes()).await;
             assert_eq!(result, Ok(()), "{line}");
@@ -402,7 +405,7 @@ mod tests {
             while server.requests::<WatchRequest>("Watch").len() < 2 && Instant::now() < deadline {
                 std::thread::yield_now();
             }
-            // Only the first watch still needs revision 2.
+            // The puts get the revisions 2 to 4. Only the first watch needs revision 2, which is now compacted.
             server.compact(3);
             for value in ["0", "1", "2"] {
                 server.put("b", value);
@@ -418,11 +421,11 @@ mod tests {
     }
 
     /// Starts a watch for each of these keys.
-    async fn watch_keys(server: &FakeServer, keys: &[&str]) -> Vec<WatchWithCommand> {
+    async fn watch_keys(server: &FakeServer, keys: &[&str]) -> Vec<WatchWithProgram> {
         let mut watches = Vec::new();
         for key in keys {
             let watcher = connect(server).watch(*key).await.expect("the server responds");
-            watches.push(WatchWithCommand { watcher, program: Vec::new() });
+            watches.push(WatchWithProgram { watcher, program: Vec::new() });
         }
         watches
     }
@@ -452,17 +455,17 @@ mod tests {
         }
         // All events arrive before the clock advances.
         tokio::time::sleep(millis(1)).await;
-        let (mut positions, mut first) = (Vec::new(), 0);
+        let (mut positions, mut poll_start) = (Vec::new(), 0);
         for _ in 0..6 {
-            let (at, _) = next_response(&mut watches, first).await;
+            let (at, _) = next_response(&mut watches, poll_start).await;
             positions.push(at);
-            first = at + 1;
+            poll_start = at + 1;
         }
         assert_eq!(positions, [0, 1, 0, 1, 0, 1]);
     }
 
     #[test]
-    fn a_later_watch_runs_the_command_from_its_own_line() {
+    fn a_later_watch_runs_the_program_from_its_own_line() {
         let test_server = TestServer::start();
         for key in ["a", "b"] {
             test_server.server.put(key, "1");
@@ -474,6 +477,6 @@ mod tests {
         let input = Cursor::new(lines).chain(EndAfter(output.clone(), "PUT\nb\n1\n"));
         let input = Box::new(BufReader::new(input));
         assert_eq!(test_server.run_with_io(&["watch", "-i"], input, output).code, 3);
-        assert!(file.exists(), "the command of the second watch has not run");
+        assert!(file.exists(), "the program of the second watch has not run");
     }
 }

@@ -41,18 +41,18 @@ fn a_password_can_contain_colons() {
 }
 
 #[test]
-fn flags_replace_the_variables_of_flags_with_the_same_purpose() {
+fn a_flag_overrides_the_variable_of_an_alternative_flag() {
     let mut test_server = TestServer::start();
     let endpoint = test_server.address.to_string();
     // Each variable would make the command fail, unless the flag overrides it.
-    for (variable, value, flag, given) in [
+    for (variable, value, flag, flag_value) in [
         // The name is too long for a domain, so a lookup would fail.
         ("ETCDCTL_DISCOVERY_SRV", "a.".repeat(130), "--endpoints", &*endpoint),
         // Without a password, the command would prompt for it.
         ("ETCDCTL_USER", "ann".to_owned(), "--auth-jwt-token", "token"),
     ] {
         test_server.env = vec![(variable.to_owned(), value)];
-        assert_eq!(test_server.succeed(&["get", "a", flag, given], ""), "", "{variable}");
+        assert_eq!(test_server.succeed(&["get", "a", flag, flag_value], ""), "", "{variable}");
     }
 }
 
@@ -76,6 +76,7 @@ fn variables_without_effect_are_reported() {
         ("ETCDCTL_WRITE_OUT", ""),
         ("ETCDCTL_DIAL_TIMEOUT", "soon"),
         ("ETCDCTL_COLOUR", "red"),
+        // Neither a known variable nor one without the prefix `ETCDCTL_` is reported.
         ("ETCDCTL_API", "3"),
         ("OTHER", "1"),
     ];
@@ -89,6 +90,7 @@ fn variables_without_effect_are_reported() {
 #[tokio::test]
 async fn certificates_are_read_from_the_files_in_flags() {
     let folder = tempfile::tempdir().expect("the temporary folder is created");
+    // `self_signed` expects `host:port`, and a validity in years. A certificate does not include the port.
     let host = ["127.0.0.1:1".to_owned()];
     net::self_signed(&folder.path().join("other"), &host, 1)
         .expect("the second certificate is generated");
@@ -101,13 +103,14 @@ async fn certificates_are_read_from_the_files_in_flags() {
     let address = listener.local_address().expect("the listener has an address");
     let server = FakeServer::default();
     server.put("a", "1");
+    // The fake server has no TLS, so this task accepts the TLS connections and forwards their data.
     tokio::spawn(async move {
         while let Ok(incoming) = listener.accept().await {
-            let mut served = server.open();
+            let mut to_server = server.open();
             tokio::spawn(async move {
                 if let Ok(mut stream) = incoming.open().await {
                     // The client may close the connection at any time.
-                    drop(copy_bidirectional(&mut stream, &mut served).await);
+                    drop(copy_bidirectional(&mut stream, &mut to_server).await);
                 }
             });
         }

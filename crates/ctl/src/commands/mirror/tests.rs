@@ -33,7 +33,7 @@ async fn keys(server: &FakeServer) -> Vec<(String, String)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_keys_of_one_revision_are_copied() {
+async fn all_keys_with_the_prefix_are_copied_in_pages() {
     let _limit = COPY_PAGE_KEYS.set(2);
     // Each pair has the number of keys, and the expected number of range requests with two keys per page.
     for (count, requests) in [(0_u8, 1), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
@@ -43,12 +43,13 @@ async fn all_keys_of_one_revision_are_copied() {
             from.put(&format!("k/{nth}"), &nth.to_string());
         }
         let mut mirror = mirror(&to, 128);
+        // `copy` returns the revision of the source. The put of `outside` has revision 2.
         assert_eq!(mirror.copy(&connect(&from)).await, Ok(2 + i64::from(count)));
         let expected: Vec<_> =
             (0..count).map(|nth| (format!("copy/{nth}"), nth.to_string())).collect();
         assert_eq!(keys(&to).await, expected);
         assert_eq!(from.requests::<RangeRequest>("Range").len(), requests);
-        // Pages with one key need no transaction.
+        // Each page with two keys is sent as a transaction, and a page with one key as a put.
         assert_eq!(to.requests::<TxnRequest>("Txn").len(), usize::from(count / 2));
         assert_eq!(mirror.changes, u64::from(count));
     }
@@ -76,7 +77,7 @@ async fn changes_are_copied_by_revision_and_up_to_the_limit_of_a_transaction() {
     let sent: Vec<TxnRequest> = to.requests("Txn");
     // With two operations per transaction, the five puts need three transactions, and the next revision needs a fourth.
     assert_eq!(sent.iter().map(|txn| txn.success.len()).collect::<Vec<_>>(), [2, 2, 1, 2]);
-    assert_eq!(output.text(), "7\n7\n", "the mirror reports its changes every 30 seconds");
+    assert_eq!(output.text(), "7\n7\n", "the 7 changes are reported after 30 and 60 s");
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +119,7 @@ async fn a_mirror_equals_a_source_that_changes_during_the_copy() {
         for _ in 0..5 {
             change_keys(&client, &mut rng).await;
         }
-        // Keys change between two pages.
+        // Delay each page, so that keys change between two pages.
         for _ in 0..8 {
             from.set_next_outcome("Range", Outcome::Delay(millis(10)));
         }
@@ -192,7 +193,7 @@ async fn run_until_rejected(
 }
 
 #[tokio::test]
-async fn with_a_revision_only_later_changes_are_copied() {
+async fn with_rev_only_the_changes_from_that_revision_on_are_copied() {
     let (from, to) = (FakeServer::default(), FakeServer::default());
     for key in ["k/a", "k/b", "outside", "k/c", "k/d"] {
         from.put(key, "1");
@@ -210,6 +211,7 @@ async fn with_a_revision_only_later_changes_are_copied() {
 async fn changes_are_copied_from_the_revision_after_the_copy() {
     let (from, to) = (FakeServer::default(), FakeServer::default());
     from.put("k", "1");
+    // The initial copy sends its only key as a put. So the first transaction has the first change that `follow` copies.
     to.set_next_outcome("Txn", Outcome::Fail(EtcdError::NoSpace));
     let changing = async {
         while to.requests::<PutRequest>("Put").is_empty() {

@@ -36,6 +36,7 @@ fn only_complete_backups_are_saved() {
         || test_server.run(&["snapshot", "save", file.to_str().expect("the path is UTF-8")], "");
     let data: Vec<u8> = (0..=255).collect();
     let image = [&data[..], digest(&SHA256, &data).as_ref()].concat();
+    // The hash has 32 bytes, so it is split between chunks in different ways.
     for chunk_bytes in [1, 31, 32, 33, 256, 1000] {
         set_snapshot(&test_server, &image, chunk_bytes);
         let result = save();
@@ -43,7 +44,7 @@ fn only_complete_backups_are_saved() {
         assert!(result.output.ends_with("Server version 3.7.4\n"), "{result:?}");
         assert!(
             fs::read(&file).expect("the backup is saved") == image,
-            "parts of {chunk_bytes} bytes"
+            "chunks of {chunk_bytes} bytes"
         );
     }
     // A failed backup does not replace the previous one.
@@ -169,7 +170,7 @@ fn a_rejected_user_gets_no_backup() {
 }
 
 #[test]
-fn a_server_that_sends_no_data_is_reported() {
+fn a_server_that_sends_no_data_is_reported_after_the_command_timeout() {
     let test_server = TestServer::start();
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
@@ -247,8 +248,8 @@ fn a_file_that_another_command_is_writing_is_not_changed() {
         part.display()
     );
     assert_eq!((result.code, result.errors), (INTERRUPTED, error));
-    let left = fs::read_to_string(&part).expect("the file still exists");
-    assert_eq!(left, "an image that is longer than the next one");
+    let content = fs::read_to_string(&part).expect("the file still exists");
+    assert_eq!(content, "an image that is longer than the next one");
     assert!(!file.exists());
     // An interrupted command leaves its file, but not the lock.
     drop(other);

@@ -19,7 +19,7 @@ const FIRST_PERIOD_MAX: Duration = Duration::from_secs(1);
 
 const HELP: &str = "group by: c client, p prefix, u user   sort: < >   quit: q";
 
-/// Shows the load until the user quits with a key or a signal.
+/// Shows the load until the user quits with a key or a signal. `members` has each endpoint with a client for it.
 pub(super) async fn run(
     call: &mut Call,
     members: Vec<(String, Client)>,
@@ -29,11 +29,12 @@ pub(super) async fn run(
     let mut resized = signal(SignalKind::window_change())
         .map_err(|error| Exit::error(format!("watching for signals: {error}")))?;
     let interval = options.interval;
-    let start = |group| Sampler::start(&members, group, interval.min(FIRST_PERIOD_MAX), interval);
-    let mut sampler = start(options.group);
+    let start_sampler =
+        |group| Sampler::start(&members, group, interval.min(FIRST_PERIOD_MAX), interval);
+    let mut sampler = start_sampler(options.group);
     let mut view = View::new(options, members.len());
     let mut screen = Screen::open()?;
-    let mut keys = Keys::of_terminal(&mut call.io);
+    let mut key_presses = Keys::of_terminal(&mut call.io);
     loop {
         // A terminal that was closed has no size. `show` then fails, which ends the command.
         let size = Size::of_terminal().unwrap_or(DEFAULT_SIZE);
@@ -42,14 +43,14 @@ pub(super) async fn run(
             _ = stop.wait() => return Ok(()),
             _ = resized.recv() => {}
             Some((member, reply)) = sampler.next() => view.replies[member] = Some(reply),
-            key = keys.next() => {
-                let group = view.options.group;
+            key = key_presses.next() => {
+                let previous_group = view.options.group;
                 match key {
                     None | Some(Key::Character('q')) => return Ok(()),
                     Some(key) => view.press(key),
                 }
-                if view.options.group != group {
-                    sampler = start(view.options.group);
+                if view.options.group != previous_group {
+                    sampler = start_sampler(view.options.group);
                 }
             }
         }
@@ -60,23 +61,24 @@ pub(super) async fn run(
 #[derive(Debug)]
 struct View {
     options: Options,
-    /// The latest reply of each member.
+    /// The latest reply of each member, or `None` until its first reply for the present grouping.
     replies: Vec<Option<Reply>>,
 }
 
 impl View {
-    fn new(options: Options, members: usize) -> View {
-        View { options, replies: vec![None; members] }
+    fn new(options: Options, member_count: usize) -> View {
+        View { options, replies: vec![None; member_count] }
     }
 
-    /// Changes the sorting or grouping. The figures for another grouping must be requested again.
+    /// Changes the sorting or grouping. A new grouping discards the replies, and the caller must then start a new
+    /// `Sampler`.
     fn press(&mut self, key: Key) {
         let group = match key {
             Key::Character('c') => Group::Client,
             Key::Character('p') => Group::Prefix,
             Key::Character('u') => Group::User,
-            Key::Left | Key::Character('<') => return self.sort_by(-1),
-            Key::Right | Key::Character('>') => return self.sort_by(1),
+            Key::Left | Key::Character('<') => return self.move_sort_column(-1),
+            Key::Right | Key::Character('>') => return self.move_sort_column(1),
             Key::Character(_) => return,
         };
         if group != self.options.group {
@@ -85,11 +87,12 @@ impl View {
         }
     }
 
-    fn sort_by(&mut self, steps: isize) {
+    fn move_sort_column(&mut self, steps: isize) {
         self.options.sort = self.options.sort.moved(steps);
     }
 
-    /// Returns the lines for a terminal of this size: a summary, the table, the missing members, and the help line.
+    /// Returns the lines for a terminal of this size: a summary, the table, a note for each member whose request has
+    /// failed, and the help line.
     fn lines(&self, size: Size) -> Vec<String> {
         let Options { group, sort, limit, .. } = self.options;
         let snapshot = Snapshot::new(group, sort, self.replies.iter().flatten());
@@ -98,18 +101,18 @@ impl View {
             .missing
             .iter()
             .map(|(endpoint, why)| message_text(&format!("{endpoint}: {why}")));
-        let mut below: Vec<String> = std::iter::once(String::new()).chain(notes).collect();
-        below.push(HELP.to_owned());
-        // The summary, the headings and the empty lines also need space.
-        let space = size.rows.saturating_sub(lines.len() + 1 + below.len());
-        let limit = limit.min(space);
+        let mut footer: Vec<String> = std::iter::once(String::new()).chain(notes).collect();
+        footer.push(HELP.to_owned());
+        // The 1 is the line with the table's headings.
+        let table_rows_max = size.rows.saturating_sub(lines.len() + 1 + footer.len());
+        let limit = limit.min(table_rows_max);
         let table = Table { snapshot: &snapshot, group, sort, limit, width: Some(size.columns) };
         if !snapshot.rows.is_empty() {
             lines.extend(table.lines());
         } else if snapshot.members > 0 {
             lines.push(no_rows_text(group).to_owned());
         }
-        lines.extend(below);
+        lines.extend(footer);
         lines.truncate(size.rows);
         lines
     }

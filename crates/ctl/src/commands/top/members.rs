@@ -38,7 +38,7 @@ async fn activity(
     client.activity(&request).await.map_err(|error| reason(&error))
 }
 
-/// Explains why a member has not returned its usage figures.
+/// Returns a message that explains why a member has not returned its usage figures (for `top` and `usage`).
 pub(crate) fn reason(error: &Error) -> String {
     match error {
         Error::Other { code: Code::Unimplemented, .. } => {
@@ -48,6 +48,7 @@ pub(crate) fn reason(error: &Error) -> String {
         Error::Refused(EtcdError::PermissionDenied | EtcdError::UserEmpty) => {
             format!("{}: only root may see the usage figures; use --user root", error_text(error))
         }
+        // Unlike `error_text`, this text includes the time limit.
         Error::TimedOut { .. } => error.to_string(),
         error => error_text(error),
     }
@@ -65,13 +66,15 @@ pub(super) async fn all_replies(
         }))
     });
     let mut replies = Vec::new();
+    // `collect` spawns all tasks before the first one is awaited.
     for request in requests.collect::<Vec<_>>() {
         replies.extend(request.await);
     }
     replies
 }
 
-/// Requests the load of each member repeatedly, until it is dropped. A slow member does not delay the others.
+/// Tasks that request the load of each member repeatedly, until the sampler is dropped. A slow member does not delay
+/// the others.
 #[derive(Debug)]
 pub(super) struct Sampler {
     replies: mpsc::Receiver<(usize, Reply)>,
@@ -79,12 +82,12 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// Starts the requests. The first replies cover only the period `first`, so that the user does not wait for a long
-    /// `interval`. A failed request is repeated after a pause of `first`.
+    /// Starts the requests. The first replies cover only `first_period`, so that the user does not wait for a long
+    /// `interval`. After a failed request, the task pauses for `first_period` before it sends the next one.
     pub(super) fn start(
         members: &[(String, Client)],
         group: Group,
-        first: Duration,
+        first_period: Duration,
         interval: Duration,
     ) -> Sampler {
         let (sender, replies) = mpsc::channel(members.len().max(1));
@@ -92,7 +95,7 @@ impl Sampler {
         for (at, (endpoint, client)) in members.iter().cloned().enumerate() {
             let sender = sender.clone();
             tasks.spawn(boxed(async move {
-                let mut period = first;
+                let mut period = first_period;
                 loop {
                     let result = activity(&client, group, period).await;
                     period = interval;
@@ -101,7 +104,7 @@ impl Sampler {
                     // The receiver is dropped only together with this task.
                     drop(sender.send((at, reply)).await);
                     if has_failed {
-                        sleep(first).await;
+                        sleep(first_period).await;
                     }
                 }
             }));
@@ -109,7 +112,7 @@ impl Sampler {
         Sampler { replies, _tasks: tasks }
     }
 
-    /// Returns the next reply, with the position of its member. Cancel safe.
+    /// Returns the next reply, with the position of its member in the `members` of `start`. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<(usize, Reply)> {
         self.replies.recv().await
     }
@@ -121,6 +124,7 @@ mod tests {
     use crate::testing::{connect, millis};
     use fake_server::{FakeServer, Outcome};
 
+    /// Returns a response without rows. The tests use `period` to identify it.
     fn response(period: i64) -> Outcome {
         Outcome::message(&ActivityResponse { period, ..ActivityResponse::default() })
     }
@@ -137,8 +141,8 @@ mod tests {
             let (at, reply) = sampler.next().await.expect("the tasks run");
             assert_eq!((at, reply.result.map(|response| response.period)), (1, Ok(period)));
         }
-        let periods = fast.requests("Activity");
-        let periods: Vec<i64> = periods.iter().map(|sent: &ActivityRequest| sent.period).collect();
+        let requests = fast.requests("Activity");
+        let periods: Vec<i64> = requests.iter().map(|sent: &ActivityRequest| sent.period).collect();
         assert_eq!(periods[..3], [100, 2000, 2000]);
     }
 

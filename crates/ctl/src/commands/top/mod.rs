@@ -1,8 +1,9 @@
 //! `top`: shows which clients, prefixes and users cause the load of the members. The load estimates their work: a put
 //! of a small value counts as 1. A figure is a rate per second, such as the load or the number of reads.
 //!
-//! `members` requests the figures, `rows` adds them up, `prefixes` selects the prefixes, `table` formats the result, and
-//! `live` updates it on a terminal. `lease` lists the clients of a lease instead.
+//! The module `members` requests the figures, `rows` adds them up, and `prefixes` merges prefixes with little load into
+//! their parents. `table` formats the result, and `live` updates it on a terminal. `lease` implements `top --lease`,
+//! which lists the clients of a lease instead.
 
 mod figures;
 mod lease;
@@ -36,7 +37,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The longest period that members accept.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 
-/// The groups, with their names for `--by`.
+/// The ways to group the rows, with their names for `--by`.
 const GROUPS: [(&str, Group); 3] =
     [("client", Group::Client), ("prefix", Group::Prefix), ("user", Group::User)];
 
@@ -57,7 +58,9 @@ fn no_rows_text(group: Group) -> &'static str {
 struct Options {
     group: Group,
     sort: SortColumn,
+    /// The period over which the members measure their load. Zero means the time since their start.
     interval: Duration,
+    /// The maximum number of rows that are shown.
     limit: usize,
 }
 
@@ -92,13 +95,13 @@ pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
     if options.interval > INTERVAL_MAX {
         return Err(Exit::bad_feature("--interval must be at most 10m"));
     }
-    // A member responds after the interval.
+    // A member responds only at the end of the interval that it measures, so the timeout must be longer.
     let config = config.timeout(options.interval.saturating_add(ACTIVITY_DELAY_MAX.get()));
     let client = call.connect_with(config).await?;
     let mut members: Vec<(String, Client)> = Vec::new();
     for endpoint in endpoints(call, &client).await? {
-        let member = client.at(&endpoint)?;
-        members.push((endpoint, member));
+        let endpoint_client = client.at(&endpoint)?;
+        members.push((endpoint, endpoint_client));
     }
     if let Some(lease) = lease {
         return lease::show(call, &members, lease).await;
@@ -109,7 +112,7 @@ pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
     once(call, &members, options, terminal).await
 }
 
-/// Prints the load of one interval.
+/// Prints the load of one interval. Fails if no member returns its figures.
 async fn once(
     call: &mut Call,
     members: &[(String, Client)],
@@ -119,6 +122,8 @@ async fn once(
     let Options { group, sort, interval, limit } = options;
     let replies = all_replies(members, group, interval).await;
     let snapshot = Snapshot::new(group, sort, &replies);
+    // `snapshot.members` counts the members that have returned figures. JSON is printed even if there are none, because
+    // it includes the errors.
     if snapshot.members > 0 || call.is_format(Format::Json) {
         let width = terminal.map(|size| size.columns);
         call.show(&Table { snapshot: &snapshot, group, sort, limit, width })?;

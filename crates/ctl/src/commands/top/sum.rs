@@ -6,7 +6,8 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum number of levels of a prefix that are considered. A key can have a million slashes.
+/// Maximum number of levels (parts that end with a slash) in a prefix. Longer prefixes are cut, because a key can have
+/// a million slashes.
 const LEVELS_MAX: usize = 32;
 
 /// The load of a row, split by client address, user name or prefix. `T` is the type of this name.
@@ -32,7 +33,7 @@ impl<T: Ord + Clone + Default> Loads<T> {
     }
 }
 
-/// The sum of several rows of the members.
+/// The sum of several rows that members have reported, and the shares of clients, users and prefixes in its load.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sum {
     pub(super) rates: Rates,
@@ -42,6 +43,7 @@ pub(super) struct Sum {
 }
 
 impl Sum {
+    /// Adds a member's row. `rates` are the values of `row` per second.
     pub(super) fn add(&mut self, row: &Activity, rates: &Rates) {
         add(&mut self.rates, rates);
         self.clients.add(row.client.clone(), rates[LOAD]);
@@ -56,7 +58,8 @@ impl Sum {
         other.prefixes.0.into_iter().for_each(|(name, load)| self.prefixes.add(name, load));
     }
 
-    /// Returns the address of the main client, without its port if there are several connections.
+    /// Returns the client's address if the sum has only one. Otherwise, ignores the ports, and returns the only host or
+    /// the one with more than half of the load. Returns an empty string if there is no such host.
     pub(super) fn client(&self) -> String {
         if let (1, Some((address, _))) = (self.clients.0.len(), self.clients.0.first_key_value()) {
             return address.clone();
@@ -76,7 +79,7 @@ pub(super) fn host(address: &str) -> String {
     address.parse().map_or(address.to_owned(), |address: SocketAddr| address.ip().to_string())
 }
 
-/// Returns the prefix without the levels after [`LEVELS_MAX`].
+/// Returns the first [`LEVELS_MAX`] levels of the prefix.
 pub(super) fn limit_levels(prefix: &Bytes) -> Bytes {
     let mut slashes = prefix.iter().enumerate().filter(|(_, byte)| **byte == b'/');
     slashes.nth(LEVELS_MAX - 1).map_or(prefix.clone(), |(last, _)| prefix.slice(..=last))

@@ -12,7 +12,7 @@ const NAMES_WIDTH: usize = 40;
 /// The width of a column with a rate, including the space before the next one.
 const FIGURE_WIDTH: usize = 9;
 
-/// A snapshot that can be printed.
+/// The rows of one measurement of the load (`Snapshot`), with the options for printing them.
 #[derive(Debug)]
 pub(super) struct Table<'a> {
     pub(super) snapshot: &'a Snapshot,
@@ -20,11 +20,12 @@ pub(super) struct Table<'a> {
     pub(super) sort: SortColumn,
     /// The maximum number of rows.
     pub(super) limit: usize,
-    /// The width of the terminal, if the output is one.
+    /// The width of the terminal, or `None` if the output is a file or a pipe.
     pub(super) width: Option<usize>,
 }
 
-/// The headings of [`Printable::rows`]: [`FIGURES`] and [`NAMES`].
+/// The headings for `-w table` ([`Printable::rows`]): the columns with rates ([`FIGURES`]), and then those with the
+/// client, the user and the prefix ([`NAMES`]).
 const HEAD: [&str; FIGURES.len() + NAMES.len()] = {
     let mut head = [""; FIGURES.len() + NAMES.len()];
     let mut at = 0;
@@ -40,9 +41,9 @@ impl Table<'_> {
         &self.snapshot.rows[..self.snapshot.rows.len().min(self.limit)]
     }
 
-    /// Returns the positions of the columns with rates. The load and the sort column are always included. Another
-    /// column is omitted if its total is zero. If the terminal is narrow, other columns are dropped from the right.
-    fn figures(&self) -> Vec<usize> {
+    /// Returns the positions in `FIGURES` of the rates to show. The load and the sort column are always included. Other
+    /// columns are omitted if their total is zero, and are dropped from the right if the terminal is narrow.
+    fn shown_figures(&self) -> Vec<usize> {
         let total = &self.snapshot.total;
         let needed = |at: &usize| *at == LOAD || *at == self.sort.0 || total[*at] > 0.0;
         let mut figures: Vec<usize> = (0..FIGURES.len()).filter(needed).collect();
@@ -59,15 +60,15 @@ impl Table<'_> {
 
     /// Returns the headings and the rows as lines of text.
     pub(super) fn lines(&self) -> Vec<String> {
-        let figures = self.figures();
+        let figures = self.shown_figures();
         let has_users =
             self.group == Group::User || self.snapshot.rows.iter().any(|row| !row.user.is_empty());
-        let names = |all: [String; 3]| {
+        let shown_names = |all: [String; 3]| {
             let [client, user, prefix] = all;
             [Some(client), has_users.then_some(user), Some(prefix)].into_iter().flatten()
         };
         let figure_names = figures.iter().map(|at| FIGURES[*at].name.to_uppercase());
-        let head = figure_names.chain(names(NAMES.map(str::to_uppercase))).collect();
+        let head = figure_names.chain(shown_names(NAMES.map(str::to_uppercase))).collect();
         let total = self.snapshot.total[LOAD];
         let row = |row: &Row| {
             let cell = |at: &usize| match *at {
@@ -78,22 +79,25 @@ impl Table<'_> {
                 ),
                 at => FIGURES[at].text(row.rates[at]),
             };
-            figures.iter().map(cell).chain(names(self.names(row))).collect()
+            figures.iter().map(cell).chain(shown_names(self.name_cells(row))).collect()
         };
         let rows: Vec<Vec<String>> =
             std::iter::once(head).chain(self.limited_rows().iter().map(row)).collect();
+        // The columns with rates are aligned to the right.
         align(&rows, figures.len())
     }
 
     /// Returns the texts for the client, the user and the prefix of a row.
-    fn names(&self, row: &Row) -> [String; 3] {
-        let text = |name: &[u8], missing: &str| match name {
-            b"" => missing.to_owned(),
+    fn name_cells(&self, row: &Row) -> [String; 3] {
+        let text = |name: &[u8], placeholder: &str| match name {
+            b"" => placeholder.to_owned(),
             name => key_text(name),
         };
+        // The row without a client has the load that the members have not listed because of their row limit.
         let is_rest = self.group == Group::Client && row.client.is_empty();
         let client = text(row.client.as_bytes(), if is_rest { "(other)" } else { "-" });
-        // An empty prefix is a real one only in groups by prefix.
+        // With `--by prefix`, the empty prefix is the parent of all others. In other groupings, it means that no single
+        // prefix has most of the row's load.
         let prefix = text(&row.prefix, if self.group == Group::Prefix { "\"\"" } else { "-" });
         [client, text(row.user.as_bytes(), "-"), prefix]
     }
@@ -145,7 +149,7 @@ impl Printable for Table<'_> {
     fn rows(&self) -> Option<Rows> {
         let row = |row: &Row| {
             let figures = FIGURES.iter().zip(row.rates).map(|(figure, rate)| figure.text(rate));
-            figures.chain(self.names(row)).collect()
+            figures.chain(self.name_cells(row)).collect()
         };
         Some(Rows { head: &HEAD, rows: self.limited_rows().iter().map(row).collect() })
     }

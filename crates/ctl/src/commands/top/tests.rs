@@ -12,6 +12,8 @@ use api::quoratepb::{
 use api::{Code, Error};
 use fake_server::{FakeServer, Outcome};
 
+/// Returns the activity of a member during one second: the host 10.0.0.7 has a load of 30, and 10.0.0.8 a load of 10.
+/// Each has 5 writes.
 fn response(member_id: u64) -> Outcome {
     let header = Some(ResponseHeader { member_id, ..ResponseHeader::default() });
     let row = |client: &str, load| Activity {
@@ -30,6 +32,7 @@ fn response(member_id: u64) -> Outcome {
 fn the_load_of_all_members_is_added_up() {
     let test_server = TestServer::start();
     let url = format!("http://{}", test_server.address);
+    // The member list has two URLs, which both lead to the test server.
     test_server.server.advertise(&[&url, &url]);
     for member in [1, 2] {
         test_server.server.set_next_outcome("Activity", response(member));
@@ -48,10 +51,11 @@ fn members_without_figures_are_named() {
     let test_server = TestServer::start();
     let endpoints = [test_server.address.to_string(), test_server.address.to_string()].join(",");
     let words = ["top", "--once", "--endpoints", &endpoints];
-    let missing = Outcome::FailWith(Code::Unimplemented, "unknown service");
-    test_server.server.set_next_outcome("Activity", missing);
+    let not_implemented = Outcome::FailWith(Code::Unimplemented, "unknown service");
+    test_server.server.set_next_outcome("Activity", not_implemented);
     test_server.server.set_next_outcome("Activity", response(1));
     let ended = test_server.run(&words, "");
+    // The output has the headings, and the two rows of the other member.
     assert_eq!((ended.code, ended.output.lines().count()), (0, 3), "{ended:?}");
     let note = format!("Note: {}: this member has no usage figures", test_server.address);
     assert!(ended.errors.starts_with(&note), "{ended:?}");
@@ -71,6 +75,7 @@ fn json_includes_zero_rates_and_the_number_of_members() {
     let test_server = TestServer::start();
     test_server.server.set_next_outcome("Activity", response(1));
     let output = test_server.succeed(&["top", "--once", "-w", "json", "--by", "prefix"], "");
+    // The prefix is `/app/` in base64.
     let start = r#"{"rows":[{"client":"10.0.0.7","user":"","prefix":"L2FwcC8=","load":40,"reads":0,"writes":10,"#;
     assert!(output.starts_with(start), "{output}");
     assert!(output.ends_with("\"members\":1,\"missing\":[]}\n"), "{output}");
@@ -85,15 +90,15 @@ fn the_clients_of_a_lease_are_listed() {
         test_server.run(&["top", "--lease", "1f", "-w", format], "")
     };
     let response = |rows| Outcome::message(&LeaseClientsResponse { header: None, rows });
-    let ann = || vec![LeaseClient { lease: 31, client: "10.0.0.7:1".into(), user: "ann".into() }];
+    let rows = || vec![LeaseClient { lease: 31, client: "10.0.0.7:1".into(), user: "ann".into() }];
     let want = format!("CLIENT      USER  ENDPOINT\n10.0.0.7:1  ann   {address}\n");
-    assert_eq!(run(response(ann()), "simple").output, want);
+    assert_eq!(run(response(rows()), "simple").output, want);
     let sent: Vec<LeaseClientsRequest> = test_server.server.requests("LeaseClients");
     assert_eq!(sent, [LeaseClientsRequest { leases: vec![31] }]);
     let want =
         format!(r#"{{"rows":[{{"client":"10.0.0.7:1","user":"ann","endpoint":"{address}"}}]}}"#);
-    assert_eq!(run(response(ann()), "json").output.trim_end(), want);
-    assert!(run(response(ann()), "table").output.contains("10.0.0.7:1 \u{2502}"));
+    assert_eq!(run(response(rows()), "json").output.trim_end(), want);
+    assert!(run(response(rows()), "table").output.contains("10.0.0.7:1 \u{2502}"));
 
     assert_eq!(run(response(Vec::new()), "json").output, "{\"rows\":[]}\n");
     let ended = run(response(Vec::new()), "simple");
@@ -114,6 +119,7 @@ fn invalid_flags_are_rejected() {
         (&["top", "--once", "--interval", "1ms"], "--interval must be at least 100ms"),
         (&["top", "--once", "--interval", "11m"], "--interval must be at most 10m"),
     ] {
+        // The exit code is 4 for an invalid value of a flag, and 128 for a surplus argument.
         let ended = test_server.run(words, "");
         assert!(ended.code == 4 && ended.errors.contains(text), "{ended:?}");
     }

@@ -6,6 +6,7 @@ use api::quoratepb::{Activity, ActivityResponse};
 
 const SIZE: Size = Size { columns: 80, rows: 24 };
 
+/// Returns a view of two members, grouped by client and sorted by the first column, which is the load.
 fn view() -> View {
     let options = Options {
         group: Group::Client,
@@ -16,6 +17,7 @@ fn view() -> View {
     View::new(options, 2)
 }
 
+/// Returns a reply for a period of one second, with a row for each of `clients` clients.
 fn reply(clients: u32) -> Reply {
     let row = |nth| Activity { client: format!("c{nth}"), load: 1.0, ..Activity::default() };
     let rows = (0..clients).map(row).collect();
@@ -43,12 +45,13 @@ fn a_view_shows_the_load_the_missing_members_and_the_help_line() {
 }
 
 #[test]
-fn the_view_never_exceeds_the_terminal() {
+fn a_long_table_fills_the_terminal_exactly() {
     let mut view = view();
     view.replies[0] = Some(reply(100));
     for rows in 1..40 {
         let lines = view.lines(Size { rows, ..SIZE });
         assert_eq!(lines.len(), rows.max(1));
+        // Only a very small terminal can lack space for the help line.
         assert!(rows < 8 || lines.last().is_some_and(|line| line == HELP), "{lines:?}");
     }
 }
