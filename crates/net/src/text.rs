@@ -1,48 +1,49 @@
 //! Decodes text files according to their byte-order mark.
 //!
-//! Editors and shells on Windows save UTF-16, and add a byte-order mark to UTF-8 too. Text without a mark must be
-//! UTF-8, and is otherwise rejected with the line of the first invalid byte. The encoding is not guessed, because a
-//! wrong guess would change names in the file.
+//! Some editors and shells on Windows save UTF-16, or UTF-8 with a byte-order mark. Text without a mark must be UTF-8,
+//! and is otherwise rejected with the line of the first invalid byte. The encoding is not guessed, because a wrong
+//! guess would silently change non-ASCII names in the file, such as paths.
 
 use std::borrow::Cow;
 
 /// Decodes a file to text, without its byte-order mark.
 ///
 /// # Errors
-/// If the file is not valid text. The message names the first invalid byte and its line, or the encoding, and says how
-/// to correct the file.
+/// If the file is UTF-32, invalid UTF-16 or invalid UTF-8, or contains a zero character. The message says how to
+/// correct the file. In the last two cases, it also has the invalid byte and its line.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let bytes = decode_bom(bytes)?;
-    let bad = match std::str::from_utf8(&bytes) {
-        // UTF-16 without a mark can be valid UTF-8 by accident. It is recognized by its zero bytes.
+    let invalid_at = match std::str::from_utf8(&bytes) {
+        // UTF-16 without a mark can be valid UTF-8 by accident. It is recognized by its zero bytes, which real text
+        // does not contain.
         Ok(text) => match text.find('\0') {
             None => return Ok(text.to_owned()),
             Some(at) => at,
         },
         Err(error) => error.valid_up_to(),
     };
-    let line = 1 + bytes.iter().take(bad).filter(|byte| **byte == b'\n').count();
-    let byte = bytes.get(bad).copied().unwrap_or_default();
-    Err(format!("line {line}: byte 0x{byte:02x} is not valid UTF-8; {SAVE}"))
+    let line = 1 + bytes.iter().take(invalid_at).filter(|byte| **byte == b'\n').count();
+    let byte = bytes.get(invalid_at).copied().unwrap_or_default();
+    Err(format!("line {line}: byte 0x{byte:02x} is not valid UTF-8; {ADVICE}"))
 }
 
-const SAVE: &str = "save the file as UTF-8";
+const ADVICE: &str = "save the file as UTF-8";
 
-/// Converts a file with a byte-order mark to UTF-8. A file without one is returned unchanged and unchecked, because a
-/// certificate file can contain other text in any encoding around its blocks.
+/// Removes the byte-order mark of a file, and converts UTF-16 to UTF-8. Does not check that other files are valid
+/// UTF-8, because a certificate file can contain text in any encoding around its PEM blocks.
 ///
 /// # Errors
 /// If the file is UTF-32 or invalid UTF-16. The message says how to correct the file.
 pub fn decode_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
+        let (pairs, odd_byte) = bytes.as_chunks();
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.map(|text| text.into_bytes().into()).ok_or_else(|| format!("invalid UTF-16; {SAVE}"))
+        let text = String::from_utf16(&units).ok().filter(|_| odd_byte.is_empty());
+        text.map(|text| text.into_bytes().into()).ok_or_else(|| format!("invalid UTF-16; {ADVICE}"))
     };
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            Err(format!("the text is UTF-32; {SAVE}"))
+            Err(format!("the text is UTF-32; {ADVICE}"))
         }
         [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
         [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),

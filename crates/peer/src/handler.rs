@@ -42,10 +42,12 @@ impl Transport {
         let path = request.uri().path().to_owned();
         let mut response = match &*path {
             "/raft/probing" => probe_response(),
-            "/raft" => self.pipeline(request).await,
-            "/raft/snapshot" => self.snapshot(request).await,
+            "/raft" => self.receive_message(request).await,
+            "/raft/snapshot" => self.receive_snapshot(request).await,
             _ => match path.strip_prefix("/raft/stream/") {
-                Some(stream) => self.stream(stream, request.headers(), request.method()).await,
+                Some(stream) => {
+                    self.serve_stream(stream, request.headers(), request.method()).await
+                }
                 None => return Err(Box::new(request)),
             },
         };
@@ -55,7 +57,7 @@ impl Transport {
 
     /// Responds to a peer that opens a stream. The response body carries this member's messages to that peer until the
     /// connection is closed. `path` is the part after `/raft/stream/`: `<kind of stream>/<id of the peer>`.
-    async fn stream(
+    async fn serve_stream(
         &self,
         path: &str,
         headers: &HeaderMap,
@@ -79,18 +81,19 @@ impl Transport {
             return http_error(StatusCode::GONE, "removed member");
         }
         let Some(queue) = shared.stream_queue(from, kind) else {
-            // The sender may be a new member that the local member does not know yet. The sender
-            // repeats the request.
-            self.learn_remote(from, headers);
+            // The sender is not a peer, but may be a new member that the local member does not know yet. As a remote,
+            // it can receive messages in POST requests. It repeats its request for the stream.
+            self.add_sender_as_remote(from, headers);
             return http_error(StatusCode::NOT_FOUND, "error sender not found");
         };
         let to = headers.get(RAFT_TO).and_then(|to| to.to_str().ok()).and_then(parse_id);
         if to != Some(shared.local.id) {
             return http_error(StatusCode::PRECONDITION_FAILED, "to field mismatch");
         }
-        let (connection, buffers) = mpsc::channel(1);
-        // If the peer has just been removed, this drops the connection, and the response ends.
-        queue.attach(connection).await;
+        let (body_sender, buffers) = mpsc::channel(1);
+        // The task that writes the stream sends the parts of the response body through `body_sender`. If the peer has
+        // just been removed, `attach` drops `body_sender`, and the response ends.
+        queue.attach(body_sender).await;
         let frames = stream::unfold(buffers, |mut buffers: mpsc::Receiver<Bytes>| async {
             let buffer = buffers.recv().await?;
             Some((io::Result::Ok(Frame::data(buffer)), buffers))
@@ -99,7 +102,7 @@ impl Transport {
     }
 
     /// Receives one raft message, which is the body of a POST request. etcd calls this transport the pipeline.
-    async fn pipeline(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+    async fn receive_message(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         if let Some(rejection) = self.reject_post(&request) {
             return rejection;
         }
@@ -124,14 +127,15 @@ impl Transport {
     }
 
     /// Receives a snapshot: its message, followed by the database.
-    async fn snapshot(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+    async fn receive_snapshot(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         if let Some(rejection) = self.reject_post(&request) {
             return rejection;
         }
         let mut body = request.into_body();
         let idle_timeout = self.shared.settings.read_timeout;
         let permits = &self.shared.large_message_permits;
-        let (message, rest) = match read_envelope(&mut body, idle_timeout, permits).await {
+        let (message, database_start) = match read_envelope(&mut body, idle_timeout, permits).await
+        {
             Ok(read) => read,
             Err(why) => {
                 warn!(why, "failed to read a snapshot's message");
@@ -148,10 +152,10 @@ impl Transport {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index());
         info!(from = format_id(message.from()), index, "receiving database snapshot");
         let (from, raft) = (message.from(), self.shared.raft.clone());
-        // Only transfers from peers are reported for the metrics. The sender can also be an unknown member.
+        // The sender can be a member that is not a peer yet. Its transfer is not reported for the metrics.
         let is_peer = self.shared.is_peer(from);
         let transfer = is_peer.then(|| Transfer::receiving(&raft, from));
-        let body = snapshot_body(rest, body, idle_timeout).inspect_ok(move |part| {
+        let body = snapshot_body(database_start, body, idle_timeout).inspect_ok(move |part| {
             if is_peer {
                 raft.note(from, Traffic::Received { bytes: part.len() as u64 });
             }
@@ -168,14 +172,15 @@ impl Transport {
         self.process(message).await
     }
 
-    /// Reports traffic, if the sender is a peer.
+    /// Reports traffic for the metrics, if the sender is a peer.
     fn report_traffic(&self, from: u64, traffic: Traffic) {
         if self.shared.is_peer(from) {
             self.shared.raft.note(from, traffic);
         }
     }
 
-    /// Checks the method and the headers of a POST request. Returns the response if the request is rejected.
+    /// Checks the method and the headers of a POST request. Returns the response if the request is rejected. Otherwise,
+    /// adds an unknown sender as a remote.
     fn reject_post(&self, request: &Request<Incoming>) -> Option<Response<ResponseBody>> {
         if request.method() != Method::POST {
             return Some(method_not_allowed("POST"));
@@ -189,7 +194,7 @@ impl Transport {
             if self.shared.raft.is_id_removed(from) {
                 return Some(http_error(StatusCode::FORBIDDEN, "removed member"));
             }
-            self.learn_remote(from, headers);
+            self.add_sender_as_remote(from, headers);
         }
         None
     }
@@ -229,8 +234,9 @@ impl Transport {
     }
 
     /// Adds the sender of a request as a remote, with the peer URLs in the request's headers. A remote is a member that
-    /// is not yet known to be in the cluster, but to which raft's responses can be sent. Does nothing for a peer.
-    fn learn_remote(&self, id: u64, headers: &HeaderMap) {
+    /// is not yet known to be in the cluster, but to which raft's responses can be sent. Does nothing if the sender is
+    /// a peer, or if the URLs are missing or invalid.
+    fn add_sender_as_remote(&self, id: u64, headers: &HeaderMap) {
         let urls = headers.get(PEER_URLS).and_then(|urls| urls.to_str().ok()).unwrap_or_default();
         let urls: Result<Vec<_>, _> = urls.split(',').map(PeerUrl::parse).collect();
         if let Ok(urls) = urls {

@@ -15,8 +15,8 @@ pub(crate) struct IdleConnections(Mutex<IdleOrder>);
 
 #[derive(Debug, Default)]
 struct IdleOrder {
-    /// Number of times that any connection has become idle. It is the next key of `idle`.
-    count: u64,
+    /// The key in `idle` for the next connection that becomes idle. Keys are never reused.
+    next_key: u64,
     /// The signal that closes each idle connection. The lowest key belongs to the connection that became idle first.
     idle: BTreeMap<u64, Arc<Notify>>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct ConnectionState {
     is_busy: AtomicBool,
 }
 
-/// Marks a connection as busy, until the response is sent and this value is dropped.
+/// Marks a connection as busy until this value is dropped, together with the body of the response.
 #[derive(Debug)]
 pub(crate) struct BusyGuard(Arc<ConnectionState>);
 
@@ -66,7 +66,7 @@ impl ConnectionState {
         BusyGuard(Arc::clone(self))
     }
 
-    /// Waits until the connection must be closed.
+    /// Waits until `close_oldest` selects this connection.
     pub(crate) async fn wait_for_close(&self) {
         self.close.notified().await;
     }
@@ -78,10 +78,10 @@ impl ConnectionState {
 
     fn set_idle(&self) {
         self.is_busy.store(false, Ordering::Relaxed);
-        let mut ordered = lock(&self.all.0);
-        let key = ordered.count;
-        ordered.count += 1;
-        ordered.idle.insert(key, Arc::clone(&self.close));
+        let mut order = lock(&self.all.0);
+        let key = order.next_key;
+        order.next_key += 1;
+        order.idle.insert(key, Arc::clone(&self.close));
         self.key.store(key, Ordering::Relaxed);
     }
 
@@ -113,8 +113,12 @@ mod tests {
     fn the_longest_idle_connection_is_closed() {
         let all = Arc::<IdleConnections>::default();
         let connections: Vec<_> = (0..3).map(|_| ConnectionState::new(&all)).collect();
+        // Returns, for each connection, whether it was signaled to close since the previous call.
         let closed = || -> Vec<bool> {
-            connections.iter().map(|its| its.wait_for_close().now_or_never().is_some()).collect()
+            connections
+                .iter()
+                .map(|state| state.wait_for_close().now_or_never().is_some())
+                .collect()
         };
         // The first connection is the oldest, but is skipped while it is busy. Afterwards, it counts as the newest.
         let busy = connections[0].start_request();

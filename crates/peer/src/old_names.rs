@@ -72,7 +72,8 @@ mod tests {
         let response_bytes_max = 10;
         let request = Question::get("/version", response_bytes_max);
         let timeout = Duration::from_secs(20);
-        let direct = ask_apart(&Dialer::plain(), &url, 1, &request, timeout).await;
+        let cluster_id = 1;
+        let direct = ask_apart(&Dialer::plain(), &url, cluster_id, &request, timeout).await;
         transport.add_peer(2, vec![url]);
         for reply in [
             direct.expect("the server responds"),

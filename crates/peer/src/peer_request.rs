@@ -1,6 +1,7 @@
-//! Requests to a peer's port that are not part of the peer protocol: leases, promotions, versions, hashes.
+//! Requests to a peer's port that carry no raft messages, for example to renew a lease, to promote a learner, or to get
+//! the version of the peer or the hash of its keys.
 //!
-//! The requests use the peer's idle connections (`pool.rs`). There is no timeout; the caller must limit the time.
+//! The requests reuse idle connections to the peer (`pool.rs`). There is no timeout; the caller must limit the time.
 //! `standalone_request.rs` contains requests that need no [`Transport`], for example to members that are not peers yet.
 
 use crate::local::QUORATE_VERSION;
@@ -64,7 +65,7 @@ pub struct PeerResponse {
     pub status: u16,
     /// The body.
     pub body: Bytes,
-    /// Whether the peer runs Quorate, according to its headers.
+    /// Whether the peer runs Quorate and not etcd, according to its headers.
     pub quorate: bool,
 }
 
@@ -78,7 +79,7 @@ impl PeerResponse {
 /// The reason why there is no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The member is not a peer.
+    /// The member with this id is not a peer, or no longer one.
     #[error("member {0:x} is no peer")]
     Unknown(u64),
     /// The request failed at all URLs of the peer, or the peer has none. Contains the last error.
@@ -87,8 +88,8 @@ pub enum RequestError {
 }
 
 impl Transport {
-    /// Sends a request to the peer with the member id `to`. Tries the peer's URLs in order, starting with the current
-    /// one, and returns the first response, even if it has an error status.
+    /// Sends a request to the peer with the member id `to`. Tries the peer's URLs in order, starting with the one that
+    /// is used for raft messages, and returns the first response, even if it has an error status.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -112,14 +113,14 @@ impl Transport {
         token: Option<&str>,
     ) -> Result<PeerResponse, RequestError> {
         let peer = self.shared.peer_state(to).ok_or(RequestError::Unknown(to))?;
-        let mut failed = RequestError::Failed("it has no URLs".to_owned());
+        let mut last_error = RequestError::Failed("it has no URLs".to_owned());
         for url in peer.urls() {
             match send(&peer, &url, request, token).await {
                 Ok(response) => return Ok(response),
-                Err(error) => failed = RequestError::Failed(format!("{url}: {error}")),
+                Err(error) => last_error = RequestError::Failed(format!("{url}: {error}")),
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 }
 
@@ -130,8 +131,8 @@ async fn send(
     token: Option<&str>,
 ) -> Result<PeerResponse, String> {
     let mut headers = peer.local.request_headers();
-    // A text that is not valid in a header is no valid token either. It is omitted, because the peer ignores tokens
-    // while authentication is disabled.
+    // A token with characters that a header cannot contain is invalid anyway. The request is sent without it instead of
+    // failing, because it must succeed while authentication is disabled.
     if let Some(mut value) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
         value.set_sensitive(true);
         headers.insert(AUTHORIZATION, value);

@@ -1,7 +1,9 @@
 //! The state of a peer that all its tasks share: its URLs, whether it is active, and the number of dropped messages.
 //!
-//! A peer starts *inactive*. It becomes *active* when it accepts a stream, a posted message or a snapshot, and inactive
-//! again when one of these fails with an error. Probes do not change this state.
+//! A peer starts *inactive*. It becomes *active* when it accepts a request of this member: for a stream, with a raft
+//! message, or with a snapshot. It becomes inactive again when such a request or stream fails. The state is not changed
+//! by the timeout of a request with a raft message, by streams that the peer has requested, or by probes (the periodic
+//! requests that measure the round-trip time).
 
 use crate::local::Local;
 use crate::lock::lock;
@@ -15,7 +17,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime};
 use tracing::{info, warn};
 
-/// The state of a peer. Locks are only held for a few instructions, and never across an await.
+/// The state of a peer, or of a remote (a member that is not known to be in the cluster). Locks are only held for a few
+/// instructions, and never across an await.
 pub(crate) struct PeerState {
     /// The id of the peer.
     pub(crate) id: u64,
@@ -91,7 +94,7 @@ impl PeerState {
         self.raft.note(self.id, traffic);
     }
 
-    /// Records that the peer has accepted a stream, a posted message or a snapshot.
+    /// Marks the peer as active, because it has accepted a request.
     pub(crate) fn set_active(&self) {
         let mut since = lock(&self.active_since);
         if since.is_none() {
@@ -100,7 +103,8 @@ impl PeerState {
         }
     }
 
-    /// Records that a request or a stream to `url` has failed. If that is the current URL, switches to the next one.
+    /// Marks the peer as inactive, because a request or a stream to `url` has failed. If that is the current URL,
+    /// switches to the next one.
     pub(crate) fn set_inactive(&self, url: &PeerUrl, error: &dyn std::fmt::Display) {
         lock(&self.urls).unreachable(url);
         if lock(&self.active_since).take().is_some() {
@@ -111,7 +115,8 @@ impl PeerState {
         }
     }
 
-    /// Records that a message was not sent, and reports this to raft, which would otherwise wait for a response.
+    /// Counts a message as dropped, and reports the peer as unreachable to raft, which would otherwise wait for a
+    /// response. If the message is a snapshot, also reports its failure.
     pub(crate) fn drop_message(&self, message: &Message) {
         self.drop_messages(1, message.r#type() == MessageType::MsgSnap);
     }
@@ -149,8 +154,13 @@ mod tests {
     #[test]
     fn a_changed_clock_does_not_change_how_long_a_peer_is_active() {
         let (connected, minute) = (Instant::now(), Duration::from_secs(60));
-        for clock in [SystemTime::UNIX_EPOCH, SystemTime::now(), SystemTime::now() + 99 * minute] {
-            assert_eq!(system_time_of(connected, (connected + minute, clock)), clock - minute);
+        for system_now in
+            [SystemTime::UNIX_EPOCH, SystemTime::now(), SystemTime::now() + 99 * minute]
+        {
+            assert_eq!(
+                system_time_of(connected, (connected + minute, system_now)),
+                system_now - minute
+            );
         }
     }
 

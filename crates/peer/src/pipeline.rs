@@ -1,5 +1,6 @@
-//! The pipeline of a peer: sends messages in separate POST requests. It is used while the peer has no stream open, and
-//! for messages that contain a snapshot, which would block a stream.
+//! The pipeline of a peer: sends messages in separate POST requests. It is used for messages for which the peer has no
+//! stream open, and for messages that contain a snapshot, which would block a stream. A snapshot with a separate
+//! database is sent by `snapshot.rs` instead.
 
 use crate::local::{CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION};
 use crate::peer_state::PeerState;
@@ -45,7 +46,7 @@ pub(crate) enum PostError {
     Failed(String),
 }
 
-/// Sends queued messages, a few at the same time, until the queue is closed.
+/// Sends queued messages, up to `PIPELINE_POSTS_MAX` at the same time, until the queue is closed.
 pub(crate) async fn run_pipeline(peer: Arc<PeerState>, mut queue: mpsc::Receiver<Message>) {
     let mut posts = JoinSet::new();
     loop {
@@ -65,25 +66,25 @@ pub(crate) async fn run_pipeline(peer: Arc<PeerState>, mut queue: mpsc::Receiver
 /// Posts one message, and updates the state of the peer. Reports to raft a lost message, the outcome of a snapshot, and
 /// a response which says that this member was removed.
 async fn post_and_report(peer: Arc<PeerState>, message: Message) {
-    let snapshot = message.r#type() == MessageType::MsgSnap;
-    let Some(url) = peer.pick_url() else { return peer.drop_messages(1, snapshot) };
+    let is_snapshot = message.r#type() == MessageType::MsgSnap;
+    let Some(url) = peer.pick_url() else { return peer.drop_messages(1, is_snapshot) };
     let body = Bytes::from(message.encode_to_vec());
     let bytes = body.len() as u64;
     let Ok(result) = timeout(PIPELINE_POST_TIMEOUT.get(), post(&peer, &url, body)).await else {
         // The request has timed out. The peer may still respond on other connections, so it is not marked as inactive.
-        return peer.drop_messages(1, snapshot);
+        return peer.drop_messages(1, is_snapshot);
     };
     match result {
         Ok(()) => {
             peer.set_active();
             peer.report_traffic(Traffic::Sent { bytes });
-            if snapshot {
+            if is_snapshot {
                 peer.raft.report_snapshot(peer.id, SnapshotOutcome::Finished);
             }
         }
         Err(error) => {
             peer.set_inactive(&url, &error);
-            peer.drop_messages(1, snapshot);
+            peer.drop_messages(1, is_snapshot);
             if matches!(error, PostError::Removed) {
                 peer.raft.removed();
             }
@@ -142,7 +143,8 @@ mod tests {
             sender.try_send(message(2, length)).expect("the queue has capacity");
         }
         let posting = tokio::spawn(run_pipeline(member, queue));
-        // The requests never finish, so the task takes as many messages as it can at once.
+        // The requests never finish, so the free capacity of the queue is the number of concurrent requests. The task
+        // starts all of them without yielding.
         while sender.capacity() == 0 {
             tokio::task::yield_now().await;
         }
@@ -188,11 +190,11 @@ mod tests {
         let mut states = Vec::new();
         for _ in responses {
             post_and_report(Arc::clone(&member), snapshot.clone()).await;
-            let url = urls.iter().position(|url| member.pick_url().as_ref() == Some(url));
-            states.push((url, member.active_since().is_some(), member.dropped()));
+            let url_index = urls.iter().position(|url| member.pick_url().as_ref() == Some(url));
+            states.push((url_index, member.active_since().is_some(), member.dropped()));
         }
         let expected = [(Some(1), false, 1), (Some(1), true, 1), (Some(0), false, 2)];
-        assert_eq!(states, expected, "the current URL, whether the peer is active, and the losses");
+        assert_eq!(states, expected, "(index of the current URL, is active, dropped messages)");
         use SnapshotOutcome::{Failed, Finished};
         assert_eq!(*lock(&raft.snapshots), [Failed, Finished, Failed]);
         assert_eq!(raft.unreachable.load(Ordering::SeqCst), 2);

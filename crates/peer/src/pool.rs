@@ -20,7 +20,8 @@ limits::limit! {
     /// Maximum number of idle connections to one member that are kept for further requests. More requests than this
     /// seldom run at the same time.
     const IDLE_PEER_CONNECTIONS_MAX: usize = 8, random_min 1;
-    /// Maximum size in bytes of the body of a reply to a posted message or a probe. Such a body is only a short text.
+    /// Maximum size in bytes of the body of a reply to a raft message in a POST request, or to a health probe. Such a
+    /// body is only a short text.
     const POST_REPLY_BYTES_MAX: usize = 1024, random_min 128;
 }
 
@@ -70,9 +71,9 @@ impl Pool {
         request.headers_mut().insert(HOST, url.host_header());
         // The peer may have closed an idle connection. If no byte of the request was sent, hyper returns the request
         // with the error, and it is safe to send it on another connection.
-        while let Some(mut connection) = self.take(url) {
+        while let Some(mut connection) = self.take_idle(url) {
             match connection.sender.try_send_request(request).await {
-                Ok(response) => return self.finish(connection, response, bytes_max).await,
+                Ok(response) => return self.read_response(connection, response, bytes_max).await,
                 Err(mut error) => match error.take_message() {
                     Some(unsent) => request = unsent,
                     None => return Err(error_text(&error.into_error())),
@@ -82,12 +83,13 @@ impl Pool {
         let dialled = dial(settings, url).await;
         let (mut sender, driver) = dialled.map_err(|error| error_text(&error))?;
         let response = sender.send_request(request).await.map_err(|error| error_text(&error))?;
-        self.finish(Connection { url: url.clone(), sender, driver }, response, bytes_max).await
+        self.read_response(Connection { url: url.clone(), sender, driver }, response, bytes_max)
+            .await
     }
 
     /// Reads the body of `response`, and then keeps the connection for reuse if it is still open and the pool has
     /// space.
-    async fn finish(
+    async fn read_response(
         &self,
         mut connection: Connection,
         response: Response<hyper::body::Incoming>,
@@ -105,9 +107,9 @@ impl Pool {
         Ok(Response::from_parts(head, body))
     }
 
-    /// Removes and returns an idle connection to `url`. Closes idle connections to other URLs, because members use one
-    /// URL of a peer until it fails.
-    fn take(&self, url: &PeerUrl) -> Option<Connection> {
+    /// Removes and returns an idle connection to `url`. Closes idle connections to other URLs, because this member uses
+    /// one URL of a peer until it fails.
+    fn take_idle(&self, url: &PeerUrl) -> Option<Connection> {
         let mut idle = lock(&self.idle);
         idle.retain(|kept| {
             kept.url == *url && !kept.sender.is_closed() && !kept.driver.is_finished()
@@ -130,7 +132,7 @@ mod tests {
     async fn the_number_of_idle_connections_is_limited() {
         let _limit = IDLE_PEER_CONNECTIONS_MAX.set(2);
         let ((url, connections), member) = (server(200, "").await, member());
-        let mut counts = Vec::new();
+        let mut opened_in_total = Vec::new();
         for _ in 0..3 {
             let requests = [(); 4].map(|()| Request::get("/").body(Full::default()).unwrap());
             let replies =
@@ -138,21 +140,22 @@ mod tests {
             for reply in futures_util::future::join_all(replies).await {
                 reply.unwrap();
             }
-            counts.push(connections.load(Ordering::SeqCst));
+            opened_in_total.push(connections.load(Ordering::SeqCst));
         }
-        // Each round of four concurrent requests needs four connections. Two of them are kept for the next round.
-        assert_eq!(counts, [4, 6, 8]);
+        // Each round of four concurrent requests needs four connections. Two of them are kept, so each further round
+        // opens two new ones.
+        assert_eq!(opened_in_total, [4, 6, 8]);
     }
 
     #[tokio::test]
     async fn a_reply_that_is_too_long_is_an_error() {
         let _limit = POST_REPLY_BYTES_MAX.set(10);
-        for (body, is_good) in [("ten bytes.", true), ("11 bytes...", false)] {
+        for (body, is_accepted) in [("ten bytes.", true), ("11 bytes...", false)] {
             let (url, _) = server(200, body).await;
             let request = Request::get("/").body(Full::default()).unwrap();
             assert_eq!(
                 member().pool.request(&member().settings, &url, request).await.is_ok(),
-                is_good,
+                is_accepted,
                 "{body}"
             );
         }
@@ -162,26 +165,30 @@ mod tests {
     async fn a_request_can_permit_a_longer_response() {
         let _limit = POST_REPLY_BYTES_MAX.set(5);
         let ((url, _), member) = (server(200, "ten bytes.").await, member());
-        for (bytes_max, is_good) in [(10, true), (9, false)] {
+        for (bytes_max, is_accepted) in [(10, true), (9, false)] {
             let request = Request::get("/").body(Full::default()).unwrap();
             let response =
                 member.pool.request_with_limit(&member.settings, &url, request, bytes_max).await;
-            assert_eq!(response.is_ok(), is_good, "{bytes_max} bytes: {response:?}");
+            assert_eq!(response.is_ok(), is_accepted, "{bytes_max} bytes: {response:?}");
         }
     }
 
     #[tokio::test]
     async fn a_connection_is_reused_only_for_its_url() {
-        let (first, second) = (server(200, "first").await, server(200, "second").await);
+        let (first, first_connections) = server(200, "first").await;
+        let (second, second_connections) = server(200, "second").await;
         let (member, mut bodies) = (member(), Vec::new());
-        for (url, _) in [&first, &first, &second, &second, &first] {
+        for url in [&first, &first, &second, &second, &first] {
             let request = Request::get("/").body(Full::default()).unwrap();
             let response = member.pool.request(&member.settings, url, request).await.unwrap();
             bodies.push(response.into_body());
         }
         assert_eq!(bodies, ["first", "first", "second", "second", "first"]);
         // A change of the URL closes the idle connection, so the last request opens a second one to the first server.
-        assert_eq!([first.1, second.1].map(|count| count.load(Ordering::SeqCst)), [2, 1]);
+        assert_eq!(
+            [first_connections, second_connections].map(|count| count.load(Ordering::SeqCst)),
+            [2, 1]
+        );
     }
 
     #[tokio::test]

@@ -28,15 +28,16 @@ pub enum SnapshotOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Traffic {
-    /// Messages were passed to the connection.
+    /// Messages, or a part of a snapshot, were passed to the connection.
     Sent { bytes: u64 },
-    /// Messages were received, completely or in part.
+    /// Bytes of messages or of a snapshot were received.
     Received { bytes: u64 },
-    /// Messages were dropped instead of being sent.
+    /// Messages to the peer were dropped, or sending them has failed.
     SendFailed { messages: u64 },
-    /// A received message was dropped because the queue was full.
+    /// A received message was dropped because too many messages were waiting for raft.
     ReceiveFailed,
-    /// The peer has changed from active to inactive, because a stream, a posted message or a snapshot failed.
+    /// The peer has changed from active to inactive, because a stream from it failed, or a request with a message or a
+    /// snapshot.
     Lost,
     /// The peer responded to a probe, a periodic request that measures the round-trip time.
     RoundTrip { took: Duration },

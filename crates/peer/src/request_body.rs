@@ -1,7 +1,7 @@
 //! Reads the bodies of requests from peers.
 //!
-//! A body fails if it is too long, or if no data arrives for some time. Only a few large messages are received at the
-//! same time, because they are completely in memory.
+//! Reading fails if a raft message is too long, or if no data arrives for some time. The database of a snapshot can
+//! have any size. Only a few large messages are received at the same time, because they are completely in memory.
 
 use crate::codec;
 use crate::raft::SnapshotBody;
@@ -38,45 +38,46 @@ pub(crate) async fn read_body(
     idle_timeout: Duration,
     permits: &Semaphore,
 ) -> Result<Bytes, String> {
-    let (mut read, mut permit) = (BytesMut::new(), None);
+    let (mut received, mut permit) = (BytesMut::new(), None);
     while let Some(data) = next_part(&mut body, idle_timeout).await? {
-        let bytes = read.len() + data.len();
+        let bytes = received.len() + data.len();
         let bytes_max = POSTED_MESSAGE_BYTES_MAX.get();
         if bytes > bytes_max {
             return Err(format!("it is longer than {bytes_max} bytes"));
         }
         wait_if_large(bytes, permits, &mut permit).await;
-        read.extend_from_slice(&data);
+        received.extend_from_slice(&data);
     }
-    Ok(read.freeze())
+    Ok(received.freeze())
 }
 
-/// Reads the raft message at the start of a snapshot's body, which is preceded by its length in 8 bytes. Also returns
-/// the bytes after the message that are already received. The limits are those of [`read_body`].
+/// Reads the raft message at the start of a snapshot's body, after the 8 bytes with the length of the message. Also
+/// returns the first bytes of the database, if they arrived together with the message. The limits of [`read_body`]
+/// apply to the message.
 pub(crate) async fn read_envelope(
     body: &mut impl PostedBody,
     idle_timeout: Duration,
     permits: &Semaphore,
 ) -> Result<(Message, Bytes), String> {
-    let (mut read, mut permit) = (BytesMut::new(), None);
+    let (mut received, mut permit) = (BytesMut::new(), None);
     loop {
-        if let Some(head) = read.get(..8) {
+        if let Some(head) = received.get(..8) {
             let length = u64::from_be_bytes(head.try_into().expect("eight bytes"));
             if length > POSTED_MESSAGE_BYTES_MAX.get() as u64 {
                 return Err("rafthttp: error limit exceeded".to_owned());
             }
         }
-        match codec::message::decode(&mut read) {
-            Ok(Some(message)) => return Ok((message, read.freeze())),
+        match codec::message::decode(&mut received) {
+            Ok(Some(message)) => return Ok((message, received.freeze())),
             Ok(None) => {}
             Err(error) => return Err(error.to_string()),
         }
         match next_part(body, idle_timeout).await? {
             Some(data) => {
-                wait_if_large(read.len() + data.len(), permits, &mut permit).await;
-                read.extend_from_slice(&data);
+                wait_if_large(received.len() + data.len(), permits, &mut permit).await;
+                received.extend_from_slice(&data);
             }
-            None if read.is_empty() => return Err("EOF".to_owned()),
+            None if received.is_empty() => return Err("EOF".to_owned()),
             None => return Err("unexpected EOF".to_owned()),
         }
     }
@@ -147,16 +148,16 @@ mod tests {
         let read = |bytes| read_body(Full::new(vec![7; bytes].into()), IDLE_TIMEOUT, &permits);
         assert_eq!(read(40).await, Ok(vec![7; 40].into()));
         assert_eq!(read(41).await, Err("it is longer than 40 bytes".to_owned()));
-        // The same limit applies to the message at the start of a snapshot's body, without its length prefix. With a
-        // context of 32 bytes, the message just fits.
-        for (context, is_good) in [(32, true), (33, false)] {
-            let message = message(1, context);
-            assert_eq!(message.encoded_len() <= 40, is_good);
+        // The same limit applies to the message at the start of a snapshot's body, without its length prefix. With 32
+        // bytes in its field `context`, the message just fits.
+        for (context_bytes, fits) in [(32, true), (33, false)] {
+            let message = message(1, context_bytes);
+            assert_eq!(message.encoded_len() <= 40, fits);
             let mut body = BytesMut::new();
             codec::message::encode(&mut body, &message);
             body.extend_from_slice(b"snapshot");
             let read = read_envelope(&mut Full::new(body.freeze()), IDLE_TIMEOUT, &permits).await;
-            let expected = if is_good {
+            let expected = if fits {
                 Ok((message, Bytes::from_static(b"snapshot")))
             } else {
                 Err("rafthttp: error limit exceeded".to_owned())
@@ -208,12 +209,12 @@ mod tests {
         let transport = transport();
         let semaphore = &transport.shared.large_message_permits;
         let mut permits = [const { None }; 5];
-        let mut starts = Vec::new();
+        let mut can_proceed = Vec::new();
         for (bytes, permit) in [101, 100, 500, 7, 101].into_iter().zip(&mut permits) {
-            starts.push(wait_if_large(bytes, semaphore, permit).now_or_never().is_some());
+            can_proceed.push(wait_if_large(bytes, semaphore, permit).now_or_never().is_some());
         }
         // Only sizes above 100 need a permit, so the third of them must wait.
-        assert_eq!(starts, [true, true, true, true, false]);
+        assert_eq!(can_proceed, [true, true, true, true, false]);
         permits[0] = None;
         let [.., last] = &mut permits;
         assert!(wait_if_large(101, semaphore, last).now_or_never().is_some());

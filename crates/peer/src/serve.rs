@@ -38,13 +38,14 @@ limits::limit! {
     const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(43), random_min Duration::from_millis(100);
 }
 
-/// Time that an idle connection has to send the rest of its last response, after it was selected for closing.
+/// Maximum wait for the peer to read the rest of the last response, after an idle connection was selected for closing.
+/// A connection is already idle while the end of a response is in hyper's buffer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the number of files that this process can open.
 #[must_use]
 pub fn open_files_max() -> u64 {
-    // Without a limit, `getrlimit` returns the highest number. An error counts as no limit.
+    // Without a limit, `getrlimit` returns a huge number, `RLIM_INFINITY`. An error counts as no limit.
     getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(current, _)| current)
 }
 
@@ -101,7 +102,7 @@ impl<O: FallbackHandler> FallbackHandler for OnRuntime<O> {
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>> {
         let handler = self.handler.clone();
         let task = self.runtime.spawn(async move { handler.answer(request).await });
-        // There is no response if the task panicked or its runtime has stopped.
+        // If the task panicked or its runtime has stopped, the result is `None`, and the peer receives a 404.
         Box::pin(async { task.await.ok().flatten() })
     }
 }
@@ -130,14 +131,19 @@ impl Transport {
                 continue;
             }
             let state = ConnectionState::new(&idle);
-            connections.spawn(connection(self.clone(), handler.clone(), incoming, state));
+            connections.spawn(serve_connection_boxed(
+                self.clone(),
+                handler.clone(),
+                incoming,
+                state,
+            ));
         }
         connections.shutdown().await;
         Ok(())
     }
 }
 
-/// A response body. The connection counts as busy until the body is completely sent.
+/// A response body. The connection counts as busy until hyper has taken the last part of the body and drops it.
 struct BusyBody {
     body: ResponseBody,
     _busy: BusyGuard,
@@ -171,7 +177,7 @@ type HandlerFn = Arc<
 
 /// Boxes the future of `serve_connection`, so that it is compiled once in this crate, and not again in each crate that
 /// calls the generic [`Transport::serve`].
-fn connection(
+fn serve_connection_boxed(
     transport: Transport,
     handler: HandlerFn,
     incoming: net::Incoming,
@@ -186,14 +192,15 @@ async fn serve_connection(
     incoming: net::Incoming,
     state: Arc<ConnectionState>,
 ) {
+    // `open` performs the TLS handshake, if the port uses TLS.
     let opened = tokio::select! {
         opened = incoming.open() => opened,
         () = state.wait_for_close() => return,
     };
     let Ok(stream) = opened else { return };
-    let has_request = AtomicBool::new(false);
+    let has_received_request = AtomicBool::new(false);
     let service = service_fn(|request| {
-        has_request.store(true, Ordering::Relaxed);
+        has_received_request.store(true, Ordering::Relaxed);
         let (transport, handler) = (transport.clone(), handler.clone());
         let busy = state.start_request();
         async move {
@@ -202,7 +209,7 @@ async fn serve_connection(
             }
             let response = match transport.handle(request).await {
                 Ok(response) => response,
-                // This is no failure: `handle` returns the request if its path is not part of the peer protocol.
+                // This is not a failure: `handle` returns the request if its path is not part of the peer protocol.
                 Err(request) => match handler(*request).await {
                     Some(mut response) => {
                         transport.shared.local.response_headers(response.headers_mut());
@@ -221,20 +228,21 @@ async fn serve_connection(
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service);
     let mut serving = pin!(serving);
-    let ended = tokio::select! {
+    let result = tokio::select! {
         // A request that has arrived is served before the connection is closed.
         biased;
-        ended = &mut serving => ended,
+        result = &mut serving => result,
         () = state.wait_for_close() => {
             // After `graceful_shutdown`, hyper would still wait for the rest of an incomplete first header.
-            if !has_request.load(Ordering::Relaxed) {
+            if !has_received_request.load(Ordering::Relaxed) {
                 return;
             }
             serving.as_mut().graceful_shutdown();
             loop {
                 let was_busy = state.is_busy();
                 match tokio::time::timeout(CLOSE_TIMEOUT, &mut serving).await {
-                    Ok(ended) => break ended,
+                    Ok(result) => break result,
+                    // A request has arrived after all. The timeout applies only after its response is complete.
                     Err(_) if was_busy || state.is_busy() => {}
                     // The peer does not read the last response.
                     Err(_) => return,
@@ -242,7 +250,7 @@ async fn serve_connection(
             }
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         debug!(%error, "a peer's connection ended");
     }
 }
@@ -260,15 +268,15 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream, UnixStream};
     use tokio::sync::Notify;
 
-    struct Port(TcpListener);
+    struct TcpPort(TcpListener);
 
-    impl Accept for Port {
+    impl Accept for TcpPort {
         async fn accept(&mut self) -> io::Result<Option<net::Incoming>> {
             Ok(Some(self.0.accept().await?.0.into()))
         }
     }
 
-    /// Sends a probe on a connection. Returns true if there is a response.
+    /// Sends a health probe on a connection. Returns true if the response has status 200.
     async fn is_served(stream: &mut TcpStream) -> bool {
         let mut reply = Vec::new();
         // If the connection is closed, either the write or the read fails.
@@ -288,7 +296,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let transport = transport();
         let serving =
-            tokio::spawn(async move { transport.serve(Port(listener), NoFallback).await });
+            tokio::spawn(async move { transport.serve(TcpPort(listener), NoFallback).await });
         let mut streams = Vec::new();
         for _ in 0..3 {
             let mut stream = TcpStream::connect(address).await.unwrap();
@@ -310,7 +318,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let transport = transport();
         let serving =
-            tokio::spawn(async move { transport.serve(Port(listener), NoFallback).await });
+            tokio::spawn(async move { transport.serve(TcpPort(listener), NoFallback).await });
         let mut idle = TcpStream::connect(address).await.unwrap();
         assert!(is_served(&mut idle).await);
         for _ in 0..5 {
@@ -331,7 +339,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let transport = transport();
         let serving =
-            tokio::spawn(async move { transport.serve(Port(listener), NoFallback).await });
+            tokio::spawn(async move { transport.serve(TcpPort(listener), NoFallback).await });
         for incomplete in ["", "GET /version HTTP/1.1\r\n"] {
             let start = tokio::time::Instant::now();
             let mut stream = TcpStream::connect(address).await.unwrap();
@@ -345,12 +353,12 @@ mod tests {
     /// Never responds.
     #[derive(Clone, Default)]
     struct Unresponsive {
-        request: Arc<Notify>,
+        request_received: Arc<Notify>,
     }
 
     impl FallbackHandler for Unresponsive {
         fn answer(&self, _: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>> {
-            self.request.notify_one();
+            self.request_received.notify_one();
             Box::pin(std::future::pending())
         }
     }
@@ -361,11 +369,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (transport, handler) = (transport(), Unresponsive::default());
-        let request = Arc::clone(&handler.request);
-        let serving = tokio::spawn(async move { transport.serve(Port(listener), handler).await });
+        let request_received = Arc::clone(&handler.request_received);
+        let serving =
+            tokio::spawn(async move { transport.serve(TcpPort(listener), handler).await });
         let mut busy = TcpStream::connect(address).await.unwrap();
         busy.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
-        request.notified().await;
+        request_received.notified().await;
         let mut rejected = TcpStream::connect(address).await.unwrap();
         assert!(!is_served(&mut rejected).await);
         serving.abort();
@@ -389,7 +398,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let transport = transport();
-        let serving = tokio::spawn(async move { transport.serve(Port(listener), Endless).await });
+        let serving =
+            tokio::spawn(async move { transport.serve(TcpPort(listener), Endless).await });
         let mut busy = TcpStream::connect(address).await.unwrap();
         busy.write_all(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
         let mut received = Vec::new();
@@ -430,7 +440,7 @@ mod tests {
         serving.abort();
     }
 
-    /// Responds only after the task of the connection has run again.
+    /// Yields once before it responds, so that the task of the connection can handle the signal to close first.
     #[derive(Clone, Copy)]
     struct Slow;
 
@@ -447,6 +457,7 @@ mod tests {
     async fn a_request_that_arrives_before_its_connection_is_closed_is_served() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
+        // Several rounds, because a `select!` without `biased` would pass a single one by chance.
         for _ in 0..10 {
             let mut stream = TcpStream::connect(address).await.unwrap();
             let incoming = listener.accept().await.unwrap().0.into();
@@ -454,7 +465,8 @@ mod tests {
             let handler: HandlerFn =
                 Arc::new(|request| Box::pin(async move { Slow.answer(request).await }));
             let state = ConnectionState::new(&idle);
-            let serving = tokio::spawn(connection(transport(), handler, incoming, state));
+            let serving =
+                tokio::spawn(serve_connection_boxed(transport(), handler, incoming, state));
             assert!(is_served(&mut stream).await);
             // The request must arrive before `close_oldest`, but the task `serving` must not have read it yet. So this
             // task waits for a byte on a Unix socket, which it sends just before the request. The system reports both
@@ -485,7 +497,8 @@ mod tests {
         });
         let idle = Arc::<IdleConnections>::default();
         let state = ConnectionState::new(&idle);
-        let serving = tokio::spawn(connection(transport(), handler, accepted.into(), state));
+        let serving =
+            tokio::spawn(serve_connection_boxed(transport(), handler, accepted.into(), state));
         // The paused clock advances only after the task `serving` has processed the text.
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(idle.close_oldest());

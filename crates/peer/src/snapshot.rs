@@ -56,9 +56,9 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
             }
         },
     };
-    let good = outcome == SnapshotOutcome::Finished;
-    transfer.finish(good);
-    if !good {
+    let succeeded = outcome == SnapshotOutcome::Finished;
+    transfer.finish(succeeded);
+    if !succeeded {
         peer.raft.report_unreachable(peer.id);
     }
     peer.raft.report_snapshot(peer.id, outcome);
@@ -70,25 +70,25 @@ async fn post(
     message: &Message,
     body: SnapshotBody,
 ) -> Result<(), PostError> {
-    let mut envelope = BytesMut::new();
-    crate::codec::message::encode(&mut envelope, message);
-    let head = stream::iter([io::Result::Ok(envelope.freeze())]);
+    let mut encoded_message = BytesMut::new();
+    crate::codec::message::encode(&mut encoded_message, message);
+    let head = stream::iter([io::Result::Ok(encoded_message.freeze())]);
     let (raft, id) = (peer.raft.clone(), peer.id);
     let mut frames = Box::pin(head.chain(body).map(move |part: io::Result<Bytes>| {
         let part = part?;
         raft.note(id, Traffic::Sent { bytes: part.len() as u64 });
         io::Result::Ok(Frame::data(part))
     }));
-    // The time at which the connection most recently received a part of the body. It requests the next part only when
-    // it has space, so an old time means that the peer accepts no data. `None` while the connection waits for the
-    // source or for the response: both can take long, and are no stall.
+    // The time at which the connection last took a part of the body from the source. It takes the next part only when
+    // its buffer has space, so an old time means that the peer accepts no data. `None` while the connection waits for
+    // the source or for the response: both can take long, and do not count as a stall.
     let idle_since = Arc::new(Mutex::new(None));
-    let since = Arc::clone(&idle_since);
+    let idle_since_writer = Arc::clone(&idle_since);
     let frames = stream::poll_fn(move |context| {
-        *lock(&since) = None;
+        *lock(&idle_since_writer) = None;
         let part = frames.as_mut().poll_next(context);
         if let Poll::Ready(Some(_)) = part {
-            *lock(&since) = Some(Instant::now());
+            *lock(&idle_since_writer) = Some(Instant::now());
         }
         part
     });
@@ -97,15 +97,16 @@ async fn post(
     request.headers_mut().insert(HOST, url.host_header());
     let exchange = tokio::select! {
         exchange = connection::send(&peer.settings, url, request) => exchange,
-        error = stalled(&idle_since) => return Err(error),
+        error = wait_for_stall(&idle_since) => return Err(error),
     };
     let mut exchange = exchange.map_err(|error| PostError::Failed(go::error_text(&error)))?;
     // Borrow the body, because the connection is closed when `exchange` is dropped.
     check_response(exchange.response.status(), exchange.response.body_mut()).await
 }
 
-/// Waits until the connection has not requested a part of the body for [`SNAPSHOT_STALL_TIMEOUT`].
-async fn stalled(idle_since: &Mutex<Option<Instant>>) -> PostError {
+/// Waits until the connection has not requested a part of the body for [`SNAPSHOT_STALL_TIMEOUT`], and returns the
+/// error for that.
+async fn wait_for_stall(idle_since: &Mutex<Option<Instant>>) -> PostError {
     let limit = SNAPSHOT_STALL_TIMEOUT.get();
     loop {
         let now = Instant::now();

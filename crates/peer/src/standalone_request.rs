@@ -33,7 +33,7 @@ pub enum GetError {
     /// The connection could not be established or has failed, the request is invalid, or the response body is too long.
     #[error("{0}")]
     Failed(String),
-    /// The status is not 200.
+    /// The status is not 200. Only `get` returns this error.
     #[error("the peer answered {0}")]
     Status(u16),
 }
@@ -98,7 +98,7 @@ async fn exchange(
     headers.insert(header::HOST, url.host_header());
     let bytes_max = request.answer_bytes_max;
     let request = request.to_http(headers).map_err(GetError::Failed)?;
-    // The argument of `plain` only determines `dial_timeout`, which is replaced here.
+    // `Duration::ZERO` has no effect: `plain` only uses it for `dial_timeout`, which is replaced here.
     let settings = Settings {
         dial_timeout: timeout,
         dialer: dialer.clone(),
@@ -169,11 +169,11 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = PeerUrl::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
         let dialer = Dialer::new(&net::TlsOptions::default()).unwrap();
-        let response = tokio::spawn(async move { get(&dialer, &url, "/", TIMEOUT, 10).await });
+        let client = tokio::spawn(async move { get(&dialer, &url, "/", TIMEOUT, 10).await });
         let (mut stream, _) = listener.accept().await.unwrap();
         // 22 is the content type of a TLS handshake record.
         assert_eq!(stream.read_u8().await.unwrap(), 22, "the client starts a TLS handshake");
         drop(stream);
-        assert!(matches!(response.await.unwrap(), Err(GetError::Failed(_))));
+        assert!(matches!(client.await.unwrap(), Err(GetError::Failed(_))));
     }
 }

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 pub(crate) struct Transfer {
     raft: Arc<dyn Raft>,
     peer: u64,
-    began: Instant,
+    started_at: Instant,
     /// Creates the event for the end of the transfer, from its duration and whether it succeeded.
     end_event: fn(Duration, bool) -> Traffic,
     /// Whether the transfer has succeeded; false until `finish` is called.
-    good: bool,
+    succeeded: bool,
 }
 
 impl Transfer {
@@ -36,17 +36,23 @@ impl Transfer {
         end_event: fn(Duration, bool) -> Traffic,
     ) -> Self {
         raft.note(peer, start_event);
-        Self { raft: Arc::clone(raft), peer, began: Instant::now(), end_event, good: false }
+        Self {
+            raft: Arc::clone(raft),
+            peer,
+            started_at: Instant::now(),
+            end_event,
+            succeeded: false,
+        }
     }
 
-    /// Reports the end of the transfer, by dropping `self`. `good` is true if the transfer succeeded.
-    pub(crate) fn finish(mut self, good: bool) {
-        self.good = good;
+    /// Reports the end of the transfer, by dropping `self`.
+    pub(crate) fn finish(mut self, succeeded: bool) {
+        self.succeeded = succeeded;
     }
 }
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        self.raft.note(self.peer, (self.end_event)(self.began.elapsed(), self.good));
+        self.raft.note(self.peer, (self.end_event)(self.started_at.elapsed(), self.succeeded));
     }
 }

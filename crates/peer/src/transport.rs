@@ -5,7 +5,7 @@
 //! (which measures the round-trip time). `peer_state.rs` defines when a peer is active.
 //!
 //! A remote is a member that is not a peer, or not yet, and to which the local member must nevertheless respond. It has
-//! only a pipeline.
+//! only a pipeline, until `add_peer` makes it a peer.
 
 use crate::local::Local;
 use crate::lock::lock;
@@ -40,10 +40,11 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     runtime: Handle,
     connections: Mutex<Connections>,
-    /// One permit for each large message that is being received.
+    /// Limits how many large messages are received in POST requests at the same time. Each holds one permit.
     pub(crate) large_message_permits: Semaphore,
 }
 
+/// All peers and remotes by their member id, with their tasks.
 #[derive(Default)]
 struct Connections {
     peers: BTreeMap<u64, Peer>,
@@ -56,8 +57,8 @@ struct Connections {
 /// The queues for messages to a peer, and the tasks that send and receive its messages.
 struct Peer {
     state: Arc<PeerState>,
-    appends: StreamQueue,
-    messages: StreamQueue,
+    append_stream: StreamQueue,
+    message_stream: StreamQueue,
     pipeline: mpsc::Sender<Message>,
     tasks: JoinSet<()>,
 }
@@ -71,8 +72,9 @@ struct Remote {
 
 limits::limit! {
     /// Maximum number of remotes: members outside of the known cluster to which a member can respond. Further remotes
-    /// are ignored. The limit bounds the memory, because every sender that knows the cluster's id becomes a remote. A
-    /// joining member adds all existing members as remotes, and may not receive the data if they exceed this limit.
+    /// are ignored. The limit bounds the memory, because every sender that knows the cluster's id becomes a remote. The
+    /// limit must not be below the size of the cluster: a joining member adds all existing members as remotes, and
+    /// cannot catch up unless it can respond to the leader.
     const REMOTES_MAX: usize = 256, random_min 16;
 }
 
@@ -112,9 +114,9 @@ impl Transport {
         }
     }
 
-    /// Sends a snapshot's message and bytes, and reports the result to raft. The task runs on the caller's runtime,
-    /// because several gigabytes would delay messages on the transport's runtime. If the receiver is not a peer, the
-    /// failure is reported at once.
+    /// Sends a snapshot's message and the database in `body` in one request, and reports the result to raft. The task
+    /// runs on the caller's runtime, because several gigabytes would delay messages on the transport's runtime. If the
+    /// receiver is not a peer, the failure is reported at once.
     ///
     /// # Panics
     /// If called outside of a tokio runtime.
@@ -152,8 +154,9 @@ impl Transport {
         connections.peers.insert(id, self.shared.start_peer(id, urls));
     }
 
-    /// Adds a member that is not, or not yet, known to be in the cluster. Does nothing if `id` is the local member, a
-    /// peer or a remote already, if `urls` is empty, or if there are too many remotes.
+    /// Adds a remote, so that messages can be sent to a member that is not, or not yet, known to be in the cluster.
+    /// Does nothing if `id` is the local member, a peer or a remote already, if `urls` is empty, or if there are too
+    /// many remotes.
     pub fn add_remote(&self, id: u64, urls: Vec<PeerUrl>) {
         let mut connections = lock(&self.shared.connections);
         let known = connections.peers.contains_key(&id) || connections.remotes.contains_key(&id);
@@ -227,10 +230,9 @@ impl Transport {
     /// Returns true if the peer has opened both streams on which the local member sends messages.
     pub fn streams_attached(&self, id: u64) -> bool {
         let connections = lock(&self.shared.connections);
-        connections
-            .peers
-            .get(&id)
-            .is_some_and(|peer| peer.appends.is_attached() && peer.messages.is_attached())
+        connections.peers.get(&id).is_some_and(|peer| {
+            peer.append_stream.is_attached() && peer.message_stream.is_attached()
+        })
     }
 
     /// Stops all tasks and waits for them. Afterwards, the transport sends nothing and has no streams. `handle` still
@@ -254,17 +256,17 @@ impl Connections {
 }
 
 impl Peer {
-    /// Queues a message. An append uses the stream for appends if that is open. Otherwise, a message uses the general
-    /// stream if that is open, and else the pipeline. A snapshot always uses the pipeline.
+    /// Queues a message for the first of these that is open and accepts its type: `append_stream` (only `MsgApp`),
+    /// `message_stream` (all except `MsgSnap`), and the pipeline (all types, always open).
     fn send(&self, message: Message) {
         let kind = message.r#type();
         // A snapshot can be large and would block a stream.
         let queue = if kind == MessageType::MsgSnap {
             &self.pipeline
-        } else if kind == MessageType::MsgApp && self.appends.is_attached() {
-            self.appends.messages()
-        } else if self.messages.is_attached() {
-            self.messages.messages()
+        } else if kind == MessageType::MsgApp && self.append_stream.is_attached() {
+            self.append_stream.messages()
+        } else if self.message_stream.is_attached() {
+            self.message_stream.messages()
         } else {
             &self.pipeline
         };
@@ -284,8 +286,8 @@ impl Shared {
         let state = self.new_peer_state(id, urls);
         let mut tasks = JoinSet::new();
         let (pipeline, pipeline_rx) = mpsc::channel(PIPELINE_MESSAGES_MAX.get());
-        let (appends, write_appends) = stream_queue(state.clone(), StreamKind::Append);
-        let (messages, write_messages) = stream_queue(state.clone(), StreamKind::Message);
+        let (append_stream, write_appends) = stream_queue(state.clone(), StreamKind::Append);
+        let (message_stream, write_messages) = stream_queue(state.clone(), StreamKind::Message);
         let (raft_queues, process_messages, process_proposals) = receive::raft_queues(&state);
         let runtime = &self.runtime;
         tasks.spawn_on(run_pipeline(state.clone(), pipeline_rx), runtime);
@@ -297,7 +299,7 @@ impl Shared {
             tasks.spawn_on(read_streams(state.clone(), kind, raft_queues.clone()), runtime);
         }
         tasks.spawn_on(probe::probe(state.clone()), runtime);
-        Peer { state, appends, messages, pipeline, tasks }
+        Peer { state, append_stream, message_stream, pipeline, tasks }
     }
 
     fn start_remote(&self, id: u64, urls: Vec<PeerUrl>) -> Remote {
@@ -323,8 +325,8 @@ impl Shared {
         let connections = lock(&self.connections);
         let peer = connections.peers.get(&id)?;
         Some(match kind {
-            StreamKind::Append => peer.appends.clone(),
-            StreamKind::Message => peer.messages.clone(),
+            StreamKind::Append => peer.append_stream.clone(),
+            StreamKind::Message => peer.message_stream.clone(),
         })
     }
 }
@@ -392,7 +394,7 @@ mod tests {
                 .expect("the peer was added")
                 .attach(connection)
                 .await;
-            buffers.recv().await.expect("a stream starts with a heartbeat");
+            buffers.recv().await.expect("a stream starts with a link heartbeat");
             streams.push(buffers);
             transport.send(vec![append.clone()]);
             let buffer = streams
@@ -407,7 +409,7 @@ mod tests {
         }
         // Other messages do not use the stream for appends.
         transport.send(vec![message(2, 0)]);
-        let buffer = streams[0].recv().await.expect("the heartbeat arrives");
+        let buffer = streams[0].recv().await.expect("the message arrives");
         assert_eq!(Message::decode(&buffer[8..]), Ok(message(2, 0)));
         transport.stop().await;
     }
@@ -416,8 +418,8 @@ mod tests {
     async fn a_request_is_repeated_at_the_next_url() {
         let transport = transport();
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
-        let closed = format!("unix://{}/closed", folder.path().display());
-        let closed = PeerUrl::parse(&closed).expect("the URL is valid");
+        let missing_socket = format!("unix://{}/closed", folder.path().display());
+        let closed = PeerUrl::parse(&missing_socket).expect("the URL is valid");
         let (open, _) = server(200, "response").await;
         transport.add_peer(2, vec![closed.clone(), open]);
         let request = PeerRequest::get("/version", 100);

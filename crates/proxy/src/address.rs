@@ -3,7 +3,8 @@
 use ctl::Exit;
 use net::{Address, Endpoint};
 
-/// Parses an endpoint as etcd's clients do. `is_secure` is true if an endpoint without a scheme uses TLS.
+/// Parses an endpoint as etcd's clients do: `host:port`, the URL of a unix socket, or an HTTP URL whose path is
+/// ignored. `is_secure` is true if an endpoint without a scheme uses TLS.
 pub(crate) fn parse_endpoint(text: &str, is_secure: bool) -> Result<Address, Exit> {
     let parsed = Address::parse_endpoint(text, is_secure);
     parsed.map_err(|error| Exit::error(format!("--endpoints: {error}")))
@@ -14,16 +15,16 @@ pub(crate) fn without_empty(endpoints: &[String]) -> Vec<String> {
     endpoints.iter().filter(|endpoint| !endpoint.trim().is_empty()).cloned().collect()
 }
 
-/// Parses a URL to listen on. Without a host (`http://:9090`), the proxy listens on all addresses of the machine.
-/// `flag` is the name of the flag, without dashes, for error messages.
+/// Parses a URL to listen on. Without a host (`http://:9090`), the proxy listens on all addresses of the machine. The
+/// path of an HTTP URL is ignored. `flag` is the name of the flag, without dashes, for error messages.
 pub(crate) fn listen_url(flag: &str, url: &str) -> Result<Address, Exit> {
     let url = url.trim();
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let scheme = scheme.to_ascii_lowercase();
     let authority = without_path(rest);
-    let is_port = authority.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
+    let has_only_port = authority.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     match &*scheme {
-        "http" | "https" if is_port => {
+        "http" | "https" if has_only_port => {
             Ok(Address { endpoint: Endpoint::Tcp(authority.to_owned()), secure: scheme == "https" })
         }
         "http" | "https" => parse(flag, &format!("{scheme}://{authority}")),

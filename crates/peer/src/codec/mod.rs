@@ -33,10 +33,10 @@ pub enum CodecError {
     /// The bytes are not a valid protobuf message.
     #[error("stream holds bytes that do not decode")]
     Malformed(#[from] prost::DecodeError),
-    /// The type of a frame is unknown.
+    /// The first byte of a frame in the stream for appends is not a known kind of frame.
     #[error("stream holds a frame of unknown kind {kind}")]
     UnknownKind {
-        /// The type.
+        /// The first byte of the frame.
         kind: u8,
     },
 }

@@ -3,7 +3,7 @@
 //! index:
 //!
 //! ```text
-//! u8 0                                             the link is alive
+//! u8 0                                             link heartbeat
 //! u8 1, u64 count, count x (u64 length, entry), u64 commit    continues the last append
 //! u8 2, u64 length, message                        any other append
 //! ```
@@ -30,8 +30,8 @@ struct Position {
 }
 
 impl Position {
-    /// Returns the position after an append that was sent in full. Without entries, it ends at the index that it
-    /// follows.
+    /// Returns the position after an append that was sent in full. If the append has no entries, the index is that of
+    /// the preceding entry, `message.index`.
     fn after_full(message: &Message) -> Position {
         let index = message.entries.last().map_or(message.index(), Entry::index);
         Position { term: message.term(), index }
@@ -99,7 +99,7 @@ impl Decoder {
     /// of a continuation is removed from `input` nevertheless, and kept for the next call.
     ///
     /// # Errors
-    /// If the bytes are not a valid frame.
+    /// If the bytes are not a valid frame, or the message exceeds `STREAM_MESSAGE_BYTES_MAX`.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Message>, CodecError> {
         if let Some(partial) = self.partial.take() {
             return self.decode_continuation(partial, input);
@@ -179,19 +179,20 @@ mod tests {
     fn the_length_of_continuations_is_limited() {
         let _limit = STREAM_MESSAGE_BYTES_MAX.set(1000);
         let entry = Entry { index: Some(1), term: Some(1), ..Entry::default() };
-        let mut bytes = BytesMut::new();
-        put_message(&mut bytes, &entry);
+        let mut encoded_entry = BytesMut::new();
+        put_message(&mut encoded_entry, &entry);
         // Decodes the last entry of a continuation whose earlier entries had `before` bytes.
         let decodes_after = |before: u64| {
             let mut decoder = Decoder::new(1, 2);
             decoder.partial = Some(Partial { missing: 1, entries: Vec::new(), bytes: before });
-            let mut input = bytes.clone();
-            input.put_u64(1);
+            let mut input = encoded_entry.clone();
+            let commit = 1;
+            input.put_u64(commit);
             decoder.decode(&mut input).map(|message| message.is_some())
         };
-        let remaining = 1000 - bytes.len() as u64;
-        assert_eq!(decodes_after(remaining), Ok(true));
-        for before in [remaining + 1, 1000] {
+        let before_max = 1000 - encoded_entry.len() as u64;
+        assert_eq!(decodes_after(before_max), Ok(true));
+        for before in [before_max + 1, 1000] {
             assert!(matches!(decodes_after(before), Err(CodecError::TooLong { .. })), "{before}");
         }
     }

@@ -15,7 +15,7 @@ use crate::codec::{CodecError, message};
 use bytes::BytesMut;
 use raftpb::Message;
 
-/// The messages that a stream transfers.
+/// The kind of a stream, which determines its format and the messages that it carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamKind {
     /// Appends.
@@ -38,8 +38,8 @@ impl StreamKind {
     }
 }
 
-/// Number of heartbeats that a stream sends during one read timeout, so that the receiver does not close an idle
-/// stream. These are not raft's heartbeats.
+/// Number of link heartbeats that a stream sends during one read timeout, so that the receiver does not close an idle
+/// stream. Unlike raft's heartbeats, they are not passed to raft.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 
 limits::limit! {

@@ -34,7 +34,7 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
     loop {
         redial.tick().await;
         let Some(url) = peer.pick_url() else { continue };
-        let exchange = match timeout(open_timeout, dial(&peer, kind, &url)).await {
+        let exchange = match timeout(open_timeout, request_stream(&peer, kind, &url)).await {
             Ok(Ok(exchange)) => exchange,
             Ok(Err(error)) => {
                 let stream = kind.path();
@@ -55,8 +55,9 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
     }
 }
 
-/// Requests the stream. Errors are only texts for the log, because `read_streams` retries after every kind of error.
-async fn dial(
+/// Requests the stream, and returns the response, whose body has the messages. Errors are only texts for the log,
+/// because `read_streams` retries after every kind of error.
+async fn request_stream(
     peer: &PeerState,
     kind: StreamKind,
     url: &PeerUrl,
@@ -153,22 +154,23 @@ mod tests {
                         X-Etcd-Cluster-ID: 2000\r\nContent-Length: 20\r\n\r\ncluster ID mismatch\n";
         let (member, url) = member_with_response(&Arc::default(), response);
         let logs = Logs::record("quorate_peer");
-        let error = dial(&member, StreamKind::Append, &url).await.err();
+        let error = request_stream(&member, StreamKind::Append, &url).await.err();
         assert_eq!(error.as_deref(), Some("cluster ID mismatch"));
         let warning = "peer is of another cluster remote=\"2000\" local=\"1\"";
         assert_eq!(logs.take(Level::WARN), [warning]);
     }
 
-    /// Reads a stream with this response from member 2. Returns the reason for its end and the number of messages.
+    /// Reads a stream with this response from member 2. Returns the reason for its end, and the number of messages that
+    /// were passed to raft.
     async fn read_response(kind: StreamKind, response: &'static str) -> (String, usize) {
         let raft = Arc::<NullRaft>::default();
         let (member, url) = member_with_response(&raft, response);
         let member = Arc::new(member);
-        let exchange = dial(&member, kind, &url).await.expect("the peer responds");
-        let (queues, messages, _proposals) = raft_queues(&member);
+        let exchange = request_stream(&member, kind, &url).await.expect("the peer responds");
+        let (queues, process_messages, _process_proposals) = raft_queues(&member);
         let reason = read(&member, kind, exchange, &queues).await;
         drop(queues);
-        messages.await;
+        process_messages.await;
         (reason, raft.processed.load(Ordering::SeqCst))
     }
 
@@ -211,7 +213,7 @@ mod tests {
         let member = Arc::new(member);
         let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
         member.update_urls(vec![first, second.clone()]);
-        // The peer responded to another request before.
+        // The peer starts as active, so that the test can check that it becomes inactive.
         member.set_active();
         let (queues, ..) = raft_queues(&member);
         let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
@@ -264,7 +266,8 @@ mod tests {
             "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n";
         let (member, url) = member_with_response(&Arc::default(), head);
         let member = Arc::new(member);
-        let exchange = dial(&member, StreamKind::Message, &url).await.expect("the peer responds");
+        let exchange =
+            request_stream(&member, StreamKind::Message, &url).await.expect("the peer responds");
         let (queues, ..) = raft_queues(&member);
         let reason = read(&member, StreamKind::Message, exchange, &queues).await;
         assert_eq!(reason, "nothing heard for 5s");

@@ -1,8 +1,8 @@
 //! The sending side of a stream: a queue of messages, and the task that writes them. The peer opens the stream with an
 //! HTTP request, and the task writes the messages to the body of the response.
 //!
-//! All waiting messages are encoded into one buffer and written together. While that buffer is being sent, more
-//! messages collect in the queue, so under load, many messages share the cost of a write.
+//! The waiting messages, up to the limits of a batch, are encoded into one buffer and written together. While that
+//! buffer is being sent, more messages collect in the queue, so under load, many messages share the cost of a write.
 
 use super::{Encoder, HEARTBEATS_PER_TIMEOUT, STREAM_MESSAGES_MAX, StreamKind};
 use crate::codec::link_heartbeat;
@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{info, warn};
 
-/// The sender of a response body. The channel's capacity is 1, so that waiting messages collect in one buffer.
+/// The sender of the parts of a response body. It represents the connection in this file. The channel's capacity is 1,
+/// so that messages wait in the queue and are encoded into one buffer, and not into many small ones.
 type BodySender = mpsc::Sender<Bytes>;
 
 limits::limit! {
@@ -81,7 +82,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Writes messages to the latest of the `connections`, until the [`StreamQueue`] is dropped.
+    /// Writes messages to the connection that was most recently received from `connections`, until the [`StreamQueue`]
+    /// is dropped.
     async fn run(mut self, mut connections: mpsc::Receiver<BodySender>) {
         let mut next = connections.recv().await;
         while let Some(connection) = next {
@@ -89,11 +91,11 @@ impl Writer {
             info!(peer = peer_id, stream = self.kind.path(), "established stream to peer");
             self.attached.store(true, Ordering::Release);
             next = tokio::select! {
-                replaced = connections.recv() => {
+                replacement = connections.recv() => {
                     // The last messages on the previous connection may be lost. Their number is unknown (0), and
                     // streams carry no snapshots (`false`).
                     self.peer.drop_messages(0, false);
-                    replaced
+                    replacement
                 }
                 () = self.write(connection) => {
                     self.attached.store(false, Ordering::Release);
@@ -132,7 +134,8 @@ impl Writer {
                 let bytes = buffer.len() as u64;
                 let sending = connection.send(buffer.split().freeze());
                 if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
-                    // Count the rest of the batch as dropped. `false`: none of these messages is a snapshot.
+                    // Count the rest of the batch as dropped, without the messages in the failed buffer. `false`: none
+                    // of these messages is a snapshot.
                     self.peer.drop_messages(messages.count() as u64, false);
                     return;
                 }
@@ -161,8 +164,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::Instant;
 
-    /// Queues one message for each of the `lengths`, with a context of that many bytes, and then opens the stream.
-    /// Returns the number of messages in each buffer that the stream sends.
+    /// Queues one message for each of the `lengths`, with that many bytes in its field `context`, and then opens the
+    /// stream. Returns the number of messages in each buffer that the stream sends.
     async fn batches(lengths: &[usize]) -> Vec<usize> {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Message);
         let messages: Vec<_> = lengths.iter().map(|length| message(2, *length)).collect();
@@ -186,17 +189,17 @@ mod tests {
         }
         writing.abort();
         assert_eq!(received, messages);
-        // The first buffer can contain only a heartbeat.
+        // The first buffer can contain only a link heartbeat.
         counts.retain(|count| *count > 0);
         counts
     }
 
     #[test]
-    fn messages_that_exceed_the_queue_of_a_stream_are_dropped() {
+    fn the_queue_of_a_stream_is_limited_by_its_number_of_messages() {
         let _limit = STREAM_MESSAGES_MAX.set(3);
         let (queue, _writing) = stream_queue(Arc::new(member()), StreamKind::Append);
-        let is_sent = |length| queue.messages().try_send(message(2, length)).is_ok();
-        assert_eq!([0, 90, 1, 0].map(is_sent), [true, true, true, false]);
+        let is_queued = |length| queue.messages().try_send(message(2, length)).is_ok();
+        assert_eq!([0, 90, 1, 0].map(is_queued), [true, true, true, false]);
     }
 
     #[tokio::test]
@@ -211,6 +214,7 @@ mod tests {
         for length in [0, 90, 3] {
             codec::message::encode(&mut encoded, &message(2, length));
         }
+        // The first three messages exactly reach the limit. With a limit of one more byte, the fourth is added too.
         let _limit = STREAM_BATCH_BYTES_MAX.set(encoded.len());
         assert_eq!(batches(&[0, 90, 3, 20, 500, 1]).await, [3, 2, 1]);
         let _limit = STREAM_BATCH_BYTES_MAX.set(encoded.len() + 1);
@@ -227,7 +231,7 @@ mod tests {
         queue.attach(first).await;
         let (second, mut buffers) = mpsc::channel(1);
         queue.attach(second).await;
-        buffers.recv().await.expect("a stream starts with a heartbeat");
+        buffers.recv().await.expect("a stream starts with a link heartbeat");
         assert_eq!(raft.unreachable.load(Ordering::SeqCst), 1);
         writing.abort();
     }
@@ -250,7 +254,7 @@ mod tests {
             };
             let (connection, mut buffers) = mpsc::channel(1);
             queue.attach(connection).await;
-            buffers.recv().await.expect("a stream starts with a heartbeat");
+            buffers.recv().await.expect("a stream starts with a link heartbeat");
             queue.messages().send(append.clone()).await.expect("the queue has capacity");
             let mut decoder = codec::msgappv2::Decoder::new(1, 2);
             let received = loop {
@@ -274,26 +278,26 @@ mod tests {
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
-        buffers.recv().await.expect("a stream starts with a heartbeat");
+        buffers.recv().await.expect("a stream starts with a link heartbeat");
         for _ in 0..9 {
             queue.messages().try_send(message(2, 0)).expect("the queue has capacity");
         }
         while queue.is_attached() {
             tokio::time::sleep(member.settings.write_timeout).await;
         }
-        // Of the 9 messages, the one in the channel and the one whose write timed out do not count. If a heartbeat was
-        // one of these two, one more message counts.
+        // Of the 9 messages, the one in the channel and the one whose write timed out are not counted, which leaves 7.
+        // If a link heartbeat took the place of one of these two, 8 are counted.
         assert!([7, 8].contains(&member.dropped()), "{} messages", member.dropped());
         writing.abort();
     }
 
     #[tokio::test]
-    async fn a_stream_ends_when_its_peer_is_removed() {
+    async fn a_stream_ends_when_its_queue_is_dropped() {
         let (queue, writing) = stream_queue(Arc::new(member()), StreamKind::Message);
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
-        buffers.recv().await.expect("a stream starts with a heartbeat");
+        buffers.recv().await.expect("a stream starts with a link heartbeat");
         let StreamQueue { messages, connections, attached } = queue;
         drop(messages);
         assert_eq!(buffers.recv().await, None);
@@ -310,7 +314,7 @@ mod tests {
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
-        buffers.recv().await.expect("a stream starts with a heartbeat");
+        buffers.recv().await.expect("a stream starts with a link heartbeat");
         let start = Instant::now();
         for _ in 0..3 {
             buffers.recv().await.expect("the stream is open");

@@ -20,7 +20,8 @@ limits::limit! {
     pub(super) const PROXY_ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100), random_min Duration::from_millis(1);
 }
 
-/// Accepts connections and serves them, each in a task of its own.
+/// Accepts connections and serves them, each in a task of its own. `port` selects the requests that are served: gRPC
+/// calls and monitoring pages, or only the pages.
 pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
     loop {
         let incoming = match listener.accept().await {
@@ -33,6 +34,7 @@ pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
         };
         let proxy = Arc::clone(&proxy);
         tokio::spawn(async move {
+            // `open` performs the TLS handshake, if the port uses TLS.
             if let Ok(stream) = incoming.open().await
                 && let Err(error) = serve(stream, proxy, port).await
             {
@@ -47,7 +49,8 @@ pub(super) async fn serve(mut stream: Stream, proxy: Arc<Proxy>, port: Port) -> 
     let first_bytes = timeout(PROXY_OPENING_TIMEOUT.get(), read_preface(&mut stream));
     let first_bytes = first_bytes.await.map_err(|_| io::ErrorKind::TimedOut)??;
     let is_http2 = first_bytes == PREFACE[..];
-    // The HTTP server must read the bytes again that `read_preface` has consumed.
+    // `Rewound` returns the bytes that `read_preface` has consumed again, because the servers for HTTP/1 and HTTP/2
+    // both need them.
     let stream = Rewound::new(first_bytes, stream);
     if !is_http2 {
         return http::serve(stream, proxy, port).await.map_err(io::Error::other);
@@ -56,6 +59,7 @@ pub(super) async fn serve(mut stream: Stream, proxy: Arc<Proxy>, port: Port) -> 
     builder
         .initial_window_size(PROXY_STREAM_WINDOW_BYTES.get())
         .initial_connection_window_size(PROXY_CONNECTION_WINDOW_BYTES.get());
+    // `Gather` combines small writes, to save system calls.
     let mut connection = builder.handshake(Gather::new(stream)).await.map_err(io::Error::other)?;
     while let Some(call) = connection.accept().await {
         let (request, responder) = call.map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! Forwards a call to a member, and the response to the client, without parsing their messages.
+//! Forwards a gRPC call to a member, and the response to the client, without parsing their messages.
 
 use super::members::{Members, Ready};
 use super::messages;
@@ -18,11 +18,13 @@ pub(super) struct Sent {
     pub(super) response: ResponseFuture,
     /// Sends the rest of the request.
     pub(super) body: SendStream<Bytes>,
-    /// Must be kept until the call ends, because by default the proxy pings only members with active calls.
+    /// A guard that counts the call as active. It must be kept until the call ends, because by default the proxy pings
+    /// only members with active calls.
     pub(super) call: ActiveCall,
 }
 
-/// Sends the headers of a request to the next ready member. `is_end_stream` is true if the request has no body.
+/// Sends the headers of a request to the next connected member (round robin). `is_end_stream` is true if the request
+/// has no body. An error is the status for the client.
 pub(super) async fn send(
     members: &Members,
     mut head: Parts,
@@ -33,6 +35,7 @@ pub(super) async fn send(
     };
     let mut uri = head.uri.into_parts();
     uri.scheme = Some(if address.secure { Scheme::HTTPS } else { Scheme::HTTP });
+    // For a unix socket, `name` returns the file name, which may not be a valid authority.
     let authority = Authority::try_from(address.name());
     uri.authority = Some(authority.unwrap_or_else(|_| Authority::from_static("localhost")));
     head.uri = Uri::from_parts(uri)
@@ -69,8 +72,8 @@ pub(super) async fn forward(
     let receiving = async {
         let response = tokio::select! {
             response = response => response,
-            // The client has canceled the call. Returning cancels it at the member too. Otherwise,
-            // the client could acquire a lock without knowing it.
+            // The client has canceled the call. Returning cancels it at the member too. Otherwise, a canceled `Lock`
+            // call could still acquire the lock, without the client knowing it.
             _ = poll_fn(|context| responder.poll_reset(context)) => return,
         };
         let Ok(response) = response else {
@@ -110,7 +113,7 @@ enum Disconnected {
     Receiver,
 }
 
-/// Forwards the messages of a client to a member.
+/// Forwards the messages of a client to a member. If the client disconnects, cancels the call at the member.
 async fn forward_to_member(
     mut from: RecvStream,
     mut to: SendStream<Bytes>,
