@@ -1,13 +1,16 @@
 //! Planted bugs: deliberate mistakes that the simulator (`tests/sim`) enables one at a time, to prove that it detects
 //! them. Each is a mistake that etcd, Quorate or a similar project has made, or almost made. The comment of each
 //! variant describes the wrong behavior. Numbers in parentheses are issues of etcd.
+//!
+//! Without the feature `planted-bugs`, `is` always returns false, so the compiler removes the wrong code.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
         /// A snapshot from the leader is acknowledged before its commit index is durable.
         SnapshotNotCommitted,
-        /// A snapshot has the term of the last entry applied since the start, instead of the store's term.
+        /// A snapshot has the term of the last entry applied since the member started. After a restart, the store can
+        /// contain entries of a later term.
         SnapshotTermSinceStart,
         /// While a snapshot is being installed, responses to later appends do not wait for the end of the installation.
         AppendsOvertakeSnapshot,
@@ -51,7 +54,7 @@ failpoint::planted_bugs! {
         ProgressWhileLagging,
         /// After a snapshot is installed, watchers receive the same events again (15271).
         EventsRepeatedAfterSnapshot,
-        /// A watcher of several changes in a transaction receives each of them twice (17247).
+        /// If a transaction has several changes, watchers receive each of them twice (17247).
         EventsSentTwice,
         /// Events that do not fit into a watch stream are lost (17529).
         EventsDroppedWhenFull,
@@ -59,7 +62,7 @@ failpoint::planted_bugs! {
         ProgressBeforeStart,
         /// A watcher receives events before its start revision (20221).
         EventsBeforeStart,
-        /// A received database is removed once there is a newer one, even if it is not installed yet (18055).
+        /// The database of a received snapshot is removed before its installation if a newer one arrives (18055).
         SnapshotDatabaseRemovedEarly,
     }
 }

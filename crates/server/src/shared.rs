@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     /// True while the store may contain writes that the other members rejected. The member serves no clients until it
     /// has compared its keys with theirs (`corruption/unchecked.rs`).
     pub unchecked: watch::Sender<bool>,
-    /// Whether the member has published its name and URLs. It serves clients from then on.
+    /// Whether the member has published its name and URLs through the log since it started (`Server::ready`).
     pub published: watch::Sender<bool>,
     /// The revision of the last complete compaction; -1 while the member completes a compaction that its last stop or
     /// crash interrupted.
@@ -78,7 +78,8 @@ pub(crate) struct Shared {
     pub rejected_for_space: RejectedRequests,
     /// Whether authentication is enabled.
     pub is_auth_enabled: AtomicBool,
-    /// The revision of `auth`. Most reads compare it, to find out whether users or roles have changed.
+    /// The revision of `auth`, available without a lock. A read compares it with the revision at which its user was
+    /// identified, to find out whether users or roles have changed.
     pub auth_revision: AtomicU64,
     /// Users and roles, as last applied.
     pub auth: RwLock<Arc<AuthStore>>,
@@ -87,7 +88,7 @@ pub(crate) struct Shared {
     /// The queue of password checks, and a cache of correct passwords.
     pub passwords: Passwords,
     pub clock: Clock,
-    /// Becomes true when the member learns that it was removed.
+    /// Becomes true when the member learns that it was removed from the cluster.
     pub leaving: watch::Sender<bool>,
     /// Becomes true when the member stops.
     pub stopping: watch::Sender<bool>,

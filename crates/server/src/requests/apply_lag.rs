@@ -24,7 +24,7 @@ pub(crate) struct ApplyLag(Mutex<Backlog>);
 
 #[derive(Debug, Default)]
 struct Backlog {
-    /// The commit index at the time `since`.
+    /// The last entry of the backlog: the commit index at the time `since`.
     last_index: u64,
     /// The time at which the backlog was found to be too long.
     since: Duration,
@@ -63,6 +63,7 @@ mod tests {
     fn a_long_backlog_is_accepted_for_a_limited_time() {
         let _limits = (APPLY_LAG_MAX.set(3), APPLY_DELAY_MAX.set(Duration::from_millis(10)));
         let lag = ApplyLag::default();
+        // The backlog up to index 10 is found at 100 ms, and is still not applied at 111 ms.
         assert!(!is_too_long(&lag, 10, 0, 100));
         assert!(!is_too_long(&lag, 20, 5, 110));
         assert!(is_too_long(&lag, 20, 9, 111));

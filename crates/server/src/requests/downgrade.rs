@@ -1,8 +1,9 @@
 //! Requests of clients about downgrades: validate, start and cancel. The leader completes a downgrade by itself
 //! (`tasks/cluster_version.rs`).
 //!
-//! Invariant: a member checks a request only after a linearizable read. The client may just have started or cancelled a
-//! downgrade through another member, and this member may not have applied that yet.
+//! Invariant: a member checks a request against the cluster's state only after a linearizable read (except in
+//! `validate_downgrade`). The client may just have started or cancelled a downgrade through another member, and this
+//! member may not have applied that yet.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `server/etcdserver/version/manager.go`.
 

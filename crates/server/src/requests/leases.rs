@@ -86,8 +86,8 @@ impl Server {
     /// Renews a lease. Returns the time to live in seconds.
     ///
     /// # Errors
-    /// [`api::Error::LeaseNotFound`], `NoLeader`, `Timeout`; an error text if it is not certain that this member still
-    /// leads.
+    /// [`api::Error::LeaseNotFound`], `NoLeader`, `Timeout`, `TimeoutWaitAppliedIndex`; the text `not a primary lessor`
+    /// if this member cannot confirm that it still leads.
     pub async fn lease_renew(&self, id: i64) -> Result<i64, Error> {
         let deadline = self.request_deadline();
         loop {
@@ -183,6 +183,7 @@ impl Server {
                     result => result,
                 };
             }
+            // `None` means that this member is the leader by now, so the loop starts again.
             if let Some(times) = self.times_at_leader(id, keys, deadline).await? {
                 return Ok(times);
             }
@@ -203,6 +204,7 @@ impl Server {
         self.wait_committed_applied().await?;
         let (reply, lease_keys) = oneshot::channel();
         self.send_to_apply(ApplyRequest::Lease { id, keys, reply })?;
+        // The reply is `None` for an unknown lease, and an empty list if the keys are not requested.
         let Some(keys) = lease_keys.await.map_err(|_| api::Error::Stopped)? else {
             return Ok(None);
         };
@@ -225,7 +227,7 @@ impl Server {
         self.send_to_apply(ApplyRequest::Leases { reply })?;
         let mut deadlines = deadlines.await.map_err(|_| api::Error::Stopped)?;
         // Sort here and not in the apply stage, which holds the lock of the deadlines while it reads them. Renewals
-        // need the same lock.
+        // need the same lock. On a follower, all deadlines are `None`, so the ids determine the order.
         deadlines.sort_unstable();
         Ok(deadlines.into_iter().map(|(_, id)| id).collect())
     }
@@ -285,16 +287,17 @@ impl Shared {
             return waiter(Outcome::at_once(Err(not_primary())));
         }
         // Bugs that only the simulator enables, to prove that it finds them (`planted.rs`).
-        let removed = || *self.leaving.borrow();
-        if planted::is(Bug::RemovedLeaderRenews) && removed()
-            || planted::is(Bug::RenewsWithoutConfirmation) && !removed()
+        let is_removed = || *self.leaving.borrow();
+        if planted::is(Bug::RemovedLeaderRenews) && is_removed()
+            || planted::is(Bug::RenewsWithoutConfirmation) && !is_removed()
         {
             return waiter(Outcome::at_once(Ok(Reply::Done)));
         }
+        // Confirm the leadership in the same way as for a linearizable read.
         self.confirm(waiter);
     }
 
-    /// Renews a lease without confirming the leadership.
+    /// Renews a lease if this member measures the time of leases. Does not confirm the leadership.
     pub(crate) fn renew(&self, id: i64) -> Result<Renewal, ExpiryError> {
         let now = self.now();
         self.expiry().renew(id, now)
@@ -415,6 +418,7 @@ mod tests {
         let _limit = EXPIRED_LEASE_TIMEOUT.set(Duration::from_millis(700));
         let (_dir, running) = start_with_lease().await;
         let single = SingleMember::start(Config::default());
+        // `server` has the state and the simulated clock of `single`. `running` only provides the transport.
         let server = single.handle(&running);
         let now = server.shared.now();
         server.shared.expiry().promote(Duration::ZERO, now);
@@ -473,6 +477,7 @@ mod tests {
         let (_dir, server) = start_with_lease().await;
         // The apply stage waits for this lock when it replies to the first request.
         let expiry = server.shared.expiry();
+        // Send requests until one has an immediate result.
         let mut replies = std::iter::repeat_with(|| server.leases().now_or_never()).flatten();
         let rejected = replies.next();
         assert_eq!(rejected, Some(Err(api::Error::TooManyRequests.into())));

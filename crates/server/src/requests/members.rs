@@ -4,8 +4,8 @@
 //! local view of this member: the membership that it has applied so far, and its own connections. The final decision is
 //! that of the state machine (`member::Cluster::validate`), which is the same on all members.
 //!
-//! A voter is *started* once it has published its name. It is *healthy* if it is connected to this member, and either
-//! has never been disconnected, or reconnected more than `HEALTHY_TIME` ago.
+//! A voter is *started* if it has a name; an added member gets its name at its first start. A voter is *healthy* if it
+//! is connected to this member, and either has never been disconnected, or reconnected more than `HEALTHY_TIME` ago.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`AddMember` to `configure`), `util.go`.
 
@@ -68,8 +68,8 @@ impl Server {
     pub async fn remove_member(&self, id: u64) -> Result<Arc<Cluster>, Error> {
         if self.shared.config.strict_reconfig_check {
             let check = |cluster: &Cluster, available| {
-                let runs = id == self.shared.id || self.transport.active_since(id).is_some();
-                check_remove(cluster, id, runs, available)
+                let is_running = id == self.shared.id || self.transport.active_since(id).is_some();
+                check_remove(cluster, id, is_running, available)
             };
             self.check_healthy(check).await?;
         }
@@ -134,6 +134,8 @@ impl Server {
         promoted
     }
 
+    /// Waits up to `PROMOTION_TIMEOUT` for the learner to catch up, and proposes its promotion. Returns `NotLeader` if
+    /// this member does not lead.
     async fn promote(&self, id: u64) -> Result<Arc<Cluster>, Error> {
         if self.shared.leads() {
             // The client may have added the learner through another member, and this member may not
@@ -278,11 +280,12 @@ impl Server {
     /// Returns the number of connected voters, and the number of voters that count as healthy. Both include this
     /// member if it is a voter.
     fn count_voters(&self, cluster: &Cluster) -> (usize, usize) {
-        let healthy_since = failpoint::now() - HEALTHY_TIME.get();
+        // `failpoint::now` is the system time, which tests can shift.
+        let healthy_before = failpoint::now() - HEALTHY_TIME.get();
         let active_since = |id| self.transport.active_since(id);
         let is_healthy = |id| {
             self.transport.is_continuously_connected(id)
-                || active_since(id).is_some_and(|since| since < healthy_since)
+                || active_since(id).is_some_and(|since| since < healthy_before)
         };
         let count = |condition: &dyn Fn(u64) -> bool| {
             let is_counted = |voter: &&Member| voter.id == self.shared.id || condition(voter.id);
@@ -338,7 +341,8 @@ fn change(kind: ConfChangeType, member: u64, context: Option<Bytes>) -> ConfChan
     ConfChange { id: None, r#type: Some(kind.into()), node_id: Some(member), context }
 }
 
-/// Checks whether a member may be added while `available` voters are connected or healthy, including this member.
+/// Checks whether `member` may be added. `available` is the number of healthy voters or that of connected voters, as
+/// the caller chooses, and includes the local member.
 pub(crate) fn check_add(
     cluster: &Cluster,
     member: &Member,
@@ -356,12 +360,12 @@ pub(crate) fn check_add(
     Ok(())
 }
 
-/// Checks whether a member may be removed while `available` voters are connected or healthy, including this member.
-/// `runs` is false if the member is down.
+/// Checks whether the member `id` may be removed. `is_running` is false if that member is down. `available` is as for
+/// `check_add`.
 pub(crate) fn check_remove(
     cluster: &Cluster,
     id: u64,
-    runs: bool,
+    is_running: bool,
     available: usize,
 ) -> Result<(), api::Error> {
     if cluster.member(id).is_some_and(|member| member.is_learner) {
@@ -373,7 +377,7 @@ pub(crate) fn check_remove(
     // Removing a member that is down cannot cost the quorum. A running member is counted in `available`, hence the
     // `1 +`: the other available voters must be a quorum of the remaining cluster.
     let remaining_voters = cluster.voters().count().saturating_sub(1);
-    if runs && available < 1 + quorum(remaining_voters) {
+    if is_running && available < 1 + quorum(remaining_voters) {
         return Err(api::Error::Unhealthy);
     }
     Ok(())
@@ -381,9 +385,9 @@ pub(crate) fn check_remove(
 
 /// Checks whether a learner has enough of the log to become a voter: nine tenths of the leader's, as in etcd.
 pub(crate) fn check_promotion(positions: LogPositions) -> Result<(), api::Error> {
-    let (matched, own) = positions.ok_or(api::Error::NotLeader)?;
-    let matched = matched.ok_or(api::Error::MemberNotFound)?;
-    let ready = u128::from(matched) * 10 >= u128::from(own) * 9;
+    let (learner_index, leader_index) = positions.ok_or(api::Error::NotLeader)?;
+    let learner_index = learner_index.ok_or(api::Error::MemberNotFound)?;
+    let ready = u128::from(learner_index) * 10 >= u128::from(leader_index) * 9;
     if ready || planted::is(Bug::PromotedWithoutLog) {
         return Ok(());
     }
@@ -423,8 +427,8 @@ mod tests {
         server.shared.lead.send_replace(server.id());
         assert_eq!(server.move_leader(77).await, Err(api::Error::BadLeaderTransferee.into()));
         tokio::time::pause();
-        let late = server.move_leader(to).await;
-        assert_eq!(late, Err(Error::Other(TRANSFER_TIMEOUT.to_owned())));
+        let result = server.move_leader(to).await;
+        assert_eq!(result, Err(Error::Other(TRANSFER_TIMEOUT.to_owned())));
         tokio::time::resume();
         server.stop().await;
     }
@@ -432,6 +436,7 @@ mod tests {
     #[tokio::test]
     async fn health_and_promotion_checks_are_retried_until_their_timeouts() {
         let learner = MockMember::start(|_, _| (404, Vec::new()));
+        // `server` is the leader. The mock is its learner, and never catches up.
         let (_dir, server) = learner.start_leader().await;
         let id = server.peers()[0].0;
         // Stop the background tasks, so that only the pauses between two checks advance tokio's paused clock.
@@ -452,8 +457,8 @@ mod tests {
             };
             assert_eq!(server.check_healthy(check).await, Err(api::Error::Unhealthy));
             let began = tokio::time::Instant::now();
-            let late = server.promote(id).await.map(drop);
-            assert_eq!(late, Err(api::Error::LearnerNotReady.into()));
+            let result = server.promote(id).await.map(drop);
+            assert_eq!(result, Err(api::Error::LearnerNotReady.into()));
             (calls.get() > 2, !began.elapsed().is_zero())
         };
         let (mut change, mut promotion) = (false, false);
@@ -493,7 +498,7 @@ mod tests {
         // removed.
         for (voters, enough) in [(2, 2), (3, 3), (4, 3), (5, 4), (6, 4), (7, 5)] {
             let cluster = cluster(voters, None);
-            let remove = |runs, connected| check_remove(&cluster, 1, runs, connected);
+            let remove = |is_running, connected| check_remove(&cluster, 1, is_running, connected);
             assert_eq!(remove(true, enough), Ok(()), "{voters} voters");
             assert_eq!(remove(true, enough - 1), Err(api::Error::Unhealthy), "{voters} voters");
             // Removing a member that is down does not reduce the number of running members.
@@ -534,7 +539,7 @@ mod tests {
 
     #[test]
     fn a_learner_is_ready_once_it_has_nine_tenths_of_the_log() {
-        let check = |matched, own| check_promotion(Some((Some(matched), own)));
+        let check = |learner, leader| check_promotion(Some((Some(learner), leader)));
         assert_eq!([check(90, 100), check(1, 1), check(u64::MAX, u64::MAX)], [Ok(()); 3]);
         assert_eq!([check(89, 100), check(8, 9)], [Err(api::Error::LearnerNotReady); 2]);
         assert_eq!(check_promotion(Some((None, 100))), Err(api::Error::MemberNotFound));
@@ -550,7 +555,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_leader_without_connected_voters_stops_after_a_heartbeat() {
+    async fn a_failed_leader_without_connected_voters_waits_one_heartbeat_before_it_stops() {
         let (other, _listener) = MockMember::silent();
         let (_dir, running) = other.start_follower().await;
         let (_failure, failure) = watch::channel(Some(Arc::new(Fatal::Ended { stage: "log" })));

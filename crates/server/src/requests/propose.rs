@@ -26,7 +26,8 @@ impl Server {
     ///
     /// # Errors
     /// The error that applying the request has caused. Otherwise [`api::Error::TooManyRequests`], `RequestTooLarge`,
-    /// `Timeout` or `Stopped`, or `DeadlineExceeded` if there was no leader during the whole wait.
+    /// `Timeout`, `TimeoutDueToLeaderFail` or `Stopped`, or `DeadlineExceeded` if there was no leader during the whole
+    /// wait.
     pub async fn propose(&self, request: InternalRaftRequest) -> Result<Reply, Error> {
         let (waiter, result) = waiter();
         self.submit(request, waiter);
@@ -128,10 +129,11 @@ impl Shared {
         if *self.lead.borrow() != raft::NONE {
             return waiter;
         }
-        let (metrics, changes) = (Arc::clone(&self.metrics), self.metrics.leader_changes.get());
+        let (metrics, changes_before) =
+            (Arc::clone(&self.metrics), self.metrics.leader_changes.get());
         Box::new(move |mut outcome| {
             let is_timeout = outcome.answer == Err(api::Error::Timeout.into());
-            if is_timeout && metrics.leader_changes.get() == changes {
+            if is_timeout && metrics.leader_changes.get() == changes_before {
                 outcome.answer = Err(api::Error::DeadlineExceeded.into());
             }
             waiter(outcome);
@@ -141,8 +143,8 @@ impl Shared {
     /// Registers a waiter for the request `id`, and then passes `input` to the driver. If either step fails, the waiter
     /// receives the error at once.
     pub(crate) fn register(&self, id: u64, kind: RequestKind, input: Input, waiter: Waiter) {
-        let times = (self.now(), self.config.request_timeout());
-        if self.waiters.register(id, kind, times, waiter)
+        let now_and_timeout = (self.now(), self.config.request_timeout());
+        if self.waiters.register(id, kind, now_and_timeout, waiter)
             && let Err(error) = self.send_to_driver(input)
         {
             self.waiters.complete(|| self.now(), [(id, Err(error))]);
@@ -160,7 +162,7 @@ impl Shared {
 /// Returns a waiter that sends the result of a request to a task, and the receiver for this task.
 pub(crate) fn waiter() -> (Waiter, oneshot::Receiver<RequestResult>) {
     let (sender, result) = oneshot::channel();
-    // The task may have been dropped.
+    // Sending fails only if the task was dropped, and so needs no result.
     (Box::new(move |outcome| drop(sender.send(outcome.answer))), result)
 }
 
@@ -183,13 +185,15 @@ mod tests {
         let submit = |max_request_bytes| {
             let config = Config { max_request_bytes, ..Config::default() };
             let mut single = SingleMember::start(config);
-            let (sender, outcome) = std::sync::mpsc::sync_channel(1);
-            let waiter = move |its: Outcome| {
-                sender.send((its.data.len(), its.answer.err())).expect("the receiver is open");
+            let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+            let waiter = move |outcome: Outcome| {
+                sender
+                    .send((outcome.data.len(), outcome.answer.err()))
+                    .expect("the receiver is open");
             };
             single.member.submit(put("key", "value"), Box::new(waiter));
             single.settle();
-            outcome.try_recv().expect("the request was applied or rejected")
+            receiver.try_recv().expect("the request was applied or rejected")
         };
         let (bytes, _) = submit(1000);
         assert_eq!(submit(bytes), (bytes, None));

@@ -36,7 +36,8 @@ impl Server {
     }
 
     /// Returns true if linearizable reads currently need not wait: this member is the leader and the only member,
-    /// without learners, and has applied all entries that other members could have committed before.
+    /// without learners, and has applied all entries that other members could have committed before. So every
+    /// acknowledged write is already visible here.
     #[must_use]
     pub fn is_single_voter_leader(&self) -> bool {
         self.shared.is_single_voter_leader()
@@ -100,6 +101,7 @@ impl Shared {
     }
 
     fn is_single_voter_leader(&self) -> bool {
+        // Compat: etcd's tests expect that reads wait while a failpoint delays raft.
         self.raft.is_single_voter_leader.load(Ordering::Acquire) && !failpoint::is_raft_delayed()
     }
 }
@@ -117,14 +119,14 @@ mod tests {
         let _limit = LEADERLESS_TIMEOUTS_MAX.set(2);
         let single = SingleMember::start(Config { election_ticks: 20, ..Config::default() });
         let (shared, began) = (single.member.shared(), Instant::now());
-        let interruptions = async {
+        let leader_changes = async {
             // Each pair is a pause, and the id of the leader after the pause; 0 means no leader.
             for (seconds, lead) in [(5, 0), (3, 7), (10, 0)] {
                 sleep(Duration::from_secs(seconds)).await;
                 shared.lead.send_replace(lead);
             }
         };
-        tokio::join!(shared.leader_lost(), interruptions);
+        tokio::join!(shared.leader_lost(), leader_changes);
         // An election timeout is 2 s, so the limit is 4 s. The first period without a leader takes only 3 s. The second
         // one starts after 18 s.
         assert_eq!(began.elapsed(), Duration::from_secs(18 + 4));

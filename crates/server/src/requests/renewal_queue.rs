@@ -18,7 +18,7 @@ pub(crate) struct ForwardedRenewal {
     pub renewed: oneshot::Sender<i64>,
 }
 
-/// The sender of the queue.
+/// The sending end of the queue. It accepts renewals only while the leader is known to accept batches.
 #[derive(Debug)]
 pub(crate) struct Renewals {
     sender: mpsc::Sender<ForwardedRenewal>,
@@ -33,8 +33,8 @@ impl Renewals {
     }
 
     /// Records whether the leader accepts batches of renewals.
-    pub(crate) fn record_leader(&self, leader: u64, quorate: bool) {
-        self.quorate_leader.store(if quorate { leader } else { 0 }, Ordering::Relaxed);
+    pub(crate) fn record_leader(&self, leader: u64, accepts_batches: bool) {
+        self.quorate_leader.store(if accepts_batches { leader } else { 0 }, Ordering::Relaxed);
     }
 
     /// Adds a renewal to the queue, and returns the receiver of its time to live. Returns `None` if `leader` accepts no

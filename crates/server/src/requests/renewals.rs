@@ -53,20 +53,20 @@ impl Server {
     /// An error text if this member does not lead.
     pub async fn lease_renew_many_for_peer(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
         self.confirm_leadership().await?;
-        let renewed: Vec<_> = ids.iter().map(|id| self.shared.renew(id.cast_signed())).collect();
-        let id_with_checkpoint = |(id, renewed): (&u64, &Result<Renewal, ExpiryError>)| {
-            (*renewed == Ok(Renewal::RemoveCheckpointFirst)).then_some(id.cast_signed())
+        let results: Vec<_> = ids.iter().map(|id| self.shared.renew(id.cast_signed())).collect();
+        let id_with_checkpoint = |(id, result): (&u64, &Result<Renewal, ExpiryError>)| {
+            (*result == Ok(Renewal::RemoveCheckpointFirst)).then_some(id.cast_signed())
         };
         let with_checkpoint: Vec<i64> =
-            ids.iter().zip(&renewed).filter_map(id_with_checkpoint).collect();
+            ids.iter().zip(&results).filter_map(id_with_checkpoint).collect();
         // A checkpoint is the remaining time of a lease, recorded in the log. It would shorten the renewed lease after
         // a change of leader, so it must be removed before the renewal. If the removal fails, these leases get a TTL of
         // 0, and the other member renews each of them individually.
-        let are_removed =
+        let checkpoints_removed =
             !with_checkpoint.is_empty() && self.remove_checkpoints(with_checkpoint).await.is_ok();
-        let ttls = ids.iter().zip(renewed).map(|(id, renewed)| {
-            let renew_again = are_removed && renewed == Ok(Renewal::RemoveCheckpointFirst);
-            match if renew_again { self.shared.renew(id.cast_signed()) } else { renewed } {
+        let ttls = ids.iter().zip(results).map(|(id, result)| {
+            let renew_again = checkpoints_removed && result == Ok(Renewal::RemoveCheckpointFirst);
+            match if renew_again { self.shared.renew(id.cast_signed()) } else { result } {
                 Ok(Renewal::Renewed(ttl)) => {
                     self.shared.metrics.leases.renewed.inc();
                     // A TTL that does not fit is sent as 0, so that the lease is renewed
@@ -109,11 +109,11 @@ async fn send_batch(
     let reply_timeout = server.shared.config.election_timeout();
     let response = timeout(reply_timeout, server.transport.request(leader, &request)).await;
     let response = response.ok().and_then(Result::ok).filter(|reply| reply.status == 200);
-    let renewed = response.and_then(|reply| RenewBatchResponse::decode(reply.body).ok());
-    if renewed.is_none() {
+    let decoded = response.and_then(|reply| RenewBatchResponse::decode(reply.body).ok());
+    if decoded.is_none() {
         server.renewals.record_leader(leader, false);
     }
-    renewed.map(|renewed| renewed.ttls)
+    decoded.map(|decoded| decoded.ttls)
 }
 
 #[cfg(test)]
@@ -180,7 +180,7 @@ mod tests {
                 return (404, Vec::new());
             }
             let ids = RenewBatchRequest::decode(body).expect("the request body is valid").ids;
-            // Lease 2 does not exist.
+            // The time to live of a lease is ten times its id. Lease 2 does not exist.
             let ttl = |id| u32::try_from(id * 10).expect("a small id");
             let ttls = ids.into_iter().map(|id| if id == 2 { 0 } else { ttl(id) }).collect();
             (200, RenewBatchResponse { ttls }.encode_to_vec())

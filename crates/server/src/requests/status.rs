@@ -33,7 +33,7 @@ pub struct Status {
     pub committed: u64,
     /// Index of the last entry applied.
     pub applied: u64,
-    /// Size of the store in bytes.
+    /// Size of the store in bytes: its files, and the changes that are only in memory so far.
     pub size_bytes: u64,
     /// Approximate number of bytes of the store that are in use.
     pub in_use_bytes: u64,
@@ -176,8 +176,8 @@ impl Server {
         self.propose(request).await.map(drop)
     }
 
-    /// Waits until the member has published its name and URLs through the log, and thus serves clients. Returns false
-    /// if the member stops before.
+    /// Waits until the member has published its name and URLs through the log. Returns false if the member stops
+    /// before. A restarted member can serve clients earlier: see `has_data`.
     pub async fn ready(&self) -> bool {
         let (mut published, mut stopping) =
             (self.shared.published.subscribe(), self.shared.stopping.subscribe());
@@ -285,7 +285,8 @@ mod tests {
         (dir, server)
     }
 
-    /// Blocks the store's thread until the returned sender is dropped: announces a new store, and never sends it.
+    /// Blocks the store's thread: announces a new store, and never sends it. When the returned sender is dropped, the
+    /// thread exits.
     fn block_store(server: &Server) -> impl Sized + use<> {
         let store = lock(&server.running).as_ref().expect("the member is running").store.clone();
         let ((closed, is_closed), (next, next_store)) = (bounded(1), bounded(1));
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_physical_compaction_of_a_compacted_revision_fails_without_waiting() {
+    async fn a_physical_compaction_of_a_compacted_revision_fails_and_does_not_hang() {
         let (_dir, server) = start(Config::default()).await;
         let compact = |revision| {
             let compaction = CompactionRequest { revision, physical: true };
@@ -319,7 +320,7 @@ mod tests {
             let (failure_sender, failure) = watch::channel(None);
             let server = Server { failure, ..running.clone() };
             let compaction = CompactionRequest { revision: 11, physical: true };
-            let end = async {
+            let stop_or_fail = async {
                 while mvcc::Read::compact_revision(&server.view()) < 11 {
                     tokio::task::yield_now().await;
                 }
@@ -329,20 +330,20 @@ mod tests {
                     running.stop().await;
                 }
             };
-            let (compacted, ()) = tokio::join!(server.compact(compaction), end);
+            let (compacted, ()) = tokio::join!(server.compact(compaction), stop_or_fail);
             assert_eq!(compacted, Err(api::Error::Stopped.into()));
             running.stop().await;
         }
     }
 
     #[tokio::test]
-    async fn a_defragmentation_fails_if_the_member_stops_before_it_starts() {
+    async fn a_queued_defragmentation_fails_if_the_member_stops() {
         let _limit = DEFRAGMENT_TIMEOUT.set(Duration::from_secs(3600));
         let (_dir, server) = start(Config::default()).await;
-        let next = block_store(&server);
+        let blocker = block_store(&server);
         let unblock = async {
             server.stopping().await;
-            drop(next);
+            drop(blocker);
         };
         let (defragmented, (), ()) = tokio::join!(server.defragment(), server.stop(), unblock);
         assert_eq!(defragmented, Err(api::Error::Stopped.into()));
@@ -352,11 +353,11 @@ mod tests {
     async fn a_defragmentation_fails_if_the_store_queue_is_full_or_the_member_has_stopped() {
         let _limit = STORE_REQUESTS_MAX.set(2);
         let (_dir, server) = start(Config::default()).await;
-        let next = block_store(&server);
+        let blocker = block_store(&server);
         let store = lock(&server.running).as_ref().expect("the member is running").store.clone();
         while store.try_send(StoreRequest::Sync(oneshot::channel().0)).is_ok() {}
         assert_eq!(server.defragment().await, Err(api::Error::TooManyRequests.into()));
-        drop((store, next));
+        drop((store, blocker));
         server.stop().await;
         assert_eq!(server.defragment().await, Err(api::Error::Stopped.into()));
     }
@@ -366,11 +367,11 @@ mod tests {
         let limit = Duration::from_millis(70);
         let _limit = DEFRAGMENT_TIMEOUT.set(limit);
         let (_dir, server) = start(Config::default()).await;
-        let next = block_store(&server);
+        let blocker = block_store(&server);
         tokio::time::pause();
         assert_takes(limit, server.defragment()).await;
         tokio::time::resume();
-        drop(next);
+        drop(blocker);
         server.stop().await;
     }
 }

@@ -2,8 +2,8 @@
 //! linearizable read until it is confirmed.
 //!
 //! A waiter is registered before its request is sent, and called exactly once: with the result, with a timeout, or
-//! because the member stops. The stage that has produced the result calls the waiter on the stage's thread, so a waiter
-//! must never block.
+//! because the member stops. A waiter must never block: it runs on the thread that has produced the result, such as
+//! the one that applies entries, and other requests wait for that thread.
 //!
 //! Parameters named `now`, and deadlines, are times on the member's clock, as a `Duration` since the clock's start.
 
@@ -193,8 +193,8 @@ impl Waiters {
         self.lock().deadlines.front().map(|(deadline, _)| *deadline)
     }
 
-    /// Fails all requests with ids up to `last`, except for reads. The leader to which they were proposed has failed,
-    /// so it is unknown whether they will be applied.
+    /// Fails all proposals and membership changes with ids up to `last`, but no reads. The leader to which they were
+    /// proposed has failed, so it is unknown whether they will be applied.
     pub(crate) fn fail_lost(&self, now: Duration, last: u64) {
         let mut state = self.lock();
         let is_lost = |id: u64, request: &PendingRequest| {
@@ -232,20 +232,21 @@ impl Waiters {
         let mut stages = None;
         let data = match kind {
             RequestKind::Entry(op, data) => {
-                let never_entered_log = matches!(
+                // A queue was full, or raft has dropped the proposal (`Other`), so the request never entered the log.
+                let was_dropped = matches!(
                     answer,
                     Err(Error::Api(api::Error::TooManyRequests) | Error::Other(_))
                 );
-                let is_late = matches!(
+                let timed_out = matches!(
                     answer,
                     Err(Error::Api(api::Error::Timeout | api::Error::TimeoutDueToLeaderFail))
                 );
-                if never_entered_log || is_late {
+                if was_dropped || timed_out {
                     self.metrics.proposals_failed.inc();
                 }
-                // Compat: unless a request was rejected before it entered the log, this metric counts it as successful,
-                // even if its result is an error.
-                self.metrics.requests.of(op).record(!never_entered_log, took);
+                // Compat: this metric counts every request that was not dropped as successful, even if its result is an
+                // error.
+                self.metrics.requests.of(op).record(!was_dropped, took);
                 if self.metrics.stages.is_slow(took) && answer.is_ok() {
                     let id = apply::request_id(&data);
                     stages = Some(Box::new(self.metrics.stages.times(id, began, took)));
@@ -268,21 +269,22 @@ mod tests {
     use super::*;
     use std::sync::mpsc::{Receiver, sync_channel};
 
-    /// Registers a put at time 0, with a timeout of `deadline` seconds. Returns the receiver of its result.
-    fn register(waiters: &Waiters, id: u64, deadline: u64) -> Receiver<RequestResult> {
-        register_kind(waiters, id, RequestKind::Entry(Op::Put, Bytes::new()), deadline)
+    /// Registers a put at time 0, with a timeout of `timeout` seconds. Returns the receiver of its result.
+    fn register(waiters: &Waiters, id: u64, timeout: u64) -> Receiver<RequestResult> {
+        register_kind(waiters, id, RequestKind::Entry(Op::Put, Bytes::new()), timeout)
     }
 
     fn register_kind(
         waiters: &Waiters,
         id: u64,
         kind: RequestKind,
-        deadline: u64,
+        timeout: u64,
     ) -> Receiver<RequestResult> {
         let (sender, result) = sync_channel(1);
-        let waiter =
-            Box::new(move |its: Outcome| sender.send(its.answer).expect("the receiver is open"));
-        waiters.register(id, kind, (Duration::ZERO, Duration::from_secs(deadline)), waiter);
+        let waiter = Box::new(move |outcome: Outcome| {
+            sender.send(outcome.answer).expect("the receiver is open");
+        });
+        waiters.register(id, kind, (Duration::ZERO, Duration::from_secs(timeout)), waiter);
         result
     }
 
@@ -294,6 +296,7 @@ mod tests {
             [entry(), RequestKind::Change, RequestKind::Read, entry(), entry(), RequestKind::Read];
         let results: Vec<_> =
             (1..).zip(kinds).map(|(id, kind)| register_kind(&waiters, id, kind, 9)).collect();
+        // Takes the results that have arrived since the last call, for the ids 1 to 6.
         let responses = || results.iter().map(|result| result.try_recv().ok()).collect::<Vec<_>>();
         let error = |error: api::Error| Some(Err(error.into()));
         let lost = || error(api::Error::TimeoutDueToLeaderFail);
@@ -304,8 +307,8 @@ mod tests {
             responses(),
             [None, None, Some(Ok(Reply::Done)), None, Some(Ok(Reply::Done)), None]
         );
-        let late = [(); 2].map(|()| waiters.expire(Duration::from_secs(9)));
-        assert_eq!(late, [true, false], "only the first call expires a read");
+        let read_expired = [(); 2].map(|()| waiters.expire(Duration::from_secs(9)));
+        assert_eq!(read_expired, [true, false], "only the first call expires a read");
         assert_eq!(responses()[5], error(api::Error::Timeout));
     }
 
@@ -356,7 +359,7 @@ mod tests {
         let stopped =
             fourth.try_recv().expect("the waiter was called").expect_err("the waiters are closed");
         assert!(matches!(stopped, Error::Api(api::Error::Stopped)));
-        // Compat: only a request that was rejected before it entered the log counts as `bad`. The three registered
+        // Compat: only a request that was dropped before it entered the log counts as `bad`. The three registered
         // requests took 1, 8 and 8 seconds. `proposals_failed` counts the timeout.
         let requests = metrics.requests.of(Op::Put);
         let (good, bad) = (requests.good.read(), requests.bad.read());

@@ -1,7 +1,7 @@
 //! The connections of a simulated member to the other members, and membership changes.
 //!
-//! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it. For snapshots,
-//! `take_images` makes this check.
+//! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it. It accepts all
+//! snapshots, but `take_images` drops those for members that are not in `MailboxState::peers`.
 
 use super::Member;
 use crate::boot::bootstrap::has_log;
@@ -33,7 +33,7 @@ struct MailboxState {
     messages: Vec<Message>,
     /// The other members, according to the entries that this member has applied.
     peers: BTreeSet<u64>,
-    /// Members that are not in the applied entries, but have sent a message, or were listed when this member joined.
+    /// Members that this member knows only from their messages, or from the member list that it received on joining.
     remotes: BTreeSet<u64>,
 }
 
@@ -123,10 +123,11 @@ impl Member {
     #[must_use]
     pub fn configuration(&self) -> Option<(u64, ConfState)> {
         let (applied, conf_state) = self.parts.driver_loop.driver.configuration()?;
+        // After a restart, raft has the configuration of the store, which is at `start_index` and can be ahead of raft.
         Some((applied.max(self.start_index), conf_state))
     }
 
-    /// Receives a message from another member. This member can then respond to the sender.
+    /// Receives a message from another member. An unknown sender is added to the mailbox, so that it gets responses.
     pub fn receive(&mut self, message: Message) {
         let from = message.from();
         // A message that is rejected or does not fit into the queue is lost, as on a connection.
@@ -160,7 +161,7 @@ impl Member {
         *self.shared().leaving.borrow()
     }
 
-    /// Returns true if the member stops now.
+    /// Returns true if the member has started to stop.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         *self.shared().stopping.borrow()
@@ -227,7 +228,7 @@ impl Member {
         self.send_to_driver(Input::SnapshotSent { to, status });
     }
 
-    /// Reports that the peer port of another member is closed.
+    /// Reports that the peer port of another member is closed, so its process has probably exited.
     pub fn peer_exited(&mut self, id: u64) {
         self.shared().report_exited(id);
     }

@@ -14,6 +14,7 @@ fn raft_receives_a_report_if_a_snapshot_cannot_be_sent() {
     let mut is_reported = || {
         let kind = Some(MessageType::MsgSnap.into());
         single.member.parts.peers.send_snapshot(Message { r#type: kind, ..<_>::default() });
+        // This requests the image for the snapshot, and does not return the message yet.
         assert_eq!(single.member.take_messages(), []);
         single.member.has_work(Stage::Driver)
     };

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 limits::limit! {
-    /// Maximum number of requests that wait for the apply stage, such as those for the state of a lease, a snapshot or
-    /// a backup. Further requests are rejected.
+    /// Maximum number of requests other than entries that wait for the apply stage, such as lease lookups and requests
+    /// for a snapshot or a backup. Further requests are rejected.
     pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, random_min 1;
-    /// Maximum number of requests to sync, defragment or replace the store that wait for its thread; further ones fail.
+    /// Maximum number of requests that wait for the store's thread: to sync, defragment or replace the store. Further
+    /// requests fail.
     pub(crate) const STORE_REQUESTS_MAX: usize = 64, random_min 2;
 }
 
@@ -33,7 +34,7 @@ pub(crate) struct Senders {
     pub apply_nudge: WakingSender<()>,
     /// Wakes the store's thread to write new records.
     pub store_nudge: WakingSender<()>,
-    /// Notifies the task that expires leases that a leader's term has started.
+    /// Reports the start of a leader's term to the task for lease expiry.
     pub terms: mpsc::Sender<()>,
 }
 

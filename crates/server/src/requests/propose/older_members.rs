@@ -117,15 +117,16 @@ impl Server {
 /// be outdated by then.
 fn add_checks(txn: &mut TxnRequest, waiter: Waiter) -> Waiter {
     add_auth_revision_check(txn);
-    let lengths = (txn.success.len(), txn.failure.len());
+    // The deletion that the call above can add is never executed, so it has no result to remove.
+    let (success_len, failure_len) = (txn.success.len(), txn.failure.len());
     add_revision_checks(&mut txn.success);
     add_revision_checks(&mut txn.failure);
-    if lengths == (txn.success.len(), txn.failure.len()) {
+    if (success_len, failure_len) == (txn.success.len(), txn.failure.len()) {
         return waiter;
     }
     Box::new(move |mut outcome: Outcome| {
         if let Ok(Reply::Txn(response)) = &mut outcome.answer {
-            response.responses.truncate(if response.succeeded { lengths.0 } else { lengths.1 });
+            response.responses.truncate(if response.succeeded { success_len } else { failure_len });
         }
         waiter(outcome);
     })
@@ -236,7 +237,7 @@ mod tests {
     #[test]
     fn a_range_at_a_past_revision_is_repeated_as_a_count_in_a_nested_transaction() {
         let mut request = txn(vec![put(), range(3), range(0)]);
-        let (client, response) = waiter();
+        let (client, response_count) = waiter();
         let waiter = add_checks(&mut request, client);
         let Some(Request::RequestTxn(nested)) = &request.success[3].request else {
             panic!("{request:?}")
@@ -248,20 +249,20 @@ mod tests {
         assert!(repeated.revision == 3 && repeated.count_only, "{repeated:?}");
         assert_eq!(request.failure, []);
         respond(&request, waiter);
-        assert_eq!(response.recv(), Ok(3), "the client gets the responses to its operations");
+        assert_eq!(response_count.recv(), Ok(3), "the client gets the responses to its operations");
     }
 
     #[test]
     fn responses_to_added_checks_are_removed_from_the_failure_branch() {
         let mut request = txn(vec![put()]);
         request.failure = txn(vec![range(3), range(0)]).success;
-        let (client, response) = waiter();
+        let (client, response_count) = waiter();
         let waiter = add_checks(&mut request, client);
         assert_eq!((request.success.len(), request.failure.len()), (1, 3));
         let responses = vec![ResponseOp::default(); request.failure.len()];
         let reply = TxnResponse { succeeded: false, responses, ..TxnResponse::default() };
         waiter(Outcome::at_once(Ok(Reply::Txn(reply))));
-        assert_eq!(response.recv(), Ok(2));
+        assert_eq!(response_count.recv(), Ok(2));
     }
 
     #[test]
@@ -296,6 +297,8 @@ mod tests {
             request.put.get_or_insert_default().lease = lease;
             request
         };
+        // These requests set the cluster's version to 3.6, and add a user `ann` who may read and write only the key
+        // `p`. Lease 7 has the key `p`, and lease 8 has the key `other`.
         let requests = [
             InternalRaftRequest {
                 lease_grant: Some(LeaseGrantRequest { id: 7, ttl: 600 }),
@@ -313,8 +316,6 @@ mod tests {
             InternalRaftRequest { auth_user_grant_role: Some(grant), ..new() },
             InternalRaftRequest { cluster_version_set: Some(set), ..new() },
         ];
-        // The cluster now gets version 3.6, and a user `ann` who may read and write only the key `p`. Lease 7 has the
-        // key `p`, and lease 8 has the key `other`.
         for request in requests.into_iter().chain(enable_auth()) {
             server.propose(request).await.expect("authentication is disabled");
         }
@@ -360,14 +361,15 @@ mod tests {
         };
         assert_eq!(&delete.key[..], b"p");
         let compare = vec![Compare::default()];
-        for mut checked in [
+        // These need no deletion: one has a top-level write, one has no write, and one has a compare.
+        for mut unchanged in [
             txn(vec![nested(), put()]),
             txn(vec![range(0)]),
             TxnRequest { compare, ..txn(vec![nested()]) },
         ] {
-            let before = checked.clone();
-            add_auth_revision_check(&mut checked);
-            assert_eq!(checked, before);
+            let before = unchanged.clone();
+            add_auth_revision_check(&mut unchanged);
+            assert_eq!(unchanged, before);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the apply stage: its limits, compactions, snapshots and errors. The stages of the member run step by step
-//! on the thread of the test.
+//! on the thread of the test: `run` runs one stage, and `settle` runs stages until none has work left. `Stage::Driver`
+//! runs raft, and also applies the committed entries, so a test that runs only the driver leaves a compaction pending.
 
 use super::compaction::{COMPACTION_STEPS_MAX, UNUSED_BYTES_MIN};
 use super::*;
@@ -134,6 +135,7 @@ fn the_time_to_install_a_snapshot_does_not_count_towards_the_next_entry() {
     let started = Instant::now();
     let snapshot = Snapshot { data: None, metadata: Some(metadata) };
     single.member.apply().install(&snapshot).expect("the disk works");
+    // The duration of the next entry is measured from `last_applied_at`.
     assert!(single.member.apply().last_applied_at >= started);
 }
 
@@ -172,6 +174,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
 
     let mut single = SingleMember::start(Config::default());
     single.propose(grant(8)).expect("the lease is new");
+    // The snapshot does not list this learner, so its installation removes it.
     let removed = member::Member::new("c", vec!["http://localhost:2".to_owned()], "", None);
     let removed = member::Member { is_learner: true, ..removed };
     single.member.change(&Change::Add(removed.clone()), Box::new(drop));
@@ -199,7 +202,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
 }
 
 #[test]
-fn a_restarted_member_publishes_the_state_of_its_store() {
+fn a_restarted_member_loads_its_shared_state_from_the_store() {
     let new = InternalRaftRequest::default;
     let disk: Arc<dyn vfs::Fs> = Arc::new(vfs::MemFs::new());
     let config = Config { data_dir: "/data".into(), ..Config::default() };
@@ -226,6 +229,7 @@ fn a_restarted_member_publishes_the_state_of_its_store() {
     assert!(shared.is_auth_enabled.load(Ordering::Acquire));
     assert_eq!(shared.auth_revision.load(Ordering::Acquire), shared.auth().revision());
     assert_eq!(shared.alarms().iter().map(|alarm| alarm.member_id).collect::<Vec<_>>(), [9]);
+    // The lease was loaded too, so it expires.
     single.advance_clock(Duration::from_secs(100));
     let revoked = single.run(Stage::Leases).revocations;
     assert_eq!(revoked.into_iter().map(|(id, _)| id).collect::<Vec<_>>(), [7]);
@@ -263,12 +267,12 @@ fn applying_an_invalid_entry_fails_with_its_index() {
         let entry = Entry { r#type, index: Some(index), term: Some(1), data };
         single.apply(vec![entry]).expect_err("the entry is invalid").to_string()
     };
-    let of_entry = format!("log entry {index}: ");
+    let prefix = format!("log entry {index}: ");
     let joint_change = apply(EntryType::EntryConfChangeV2, "");
-    assert_eq!(joint_change, format!("{of_entry}a kind of change that etcd never makes"));
+    assert_eq!(joint_change, format!("{prefix}a kind of change that etcd never makes"));
     for kind in [EntryType::EntryNormal, EntryType::EntryConfChange] {
         let error = apply(kind, "invalid");
-        assert!(error.starts_with(&of_entry), "{error}");
+        assert!(error.starts_with(&prefix), "{error}");
     }
 }
 
@@ -287,8 +291,8 @@ fn only_requests_rejected_by_the_quota_wait_for_the_nospace_alarm() {
 }
 
 /// Returns the number of files of a store after a compaction and one more put. The threshold for a new file,
-/// `UNUSED_BYTES_MIN`, is set to the bytes that the compaction makes unused, plus `more`.
-fn files_after_compaction(more: i64) -> usize {
+/// `UNUSED_BYTES_MIN`, is set to the bytes that the compaction makes unused, plus `extra_bytes`.
+fn files_after_compaction(extra_bytes: i64) -> usize {
     let mut single = SingleMember::start(Config::default());
     for length in [3000, 2000, 4000, 1] {
         single.put("key", &"v".repeat(length));
@@ -301,7 +305,7 @@ fn files_after_compaction(more: i64) -> usize {
         .expect("the history is not compacted");
     let unused: i64 = past.changes.iter().map(|change| i64::from(change.location.len)).sum();
     drop(view);
-    let _limit = UNUSED_BYTES_MIN.set((unused + more).unsigned_abs());
+    let _limit = UNUSED_BYTES_MIN.set((unused + extra_bytes).unsigned_abs());
     single.compact();
     single.put("other", "value");
     single.sync_store();
@@ -328,12 +332,13 @@ fn a_downgrade_creates_a_snapshot_and_drops_earlier_entries() {
         let request = InternalRaftRequest { cluster_version_set, ..<_>::default() };
         single.propose(request).expect("the version is supported");
         single.settle();
-        let made = last() > before;
-        (made, single.member.log_term(0).is_some())
+        let has_new_snapshot = last() > before;
+        (has_new_snapshot, single.member.log_term(0).is_some())
     };
-    let versions = ["3.0.0", "3.7.0", "3.7.0", "3.6.0", "3.7.0"].map(&mut set_version);
-    let kept = (false, true);
-    assert_eq!(versions, [kept, kept, kept, (true, false), (false, false)]);
+    // Only the fourth change is a downgrade.
+    let results = ["3.0.0", "3.7.0", "3.7.0", "3.6.0", "3.7.0"].map(&mut set_version);
+    let log_kept = (false, true);
+    assert_eq!(results, [log_kept, log_kept, log_kept, (true, false), (false, false)]);
 }
 
 #[test]
@@ -351,7 +356,7 @@ fn a_compaction_that_is_requested_during_another_one_is_completed() {
     }
     single.member.with_machine(|machine| {
         assert!(!machine.mvcc().is_compacting());
-        assert_eq!(machine.mvcc().pruned_count(), 4);
+        assert_eq!(machine.mvcc().pruned_count(), 4, "all values but the last are removed");
     });
 }
 
