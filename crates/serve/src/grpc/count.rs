@@ -1,8 +1,9 @@
-//! Adds KV requests to the usage statistics by client, prefix and user (crate `usage`), for all transports.
+//! Adds KV requests to the usage statistics by client, prefix and user (crate `usage`), for all transports. A
+//! *prefix* is the start of a key, up to and including a slash.
 //!
-//! A request is counted when it is proposed or read, even if the result is an error. When a transaction is proposed,
-//! the branch that will be executed is unknown. So the changes in `success` are counted, or those in `failure` if
-//! `success` changes nothing.
+//! A write is counted when it is proposed, and a read when it is executed, even if the result is an error. When a
+//! transaction is proposed, the branch that will be executed is unknown. So the changes in `success` are counted, or
+//! those in `failure` if `success` changes nothing.
 
 use crate::budget::Connection;
 use crate::grpc::resources::Resources;
@@ -170,7 +171,7 @@ pub(super) fn visited_keys(range: &RangeRequest, returned: usize, count: i64) ->
         // The index stores the number of keys below each of its nodes, so it visits no keys.
         0
     } else if returned as u64 == count || !apply::range_query(range).visits_all_keys() {
-        // The response has all keys, or the read could stop at the limit of the request.
+        // The response has all keys, or the read has stopped at the limit of the request.
         returned as u64
     } else {
         // To sort or filter, the read has also visited the keys that it did not return.

@@ -41,7 +41,7 @@ impl InProcessStore {
         Call::admit(&self.resources, &self.caller, method, false).await.map_err(client_error)
     }
 
-    /// Returns an error if the member is stopping, and `None` otherwise.
+    /// Returns the error `Stopped` if the member is stopping, and `None` otherwise.
     pub(crate) fn stopped(&self) -> Option<Status> {
         self.resources.server().is_stopping().then(|| api::Error::Stopped.into())
     }
@@ -85,6 +85,7 @@ impl LeaseStore for InProcessStore {
         let method = Method::LeaseGrant;
         let encoded = request.encode_to_vec().into();
         let audit = self.caller.audited().map(|requester| requester.call(method, &encoded));
+        // Fails if changes are rejected because the audit log cannot be written.
         let audit = audit.transpose().map_err(client_error)?.flatten();
         // `false`: the request is not a serializable range.
         let granted = match Call::admit(&self.resources, &self.caller, method, false).await {
@@ -104,6 +105,7 @@ pub(crate) struct InProcessWatch(WatchSession);
 impl Events for InProcessWatch {
     async fn next(&mut self) -> Result<Option<WatchResponse>> {
         while let Ok(response) = self.0.next().await {
+            // Like a client library, skip the confirmation of the watch and progress notifications.
             if let Some(result) = events_or_error(response) {
                 return result.map(Some);
             }

@@ -1,7 +1,11 @@
 //! Maps each method to the function that implements it.
 //!
 //! The functions require a [`Call`](super::call::Call), which only the checks in `call.rs` can create. So no check can
-//! be omitted. The argument of `admit` is true only for a serializable range, which a learner may serve.
+//! be omitted.
+//!
+//! `admit` checks that this member serves the method if it is a learner, that there is a leader if the client requires
+//! one, and that the user may call the method. Its argument is true only for a serializable range, which a learner may
+//! serve. `check_member` runs only the first two checks.
 
 use crate::grpc::handler::{Handler, Reply, decode, decode_on_stream};
 use crate::grpc::{

@@ -1,5 +1,5 @@
-//! Encodes the responses of the frequent calls in `fast_calls`. The store contains encoded records, which are inserted
-//! into responses without decoding them.
+//! Encodes the responses of the frequent calls in `fast_calls`. A *record* is an encoded `KeyValue` from the store.
+//! Records are inserted into responses without decoding them.
 //!
 //! Fields are written in ascending order, without zero values, like in Go and prost.
 
@@ -25,7 +25,7 @@ pub(crate) enum CallResponse {
     /// A watch response without events, or a fragment of a large one.
     Watch(WatchResponse),
     Events(EventsResponse),
-    /// A message that another thread has encoded.
+    /// A large message that was encoded in advance, so that the connection's task need not encode it.
     Encoded(Bytes),
 }
 
@@ -53,7 +53,7 @@ impl From<EncodedRange> for RangeResponse {
 }
 
 impl CallResponse {
-    /// Returns the number of events.
+    /// Returns the number of watch events in the message.
     pub(crate) fn events(&self) -> usize {
         match self {
             Self::Watch(response) => response.events.len(),
@@ -95,6 +95,7 @@ impl http2::ResponseMessage for CallResponse {
         }
     }
 
+    /// Appends the message to `out`. Writes to `out.tail()` copy their bytes, but `out.put` does not copy large ones.
     fn encode(self, out: &mut Buffer) {
         match self {
             Self::Put(response) => response.encode_raw(out.tail()),
@@ -127,6 +128,7 @@ pub(crate) fn range_bytes(response: EncodedRange) -> Vec<u8> {
     bytes
 }
 
+/// Returns the length of the encoded response in bytes.
 pub(crate) fn range_len(EncodedRange { header, result }: &EncodedRange) -> usize {
     let records_len: usize = result.records.iter().map(|record| field_len(record.len())).sum();
     // The tag and the value 1.

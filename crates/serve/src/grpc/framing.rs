@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// The header field with the name of the compression.
+/// The header field with the name of the compression. It applies only to messages that are marked as compressed.
 const ENCODING_FIELD: &str = "grpc-encoding";
 
 /// The maximum length of a message to a client.
@@ -51,6 +51,7 @@ struct RequestReader {
     message_reader: MessageReader,
     /// Received data that was not processed yet.
     data: Bytes,
+    /// The request has announced gzip, so its messages may be compressed.
     is_compressed: bool,
     /// The maximum length of a message, in bytes.
     max: usize,
@@ -173,7 +174,7 @@ mod tests {
     use api::mvccpb::KeyValue;
     use prost::Message as _;
 
-    fn pair(key: &'static str) -> KeyValue {
+    fn key_value(key: &'static str) -> KeyValue {
         KeyValue { key: key.into(), ..KeyValue::default() }
     }
 
@@ -189,7 +190,7 @@ mod tests {
     #[tokio::test]
     async fn messages_round_trip_with_any_chunk_size() {
         for is_compressed in [false, true] {
-            let replies = ["a", "", "some more"].map(|key| Ok(Reply::new(pair(key))));
+            let replies = ["a", "", "some more"].map(|key| Ok(Reply::new(key_value(key))));
             let last = Err(Status::from(api::Error::NoLeader));
             let replies = stream::iter(replies.into_iter().chain([last])).boxed();
             let response = message_response(replies, is_compressed);
@@ -204,7 +205,8 @@ mod tests {
                     .into_iter()
                     .map(|message| message.expect("the message is valid"))
                     .collect();
-                let sent = ["a", "", "some more"].map(|key| Bytes::from(pair(key).encode_to_vec()));
+                let sent =
+                    ["a", "", "some more"].map(|key| Bytes::from(key_value(key).encode_to_vec()));
                 assert_eq!(found, sent, "in pieces of {size}");
             }
         }
@@ -212,7 +214,7 @@ mod tests {
 
     #[test]
     fn an_empty_response_is_not_compressed() {
-        let encode = |key| frame(&Reply::new(pair(key)), true).expect("a short message");
+        let encode = |key| frame(&Reply::new(key_value(key)), true).expect("a short message");
         assert_eq!(encode("")[..], [0; PREFIX_LEN]);
         assert_eq!(encode("a")[0], 1);
     }

@@ -88,13 +88,13 @@ pub(super) fn decode_on_stream<T: Message + Default>(message: Bytes) -> Result<T
     T::decode(message).map_err(|_| malformed_on_stream())
 }
 
-/// Returns the error with which grpc-go rejects the message of a unary call that cannot be decoded.
+/// Returns grpc-go's error for an undecodable message in a unary call.
 pub(crate) fn malformed() -> Status {
     let text = "grpc: error unmarshalling request: proto: cannot parse invalid wire-format data";
     Status::new(Code::Internal, text)
 }
 
-/// Returns the error with which grpc-go rejects a message of a streaming call that cannot be decoded.
+/// Returns grpc-go's error for an undecodable message in a streaming call.
 pub(crate) fn malformed_on_stream() -> Status {
     let text = "grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data";
     Status::new(Code::Internal, text)

@@ -204,14 +204,15 @@ mod tests {
     use std::pin::pin;
     use std::sync::Arc;
 
-    /// Waits for a response that needs memory, while other responses use all of it.
+    /// Takes the whole memory budget, so that `response` must wait. Then changes the key `a`, releases the budget, and
+    /// returns the response.
     async fn wait_for_memory<T>(
         member: &Member,
         response: impl Future<Output = Result<T, Status>>,
     ) -> T {
-        let (other, mut response) = (Arc::default(), pin!(response));
-        let all = member.resources().budget().reserve(&other, MemoryNeed::Whole(u64::MAX)).await;
-        // The reservation succeeds, because all memory is still free.
+        let (other_client, mut response) = (Arc::default(), pin!(response));
+        let all =
+            member.resources().budget().reserve(&other_client, MemoryNeed::Whole(u64::MAX)).await;
         let all = all.expect("the budget has free memory");
         assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
         // Change the value to 300 bytes during the wait. The callers check that the response has this new value.
@@ -259,16 +260,16 @@ mod tests {
         let member = Member::start_with(config).await;
         member.put("a", 200).await;
         let root = member.enable_auth().await;
-        let (budget, other) = (member.resources().budget(), Arc::default());
+        let (budget, other_client) = (member.resources().budget(), Arc::default());
         let all = budget
-            .reserve(&other, MemoryNeed::Whole(u64::MAX))
+            .reserve(&other_client, MemoryNeed::Whole(u64::MAX))
             .await
             .expect("the budget has free memory");
         let range = RangeRequest { key: "a".into(), ..RangeRequest::default() };
         let call = member.call(&root, Method::Range).await;
         let mut response = pin!(range_async(call, range));
         assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
-        // The range continues in a task, which identifies the user first.
+        // The range continues in a task. Let that task identify the user before the role is added.
         tokio::task::yield_now().await;
         let role = AuthRoleAddRequest { name: "a".into() };
         auth::role_add(call, role).await.expect("the role is new");
@@ -285,9 +286,9 @@ mod tests {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 200).await;
-        let (budget, other) = (member.resources().budget(), Arc::default());
+        let (budget, other_client) = (member.resources().budget(), Arc::default());
         let all = budget
-            .reserve(&other, MemoryNeed::Whole(u64::MAX))
+            .reserve(&other_client, MemoryNeed::Whole(u64::MAX))
             .await
             .expect("the budget has free memory");
         let delete =
@@ -316,18 +317,18 @@ mod tests {
             let (key, range_end) = ("a".into(), range_end.into());
             let range = RangeRequest { key, range_end, ..RangeRequest::default() };
             let success = vec![RequestOp { request: Some(Op::RequestRange(range)) }];
-            let (done, reader) = callback();
+            let (done, thread_id) = callback();
             txn(call, TxnRequest { success, ..TxnRequest::default() }, |response| {
                 done(response.map(|_| std::thread::current().id()));
             });
-            receive(reader).await.expect("the range succeeds") == std::thread::current().id()
+            receive(thread_id).await.expect("the range succeeds") == std::thread::current().id()
         };
         assert_eq!((builds_here("b").await, builds_here("c").await), (true, false));
         member.server.stop().await;
     }
 
     #[tokio::test]
-    async fn requests_wait_for_memory_and_are_executed_once() {
+    async fn requests_that_wait_for_memory_return_the_value_from_after_the_wait() {
         let _limit = SMALL_RESPONSE_BYTES.set(100);
         let (member, caller) = (Member::start().await, Caller::default());
         member.put("a", 200).await;

@@ -23,7 +23,7 @@ limits::limit! {
     const LEASES_MAX: usize = 50_000_000, random_min 1_000_000;
 }
 
-/// Renews a lease, if the caller may write all keys that are attached to it.
+/// Renews a lease to its full time to live, if the caller may write all keys that are attached to it.
 pub(crate) async fn renew(
     server: &Server,
     caller: &Caller,
@@ -138,6 +138,7 @@ pub(crate) fn keep_alive(
     requests: BoxStream<'static, Result<LeaseKeepAliveRequest, Status>>,
 ) -> BoxStream<'static, Result<LeaseKeepAliveResponse, Status>> {
     let (server, caller) = (call.server().clone(), call.caller().clone());
+    // This future never completes unless the client requires a leader.
     let leader_lost = caller.leader_lost(&server);
     let state = Some((requests, server, caller, leader_lost));
     let responses = stream::unfold(state, |state| async {
@@ -162,18 +163,18 @@ pub(crate) fn keep_alive(
     responses.boxed()
 }
 
-/// Returns the remaining time of a lease. If the request includes `keys`, the caller must be permitted to read all
-/// attached keys.
+/// Returns the remaining time of a lease. If the client also requests the attached keys, the caller must be
+/// permitted to read all of them.
 pub(crate) async fn time_to_live(
     call: Call<'_>,
-    LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
+    LeaseTimeToLiveRequest { id, keys: with_keys }: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let server = call.server();
     if server.is_auth_enabled() {
-        check_keys(server, call.caller(), keys.then_some(id), AuthStore::check_read).await?;
+        check_keys(server, call.caller(), with_keys.then_some(id), AuthStore::check_read).await?;
     }
-    let times = server.lease_times(id, keys).await.map_err(status)?;
-    if keys && server.is_auth_enabled() {
+    let times = server.lease_times(id, with_keys).await.map_err(status)?;
+    if with_keys && server.is_auth_enabled() {
         // The leader may know of keys that this member did not know at the first check.
         let (identity, auth) = (call.caller().authenticated_user(server).await?, server.auth());
         if auth.check_admin(identity.info()).is_err() {
@@ -253,7 +254,7 @@ mod tests {
     /// A check fails if the auth revision changes while the check waits for the keys of the lease. The user could have
     /// lost the permission for one of these keys.
     #[tokio::test]
-    async fn a_change_of_permissions_rejects_a_renewal() {
+    async fn a_change_of_permissions_fails_a_running_check_but_not_a_later_renewal() {
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let member = Member::start_with(config).await;
         let root = member.enable_auth().await;

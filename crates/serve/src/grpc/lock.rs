@@ -1,8 +1,9 @@
 //! The services Lock and Election, for clients without a library that implements locks. The
 //! algorithms are in `concurrency`.
 //!
-//! `Lock` and `Campaign` put a key for the client, and then wait for its turn. They run in their own task, which
-//! outlives the call: if the client disconnects while it waits, the task must still delete that key.
+//! `Lock` and `Campaign` put a key for the client, and then wait until the client holds the lock or is the leader.
+//! They run in their own task, which outlives the call: if the client disconnects while it waits, the task must still
+//! delete that key.
 
 use crate::concurrency;
 use crate::grpc::call::Call;
@@ -138,7 +139,7 @@ mod tests {
 
         let call = member.call(&caller, Method::Campaign).await;
         let request = || CampaignRequest { name: "e".into(), ..CampaignRequest::default() };
-        let leader = campaign(call, request()).await.expect("there is no leader").leader;
+        let leader = campaign(call, request()).await.expect("the first candidate wins").leader;
         tokio::select! {
             _ = campaign(call, request()) => panic!("a second candidate won the election"),
             () = member.wait_for_keys("e/", 2) => {}

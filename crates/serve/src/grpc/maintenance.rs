@@ -60,6 +60,7 @@ pub(crate) async fn status_of(call: Call<'_>, _: StatusRequest) -> Result<Status
         db_size_in_use: signed(member_status.in_use_bytes),
         is_learner: member_status.is_learner,
         storage_version: storage_version(server),
+        // -1 means that there is no quota.
         db_size_quota: server.config().quota_bytes.map_or(-1, signed),
         downgrade_info: Some(downgrade),
     };
@@ -115,6 +116,7 @@ pub(crate) async fn snapshot(
     call: Call<'_>,
     _: SnapshotRequest,
 ) -> Result<BoxStream<'static, Result<SnapshotResponse, Status>>, Status> {
+    // An image is a copy of the database in etcd's format, which is read as a stream of parts.
     let image = call.server().image().await.map_err(status)?;
     tracing::info!(total_bytes = image.bytes, "sending database snapshot to client");
     let (remaining_bytes, version) = (image.bytes, storage_version(call.server()));

@@ -22,7 +22,8 @@ use std::sync::Arc;
 pub(crate) enum RangeReply {
     /// A response whose records are all in memory.
     Whole(BudgetedResponse<EncodedRange>),
-    /// A large response whose records are only located. They are read part by part while the response is sent.
+    /// A large response that has only the locations of its records in the store. The records are read part by part
+    /// while the response is sent.
     Parts(RangeInParts),
 }
 
@@ -33,7 +34,8 @@ pub(super) struct PendingRange {
     in_parts: bool,
     /// The user who sent the request. `prepare` sets this field.
     identity: Identity,
-    /// The memory that a large response needs; `None` before it was computed.
+    /// The memory that a large response needs; `None` before it was computed. Its `part_bytes` is `Some` only if the
+    /// response is sent in parts. It covers the locations of the records, and twice the largest record.
     memory: Option<RangeMemory>,
     timer: ReadTimer,
     slow_log: SlowRequestLog,
@@ -88,17 +90,15 @@ impl Read for PendingRange {
                 }
             }
         };
-        let part_bytes = memory.part_bytes.filter(|_| self.in_parts);
-        self.memory = Some(RangeMemory { part_bytes, ..memory });
-        let need = match part_bytes {
-            Some(part_bytes) => {
-                MemoryNeed::Parts { bytes: memory.complete_bytes, index_bytes: part_bytes }
-            }
+        let index_bytes = memory.part_bytes.filter(|_| self.in_parts);
+        self.memory = Some(RangeMemory { part_bytes: index_bytes, ..memory });
+        let need = match index_bytes {
+            Some(index_bytes) => MemoryNeed::Parts { bytes: memory.complete_bytes, index_bytes },
             None => MemoryNeed::Whole(memory.complete_bytes),
         };
         let share = resources.reserve_memory(need, &caller.connection).await?;
-        // Many large reads at the same time would delay small calls.
-        let turn = match part_bytes {
+        // Wait for a turn, because many large reads at the same time would delay small calls.
+        let turn = match index_bytes {
             Some(_) => Some(resources.turns.clone().next().await),
             None => None,
         };
@@ -139,7 +139,7 @@ impl Read for PendingRange {
             Err(error) => {
                 let extent = |(): &()| unreachable!("a failed range has no extent");
                 let result = Err::<&(), _>(&error);
-                self.finish(resources, &caller.connection, (0, 0), result, extent);
+                self.record_and_log(resources, &caller.connection, (0, 0), result, extent);
                 done(Err(error));
             }
         }
@@ -169,7 +169,7 @@ impl PendingRange {
             count: range.result.count,
             bytes: range_len(range),
         };
-        self.finish(resources, connection, (keys, bytes), result.as_ref(), extent);
+        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), extent);
         result.map(|range| RangeReply::Whole(BudgetedResponse { response: range, share }))
     }
 
@@ -194,7 +194,7 @@ impl PendingRange {
             count: range.records.count,
             bytes: parts_len(range),
         };
-        self.finish(resources, connection, (keys, bytes), result.as_ref(), extent);
+        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), extent);
         result.map(RangeReply::Parts)
     }
 
@@ -210,9 +210,9 @@ impl PendingRange {
     }
 
     /// Records metrics, counts the request, and logs it if it was slow. `keys` is the number of visited keys, and
-    /// `bytes` is the size of the records. For a response in parts, `bytes` includes some bytes of encoding for each
-    /// record. `extent` returns the sizes of a successful response for the log.
-    fn finish<T>(
+    /// `bytes` is the size of the records. For a response in parts, `bytes` is the size of the whole encoded
+    /// message. `extent` returns the sizes of a successful response for the log.
+    fn record_and_log<T>(
         self,
         resources: &Resources,
         connection: &Connection,
@@ -227,8 +227,11 @@ impl PendingRange {
             // The last two arguments: the request was slow, and has deleted no keys.
             resources.usage.completed(sender, prefix, true, 0);
         }
+        // Record the durations in the metrics, whether or not the request was slow.
         slow_requests::range(server, elapsed, result.is_ok());
         let error = result.err().map(|status| &*status.message);
+        // There are two log lines: this one has the threshold `--warning-apply-duration`, and that of `slow_log` has
+        // `--warning-unary-request-duration`.
         slow_requests::log_read(server, elapsed.total, "read-only range ", error, || {
             let sizes = result.map(|range| {
                 let Extent { records, bytes, .. } = extent(range);

@@ -43,6 +43,7 @@ impl RangeMessage {
     pub(crate) fn new(range: RangeInParts) -> Self {
         let RangeInParts { header, records, share } = range;
         if let Some(share) = &share {
+            // The response is ready. From now on, the budget may close the connection if its client does not read.
             share.prepared();
         }
         let (mut head, mut end) = (Vec::new(), Vec::new());
@@ -57,9 +58,9 @@ impl RangeMessage {
         self.head.len() + records_len(&self.records, 0..self.records.len()) + self.end.len()
     }
 
-    /// Returns the indexes of the records in the next part: at most [`RANGE_PART_BYTES`], or a
-    /// single record.
-    fn part(&self) -> Range<usize> {
+    /// Returns the indexes of the records in the next part. A part has at most [`RANGE_PART_BYTES`] bytes of encoded
+    /// records, or a single larger record.
+    fn next_part_indexes(&self) -> Range<usize> {
         let (mut end, mut bytes) = (self.next_index, 0);
         while end < self.records.len() {
             bytes += field_len(self.records.record_len(end));
@@ -74,7 +75,7 @@ impl RangeMessage {
 
 impl http2::Parts for RangeMessage {
     fn next(&mut self, out: &mut Buffer) -> Result<(), Status> {
-        let indexes = self.part();
+        let indexes = self.next_part_indexes();
         let len = records_len(&self.records, indexes.clone());
         let mut part = Vec::with_capacity(self.head.len() + len + self.end.len());
         part.extend(std::mem::take(&mut self.head));
@@ -154,14 +155,14 @@ mod tests {
         let all = RangeQuery { key: "a".into(), range_end: "z".into(), ..RangeQuery::default() };
         let records = view.locate_range(&all).expect("the range is valid");
         let mut message = RangeMessage::new(RangeInParts { header, records, share: None });
-        let (len, mut out, mut sizes) = (message.len(), Buffer::default(), Vec::new());
+        let (len, mut out, mut records_per_part) = (message.len(), Buffer::default(), Vec::new());
         while out.len() < len {
             let before = message.next_index;
             http2::Parts::next(&mut message, &mut out).expect("the records can be read");
             assert!(message.next_index > before, "the part has no records");
-            sizes.push(message.next_index - before);
+            records_per_part.push(message.next_index - before);
         }
-        assert_eq!(sizes, [2, 1, 1, 1, 1]);
+        assert_eq!(records_per_part, [2, 1, 1, 1, 1]);
         let result = view.range(&all).expect("the range is valid");
         assert_eq!(out.to_vec(), range_bytes(EncodedRange { header, result }));
         member.server.stop().await;

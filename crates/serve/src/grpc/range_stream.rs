@@ -36,14 +36,14 @@ pub(crate) async fn range_stream(
     let prefix = request.key.slice_ref(range_prefix(&request));
     // Count one read with 0 keys and 0 bytes. `ChunkStream::next` adds the keys and bytes of each chunk.
     resources.usage.read(sender(&connection, &identity), &prefix, 0, 0);
-    let chunks_left = ChunkStream { resources, identity, connection, prefix, chunks, first, share };
-    let responses = stream::unfold(Some(chunks_left), |chunks_left| async {
-        let mut chunks_left = chunks_left?;
-        match chunks_left.next().await {
+    let state = ChunkStream { resources, identity, connection, prefix, chunks, first, share };
+    let responses = stream::unfold(Some(state), |state| async {
+        let mut state = state?;
+        match state.next().await {
             Ok(None) => None,
             // The stream ends after an error.
             Err(status) => Some((Err(status), None)),
-            Ok(Some(chunk)) => Some((Ok(chunk), Some(chunks_left))),
+            Ok(Some(chunk)) => Some((Ok(chunk), Some(state))),
         }
     });
     Ok(responses.boxed())
@@ -82,9 +82,11 @@ impl ChunkStream {
             self.resources.usage.read_more(sender, &self.prefix, records.len() as u64, bytes);
         }
         if let Some(share) = &self.share {
+            // The chunk is ready. From now on, the budget may close the connection if its client does not read.
             share.prepared();
         }
-        // The permissions can change while a slow client reads.
+        // The permissions can change while a slow client reads. It must not receive keys that it may no longer read.
+        // So any change of users or roles ends the stream of an authenticated user.
         if !self.resources.server().is_auth_unchanged(&self.identity) {
             return Err(api::Error::AuthOldRevision.into());
         }
@@ -121,6 +123,7 @@ mod tests {
         // The budget is 1 KiB and no chunk counts as small, so each chunk needs the whole budget.
         let _limits = [RESPONSE_BUDGET_KIB.set(1), SMALL_RESPONSE_BYTES.set(1)];
         let member = Member::start().await;
+        // The first chunk has ten keys, so eleven keys need a second chunk.
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {
             member.put(key, 1).await;
         }
@@ -130,10 +133,10 @@ mod tests {
         let call = member.call(&caller, Method::RangeStream).await;
         let chunks = range_stream(call, all.clone()).await.expect("a valid request");
         let keys = |chunk: RangeStreamResponse| chunk.range_response.map(|range| range.kvs.len());
-        let sizes: Vec<_> =
+        let keys_per_chunk: Vec<_> =
             chunks.map(|chunk| keys(chunk.expect("the budget has free memory"))).collect().await;
-        assert_eq!(sizes.iter().flatten().sum::<usize>(), 11, "{sizes:?}");
-        assert!(sizes.len() > 1, "{sizes:?}");
+        assert_eq!(keys_per_chunk.iter().flatten().sum::<usize>(), 11, "{keys_per_chunk:?}");
+        assert!(keys_per_chunk.len() > 1, "{keys_per_chunk:?}");
         assert_eq!(member.resources().budget().free(), 1 << 10);
         let rejected = range_stream(call, RangeRequest { revision: 99, ..all }).await;
         assert_eq!(rejected.map(drop), Err(api::Error::FutureRev.into()));

@@ -45,9 +45,11 @@ impl ReadOnlyTxn {
         if let Ok(response) = &mut response {
             complete_header(&resources.headers, &mut response.header);
         }
-        // Compat: the wait for the read index is not included in the duration.
+        // Compat: the metrics and `log_read` use `reading`, the duration without the wait for the read index. Only
+        // `slow_log` and the usage statistics use the total duration.
         let elapsed = self.timer.elapsed();
         let reading = elapsed.reading.unwrap_or_default();
+        // Record the metrics, whether or not the request was slow.
         slow_requests::read_only_txn(server, &operations, response.is_ok(), reading);
         let (sender, prefix) = (sender(connection, identity), read_prefix(&request));
         let (keys, bytes) = response.as_ref().map_or((0, 0), read_size);

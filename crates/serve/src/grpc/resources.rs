@@ -23,7 +23,7 @@ pub(crate) struct Resources {
     budget: Budget,
     /// Creates the `ResponseHeader` of responses.
     pub(super) headers: Headers,
-    /// Limits the number of large reads that run at the same time.
+    /// A semaphore that limits the number of large reads that run at the same time.
     pub(super) turns: Turns,
     pub(super) runtime: Handle,
     /// Counts requests by client, prefix and user.
@@ -109,6 +109,7 @@ impl Resources {
         self.reserve_memory(MemoryNeed::Whole(bytes), connection).await.map(Some)
     }
 
+    /// Like `reserve`, but always reserves a share, however small `need` is.
     pub(super) async fn reserve_memory(
         &self,
         need: MemoryNeed,

@@ -30,13 +30,14 @@ pub(crate) async fn history(
     }
     let reader = Reader::new(call, request.serializable).await?;
     call.server().auth().check_read(reader.identity.info(), &key, &Bytes::new())?;
-    let entries = entries_max(request.limit, HISTORY_PAGE_REVISIONS);
+    let max_entries = entries_max(request.limit, HISTORY_PAGE_REVISIONS);
     let key_to_read = key.clone();
-    let reading = reader.page(HISTORY_PAGE_BYTES.get(), move |view, bytes| {
-        let page = view.revisions(&key_to_read, before, !keys_only, PageLimits { entries, bytes });
-        // A single revision can exceed `bytes`, the reserved memory. Its value is then not read yet: `Reader::page`
-        // discards this result, reserves more memory, and calls this closure again.
-        let reads_values = !keys_only && page.bytes <= bytes;
+    let reading = reader.page(HISTORY_PAGE_BYTES.get(), move |view, reserved_bytes| {
+        let page_limits = PageLimits { entries: max_entries, bytes: reserved_bytes };
+        let page = view.revisions(&key_to_read, before, !keys_only, page_limits);
+        // A single revision can exceed `reserved_bytes`. Its value is then not read yet: `Reader::page` discards
+        // this result, reserves more memory, and calls this closure again.
+        let reads_values = !keys_only && page.bytes <= reserved_bytes;
         let revisions =
             if reads_values { with_values(view, &page)? } else { without_values(&page) };
         Ok(((revisions, page.more), page.bytes))

@@ -17,13 +17,14 @@ pub(crate) async fn list(
     let ranges = reader.readable_ranges(&request.prefix)?;
     let ListRequest { prefix, after, revision, deleted, .. } = request;
     let query = ListQuery { prefix: prefix.clone(), after, revision, with_deleted: deleted };
-    let entries = entries_max(request.limit, KEYS_PAGE_ENTRIES);
+    let max_entries = entries_max(request.limit, KEYS_PAGE_ENTRIES);
     let reading = reader.page(KEYS_PAGE_BYTES.get(), move |view, bytes| {
-        let page = view.list(&query, &ranges, PageLimits { entries, bytes })?;
-        let bytes = page.bytes;
-        Ok((page, bytes))
+        let page = view.list(&query, &ranges, PageLimits { entries: max_entries, bytes })?;
+        let page_bytes = page.bytes;
+        Ok((page, page_bytes))
     });
     let ReadResult { view, result: page, bytes, share } = reading.await?;
+    // Add the read to the usage statistics.
     reader.count(&prefix, page.entries.len() as u64, bytes);
     let entries = page.entries.into_iter().map(|entry| match entry {
         ListEntry::Key(entry) => key_entry(entry),

@@ -1,4 +1,5 @@
-//! Searches for keys by parts of their names, and sends the results while it searches.
+//! Searches for keys that contain all words of a text, and sends the results while it searches. Values are not
+//! searched.
 //!
 //! A search runs in steps, each of which examines a limited number of keys and produces one response. The next step
 //! starts when the transport requests the next response. So a search stops if its client disconnects, and pauses if its
@@ -48,8 +49,8 @@ pub(crate) async fn search(
         false => [&request.after[..], &[0]].concat().into(),
     };
     let remaining = entries_max(request.limit, KEYS_PAGE_ENTRIES);
-    let target = Arc::new((query, ranges));
-    let search = Search { reader, target, from, remaining, searched: 0, share: None };
+    let query_and_ranges = Arc::new((query, ranges));
+    let search = Search { reader, query_and_ranges, from, remaining, searched: 0, share: None };
     let responses = stream::try_unfold(Some(search), |search| async {
         let Some(mut search) = search else { return Ok(None) };
         let (response, has_ended) = search.next().await?;
@@ -62,7 +63,7 @@ pub(crate) async fn search(
 struct Search {
     reader: Reader,
     /// The query, and the ranges of keys that the user may read.
-    target: Arc<(SearchQuery, KeyRanges)>,
+    query_and_ranges: Arc<(SearchQuery, KeyRanges)>,
     /// The key from which the next step searches.
     from: Bytes,
     /// The number of results that may still be sent before the limit of the request is reached.
@@ -79,31 +80,34 @@ impl Search {
         // Release the previous share before waiting for the next one. Otherwise, searches could wait for each other's
         // memory.
         self.share = None;
-        let (target, from, entries) = (Arc::clone(&self.target), self.from.clone(), self.remaining);
+        let (query_and_ranges, from, entries) =
+            (Arc::clone(&self.query_and_ranges), self.from.clone(), self.remaining);
         let reading = self.reader.page(KEYS_PAGE_BYTES.get(), move |view, bytes| {
-            let (query, ranges) = &*target;
+            let (query, ranges) = &*query_and_ranges;
             let step = view.search(query, ranges, &from, PageLimits { entries, bytes })?;
-            let bytes = step.page.bytes;
-            Ok((step, bytes))
+            let page_bytes = step.page.bytes;
+            Ok((step, page_bytes))
         });
         let ReadResult { view, result: step, bytes, share } = reading.await?;
-        let searched = u64::try_from(step.searched).unwrap_or_default();
-        let (query, _) = &*self.target;
-        self.reader.count(&query.prefix, searched, bytes);
+        let searched_in_step = u64::try_from(step.searched).unwrap_or_default();
+        let (query, _) = &*self.query_and_ranges;
+        // Add the step to the usage statistics.
+        self.reader.count(&query.prefix, searched_in_step, bytes);
         if let Some(share) = &share {
+            // The response is ready. From now on, the budget may close the connection if its client does not read.
             share.prepared();
         }
         self.share = share;
         self.searched += step.searched;
         self.remaining -= step.page.entries.len();
-        let is_limited = self.remaining == 0 && step.next.is_some();
+        let stopped_at_limit = self.remaining == 0 && step.next.is_some();
         let has_ended = self.remaining == 0 || step.next.is_none();
         self.from = step.next.unwrap_or_default();
         let response = SearchResponse {
             header: Some(self.reader.resources.headers.at(view.revision())),
             entries: step.page.entries.into_iter().map(key_entry).collect(),
             searched: self.searched,
-            more: is_limited,
+            more: stopped_at_limit,
         };
         Ok((response, has_ended))
     }

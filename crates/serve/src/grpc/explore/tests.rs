@@ -56,7 +56,7 @@ impl Test {
         kv::delete_range_async(self.call().await, delete).await.map(drop).expect("a valid request");
     }
 
-    /// Returns all keys.
+    /// Returns all keys with their values.
     async fn all(&self) -> Vec<KeyValue> {
         let (key, range_end) = ("\0".into(), "\0".into());
         let range = RangeRequest { key, range_end, ..RangeRequest::default() };
@@ -118,7 +118,7 @@ async fn an_undo_restores_all_keys_in_several_transactions() {
 }
 
 #[tokio::test]
-async fn an_undo_is_rejected_if_a_key_has_changed_since_the_dry_run() {
+async fn an_undo_is_rejected_if_it_is_invalid_or_a_key_is_newer_than_unchanged_since() {
     let test = Test::start().await;
     let first = test.put("a", "1", 0).await;
     let second = test.put("b", "2", 0).await;
@@ -197,6 +197,7 @@ async fn an_undo_attaches_keys_only_to_existing_leases() {
 #[tokio::test]
 async fn a_search_sends_results_up_to_its_limit() {
     let test = Test::start().await;
+    // In the order of the keys, the 25 keys in "/Even/" precede the 25 keys in "/odd/".
     for number in 0..50 {
         test.put(&format!("/{}/{number:02}", ["Even", "odd"][number % 2]), "", 0).await;
     }
@@ -218,7 +219,7 @@ async fn a_search_sends_results_up_to_its_limit() {
     let after = first[0].entries[9].key.clone();
     let rest = search(SearchRequest { after, ..all.clone() }).await;
     assert_eq!(summary(&rest), (15, 40, false));
-    // The first put has the revision 2, so ten keys exist at revision 11.
+    // The first put has the revision 2, so ten keys exist at revision 11, and five of them match.
     let old = search(SearchRequest { revision: 11, ..all.clone() }).await;
     assert_eq!(summary(&old).0, 5);
     assert_eq!(summary(&search(SearchRequest { match_case: true, ..all }).await), (0, 50, false));
@@ -243,7 +244,7 @@ async fn pages_of_keys_have_a_maximum_size() {
     for key in ["a", "b", "c"] {
         test.put(key, "", 0).await;
     }
-    // An entry needs 128 bytes in addition to its key.
+    // An entry needs 129 bytes: 128, and 1 for its key.
     for (bytes, expected) in [(2 * 129, 2), (2 * 129 - 1, 1)] {
         let _limit = KEYS_PAGE_BYTES.set(bytes);
         let page = list(test.call().await, ListRequest::default()).await.expect("a valid request");
@@ -332,7 +333,7 @@ async fn the_size_limit_of_a_history_page_counts_keys_and_values() {
     for value in ["12345", "23456", "34567"] {
         test.put("a", value, 0).await;
     }
-    // A revision needs 128 bytes in addition to its key and its value.
+    // A revision needs 134 bytes: 128, 1 for its key, and 5 for its value.
     for (bytes, expected) in [(2 * 134, 2), (2 * 134 - 1, 1)] {
         let _limit = history::HISTORY_PAGE_BYTES.set(bytes);
         let request = HistoryRequest { key: "a".into(), ..HistoryRequest::default() };
@@ -386,29 +387,32 @@ async fn users_see_and_restore_only_their_keys() {
     let root = test.member.enable_auth().await;
     let reader = add_user(&test.member, &root, "reader", false).await;
     let writer = add_user(&test.member, &root, "writer", true).await;
-    let entries = async |test: &Test, prefix: &'static str| {
+    // Returns the listed folders, each with its number of keys.
+    let folders = async |test: &Test, prefix: &'static str| {
         let request = ListRequest { prefix: prefix.into(), ..ListRequest::default() };
         let page = list(test.call().await, request).await?.response;
         Ok::<_, Status>(page.entries.into_iter().map(|entry| (entry.key, entry.keys)).collect())
     };
-    let found = async |test: &Test, prefix: &'static str| {
+    // Searches for "1", and returns the number of results and the number of searched keys.
+    let search_counts = async |test: &Test, prefix: &'static str| {
         let request = SearchRequest { prefix: prefix.into(), text: "1".into(), ..<_>::default() };
         let responses = search(test.call().await, request).await?.collect::<Vec<_>>().await;
         let last = responses.into_iter().next_back().expect("a response")?;
         Ok::<_, Status>((last.entries.len(), last.searched))
     };
     test.caller = root.clone();
-    assert_eq!(entries(&test, "/").await, Ok(vec![("/a/".into(), 2), ("/b/".into(), 1)]));
-    assert_eq!(found(&test, "").await, Ok((2, 3)));
+    assert_eq!(folders(&test, "/").await, Ok(vec![("/a/".into(), 2), ("/b/".into(), 1)]));
+    assert_eq!(search_counts(&test, "").await, Ok((2, 3)));
     test.caller = reader;
-    assert_eq!(entries(&test, "/").await, Ok(vec![("/a/".into(), 2)]));
-    assert_eq!(entries(&test, "/b/").await, denied());
-    assert_eq!(found(&test, "").await, Ok((1, 2)));
-    assert_eq!(found(&test, "/b").await, denied());
+    assert_eq!(folders(&test, "/").await, Ok(vec![("/a/".into(), 2)]));
+    assert_eq!(folders(&test, "/b/").await, denied());
+    assert_eq!(search_counts(&test, "").await, Ok((1, 2)));
+    assert_eq!(search_counts(&test, "/b").await, denied());
     for (key, is_permitted) in [("/a/1", true), ("/b/1", false)] {
         let request = HistoryRequest { key: key.into(), ..HistoryRequest::default() };
         assert_eq!(history(test.call().await, request).await.is_ok(), is_permitted, "{key}");
     }
+    // At revision 2, only `/a/1` existed. So an undo deletes `/a/2`, and `/b/1` if its range contains that key.
     let undo_a = |dry_run| UndoRequest {
         key: "/a/".into(),
         range_end: "/a0".into(),
@@ -425,7 +429,7 @@ async fn users_see_and_restore_only_their_keys() {
     test.caller = root;
     assert_eq!(test.undo(undo_all(2)).await.map(deletes), Ok(1));
     test.caller = Caller::default();
-    assert_eq!(found(&test, "").await, Err(api::Error::UserEmpty.into()));
+    assert_eq!(search_counts(&test, "").await, Err(api::Error::UserEmpty.into()));
     test.member.server.stop().await;
 }
 

@@ -23,8 +23,9 @@ use prost::Message as _;
 use std::collections::HashSet;
 
 limits::limit! {
-    /// Bytes that an undo reserves from the memory budget for responses: for the locations of a million old values, and
-    /// for the values that are being written. The reservation also limits how many undos run at the same time.
+    /// Estimated bytes that an undo needs: for the locations of a million old values, and for the values that are being
+    /// written. An undo reserves memory as for a response of this size (`budget.rs`). The reservation also limits how
+    /// many undos run at the same time.
     const UNDO_BYTES: u64 = 16 << 20, random_min 1;
 }
 
@@ -34,7 +35,7 @@ const TXN_HEADER_BYTES: usize = 4 << 10;
 /// Estimated bytes of an entry of the response, in addition to its key.
 const ENTRY_BYTES: u64 = 128;
 
-/// Maximum number of attempts to write a transaction while leases of its keys expire.
+/// Maximum number of attempts to write a transaction. It is repeated only if one of its leases has just expired.
 const LEASE_ATTEMPTS_MAX: usize = 3;
 
 pub(crate) async fn undo(
@@ -64,13 +65,13 @@ pub(crate) async fn undo(
     let mut undo = Undo { call, reader, dry_run, is_range, response, changes_bytes: 0 };
     match undo.run(request).await {
         Ok(()) => Ok(BudgetedResponse { response: undo.response, share }),
-        Err(status) => Err(undo.interrupted(status)),
+        Err(status) => Err(undo.with_restored_count(status)),
     }
 }
 
 /// An undo in progress.
 struct Undo<'a> {
-    /// The call for its transactions.
+    /// The inner `Txn` call with which the changes are written, on behalf of the client.
     call: Call<'a>,
     reader: Reader,
     dry_run: bool,
@@ -105,6 +106,7 @@ impl Undo<'_> {
                      a dry run"
                 )));
             }
+            // A `Restoration` produces the necessary changes in parts, one part for each transaction.
             view.restoration(&key, &range_end, revision).map_err(|error| read_status(&error))
         });
         let mut restoration = restoration.await??;
@@ -121,7 +123,8 @@ impl Undo<'_> {
             let Some(keys) = keys.map_err(|error| read_status(&error))? else { break };
             let mut changes = keys.into_iter().map(Change::new).collect::<Result<Vec<_>, _>>()?;
             if self.dry_run {
-                self.existing_leases(&mut changes).await?;
+                // Remove the keys that a real undo would omit because their leases no longer exist.
+                self.resolve_leases(&mut changes).await?;
             } else if let Some(revision) = self.write(&mut changes).await? {
                 header.revision = revision;
             }
@@ -154,11 +157,12 @@ impl Undo<'_> {
         Ok(restoration)
     }
 
-    /// Writes changes in a single transaction. Returns its revision, or `None` if there are no changes.
+    /// Writes changes in a single transaction, except for those that `resolve_leases` removes from `changes`. Returns
+    /// the revision of the transaction, or `None` if no changes remain.
     async fn write(&self, changes: &mut Vec<Change>) -> Result<Option<i64>, Status> {
         let mut attempts = 1;
         loop {
-            let leases = self.existing_leases(changes).await?;
+            let leases = self.resolve_leases(changes).await?;
             if changes.is_empty() {
                 return Ok(None);
             }
@@ -198,12 +202,12 @@ impl Undo<'_> {
         }
     }
 
-    /// Returns those previous leases of the deleted keys in `changes` that still exist.
+    /// Looks up the previous leases of the deleted keys in `changes`, and returns the leases that still exist.
     ///
     /// If a range is restored, also removes the deleted keys whose lease no longer exists from `changes`. Such a key,
     /// for example a lock, belonged to a process that has ended, and would stay forever without a lease. If the
     /// request has a single key whose lease no longer exists, the key is restored without a lease.
-    async fn existing_leases(&self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
+    async fn resolve_leases(&self, changes: &mut Vec<Change>) -> Result<HashSet<i64>, Status> {
         let needed: HashSet<i64> = changes.iter().filter_map(Change::old_lease).collect();
         if needed.is_empty() {
             return Ok(needed);
@@ -212,8 +216,8 @@ impl Undo<'_> {
         let leases: HashSet<i64> =
             leases.into_iter().filter(|lease| needed.contains(lease)).collect();
         if self.is_range {
-            let has_lease = |lease| leases.contains(&lease);
-            changes.retain(|change| change.old_lease().is_none_or(has_lease));
+            let lease_exists = |lease| leases.contains(&lease);
+            changes.retain(|change| change.old_lease().is_none_or(lease_exists));
         }
         Ok(leases)
     }
@@ -245,7 +249,7 @@ impl Undo<'_> {
     }
 
     /// Adds the number of keys that were already restored to an error's message, unless that number is 0.
-    fn interrupted(&self, status: Status) -> Status {
+    fn with_restored_count(&self, status: Status) -> Status {
         let UndoResponse { puts, deletes, .. } = self.response;
         if self.dry_run || puts + deletes == 0 {
             return status;
@@ -338,6 +342,7 @@ mod tests {
         member.put("b", 1).await;
         let call = member.call(&caller, Method::ExploreUndo).await;
         let reader = Reader::new(call, false).await.expect("there is no authentication");
+        // Pretend that earlier transactions have restored 8 keys.
         let response = UndoResponse { puts: 7, deletes: 1, ..UndoResponse::default() };
         let undo =
             Undo { call, reader, dry_run: false, is_range: true, response, changes_bytes: 0 };
@@ -353,7 +358,7 @@ mod tests {
             assert_eq!(status.code, Code::Aborted);
             let text = "8 keys were restored before an error: another client has changed \"b\" at the same time: \
                         repeat the request";
-            assert_eq!(undo.interrupted(status).message, text);
+            assert_eq!(undo.with_restored_count(status).message, text);
             assert_eq!(member.server.revision(), 3);
         }
         let mut too_many = (0..1000).map(|_| delete("a", 2)).collect();
