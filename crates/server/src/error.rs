@@ -10,8 +10,8 @@ pub enum Error {
     /// An error of the client API.
     #[error(transparent)]
     Api(#[from] api::Error),
-    /// An error without a code in etcd's client API. Clients receive the text with gRPC's code
-    /// Unknown, as from etcd.
+    /// An error that etcd's client API does not define. As from etcd, clients receive the text with the gRPC code
+    /// `Unknown`.
     #[error("{0}")]
     Other(String),
 }
@@ -69,10 +69,10 @@ pub enum Fatal {
     /// An error in the configuration of raft.
     #[error("raft")]
     Raft(#[from] raft::ConfigError),
-    /// An error in the configuration of the member or the cluster.
+    /// An invalid configuration of the member or the cluster, or a flag that names an unusable file or directory.
     #[error("{reason}")]
     Config {
-        /// The flag with the invalid value.
+        /// The name of the flag or argument that has the invalid value.
         field: &'static str,
         /// The error, and how to correct it.
         reason: String,
@@ -85,7 +85,7 @@ pub enum Fatal {
          data directory"
     )]
     Lost {
-        /// The path of this part.
+        /// The path of the missing or mismatched part.
         path: PathBuf,
         /// The error.
         reason: String,
@@ -93,7 +93,7 @@ pub enum Fatal {
     /// The member's keys differ from those of the other members.
     #[error("{member} found data inconsistency with peers")]
     Inconsistent {
-        /// The member's id, as in log lines.
+        /// The member's id, in hexadecimal.
         member: String,
     },
     /// The member has already run in this cluster, but its data directory has no log.
@@ -109,7 +109,7 @@ pub enum Fatal {
         id: u64,
         /// The member's name.
         name: String,
-        /// The member's peer URLs, as in the flag.
+        /// The member's peer URLs, separated by commas.
         peer_urls: String,
         /// The directory without a log.
         path: PathBuf,
@@ -128,7 +128,7 @@ pub enum Fatal {
         id: u64,
         /// The member's name.
         name: String,
-        /// The member's peer URLs, as in the flag.
+        /// The member's peer URLs, separated by commas.
         peer_urls: String,
         /// The log's directory.
         log: PathBuf,
@@ -137,7 +137,7 @@ pub enum Fatal {
         /// Index of the last entry that the store has applied.
         store_end: u64,
     },
-    /// A log entry that cannot be applied, or has a type that etcd never creates (`EntryConfChangeV2`).
+    /// A log entry that cannot be applied, or that has a type that etcd never creates (`EntryConfChangeV2`).
     #[error("log entry {index}: {reason}")]
     Entry {
         /// The index of the entry.

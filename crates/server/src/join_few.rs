@@ -4,8 +4,9 @@ use futures_util::future::maybe_done;
 use std::future::poll_fn;
 use std::task::Poll;
 
-/// Returns all results, in the order of the futures. This is for a few futures: each wake-up polls all of them.
-/// `join_all` supports thousands of futures, and compiles to much more code for each type.
+/// Runs the futures concurrently, and returns their results in the order of the futures. Use it only for a few futures,
+/// because each wake-up polls all of them. `join_all` scales to thousands, but compiles to much more code for each type
+/// of future.
 pub(crate) async fn join_few<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut futures: Vec<_> = futures.map(|future| Box::pin(maybe_done(future))).collect();
     poll_fn(|context| {

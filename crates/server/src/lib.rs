@@ -1,9 +1,9 @@
 //! A member of a cluster, which can run inside any program.
 //!
 //! [`Server::start`] opens the data directory, starts the threads, and returns the handle for all requests. Members
-//! exchange raft messages with the protocol of the crate `peer`, and other requests over HTTP (`peer_api`). The crate
-//! `serve` adds the ports and gRPC for clients. A put passes through `requests/propose.rs`, `stages/driver.rs`,
-//! `stages/log.rs` and `stages/apply.rs`; its result returns through `requests/waiters.rs`.
+//! exchange raft messages with the protocol of the crate `peer`, and send each other all remaining requests over HTTP
+//! (`peer_api`). The crate `serve` adds the ports and gRPC for clients. A put passes through `requests/propose.rs`,
+//! `stages/driver.rs`, `stages/log.rs` and `stages/apply.rs`; its result returns through `requests/waiters.rs`.
 //!
 //! Invariants:
 //! - an acknowledged write is durable in the logs of a quorum;

@@ -44,15 +44,16 @@ impl Server {
             return Ok(());
         }
         if !is_active(&self.shared) {
-            // This wakes `raise_alarm`. The closure does nothing, because the caller sends the response.
+            // This wakes `raise_alarm`. The closure does nothing, because the caller sends the response itself, through
+            // `after_nospace_alarm`.
             self.shared.rejected_for_space.add(Box::new(|| {}));
         }
         Err(api::Error::NoSpace.into())
     }
 
-    /// Calls `respond` after the NOSPACE alarm was activated, its activation has failed, or the member stops. If the
-    /// alarm is already active, calls it at once. For requests that [`Server::check_quota`] has rejected. `respond`
-    /// must not block.
+    /// Delays the response to a request that [`Server::check_quota`] has rejected. Calls `respond` as soon as the
+    /// NOSPACE alarm is active, its activation has failed, or the member stops. If the alarm is already active, the
+    /// call happens at once. `respond` must not block.
     pub fn after_nospace_alarm(&self, respond: impl FnOnce() + Send + 'static) {
         match is_active(&self.shared) {
             true => respond(),
@@ -77,14 +78,14 @@ mod tests {
     use tracing::Level;
 
     #[tokio::test]
-    async fn a_request_without_puts_is_accepted_by_a_full_store() {
+    async fn a_full_store_accepts_only_requests_without_cost() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().to_owned();
         let config = Config { data_dir, quota_bytes: Some(1), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
         assert!(server.ready().await);
         assert_eq!(server.check_quota(1), Err(api::Error::NoSpace.into()));
-        // Clients must be able to delete keys in a transaction.
+        // A transaction that only deletes keys has a cost of 0. Clients need it to free space.
         assert_eq!(server.check_quota(0), Ok(()));
         // The rejected request also activates the alarm.
         let activated = async {

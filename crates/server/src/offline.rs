@@ -33,20 +33,20 @@ pub struct Progress {
     pub step: &'static str,
     /// Number of bytes that the step has processed.
     pub done: u64,
-    /// Approximate total number of bytes.
+    /// Approximate number of bytes in the whole step.
     pub total: u64,
 }
 
 /// Receives the progress at the start and at the end of each step, and every few megabytes.
 pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
-/// Selects the progress reports to print: one every two seconds. If a report of a step was printed, the end of that
-/// step is printed too, however soon it follows. A command that takes less than two seconds prints no report.
+/// Selects the progress reports to print: at most one every two seconds. If a report of a step was printed, the end of
+/// that step is printed too, however soon it follows. A command that takes less than two seconds prints no report.
 #[derive(Debug)]
 pub struct ProgressFilter {
     /// The time of the last printed report, or at first the time when the filter was created.
     last: Instant,
-    /// The step of the last printed line, until a line reports the end of the step.
+    /// The step of the last printed report; `None` if there was no report, or if it reported the end of its step.
     unfinished: Option<&'static str>,
 }
 
@@ -57,7 +57,7 @@ impl Default for ProgressFilter {
 }
 
 impl ProgressFilter {
-    /// Time between two lines.
+    /// Time between two printed reports.
     const PERIOD: Duration = Duration::from_secs(2);
 
     /// Returns true if `progress` should be printed.

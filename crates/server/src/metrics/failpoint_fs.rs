@@ -20,7 +20,7 @@ pub(super) fn disk() -> Arc<dyn Fs> {
     if failpoint::ENABLED { Arc::new(FailpointFs) } else { Arc::new(OsFs) }
 }
 
-/// Returns an error if a test has enabled the fail point.
+/// Returns the error that a test has set for the fail point `point`, if any.
 fn check(point: &'static str, operation: Operation, path: &Path) -> Result<()> {
     let Some(name) = failpoint::error(point) else { return Ok(()) };
     let errno = match &*name {

@@ -27,7 +27,8 @@ pub struct PeerMetrics {
     pub received_bytes: Counter,
     pub send_failures: Counter,
     pub receive_failures: Counter,
-    /// Number of times that the member became inactive, because a stream, a message or a snapshot failed.
+    /// Number of times that contact with the member was lost: a stream from it failed, or sending it a message or a
+    /// snapshot failed. Further failures count only after the contact was restored.
     pub lost: Counter,
     /// Round-trip times to the member.
     pub round_trips: Histogram,
@@ -76,7 +77,7 @@ impl Peers {
     /// Records an event that the transport reports for the member `id`. Ignores the event if `PEER_METRICS_MAX` other
     /// ids already have metrics.
     pub(crate) fn record(&self, id: u64, traffic: Traffic) {
-        let Some(metrics) = self.of(id) else { return };
+        let Some(metrics) = self.get_or_create(id) else { return };
         match traffic {
             Traffic::Sent { bytes } => metrics.sent_bytes.add(bytes),
             Traffic::Received { bytes } => metrics.received_bytes.add(bytes),
@@ -107,8 +108,8 @@ impl Peers {
         }
     }
 
-    /// Returns the metrics of a member, or `None` if too many other ids have metrics.
-    fn of(&self, id: u64) -> Option<Arc<PeerMetrics>> {
+    /// Returns the metrics of a member, or `None` if its id is new and `PEER_METRICS_MAX` is reached.
+    fn get_or_create(&self, id: u64) -> Option<Arc<PeerMetrics>> {
         let mut all = lock(&self.0);
         if let Some(metrics) = all.get(&id) {
             return Some(Arc::clone(metrics));
@@ -163,7 +164,7 @@ mod tests {
             &metrics.snapshot_receive_failures,
         ];
         assert_eq!(counters.map(Counter::get), [3, 4, 1, 2, 1, 1, 0, 1]);
-        let open = [&metrics.snapshots_being_sent, &metrics.snapshots_being_received];
-        assert_eq!(open.map(Gauge::get), [1, 0]);
+        let in_progress = [&metrics.snapshots_being_sent, &metrics.snapshots_being_received];
+        assert_eq!(in_progress.map(Gauge::get), [1, 0]);
     }
 }

@@ -1,9 +1,9 @@
-//! The time that a slow write has spent in each stage of the member, for the warning that reports the write. A stage is
-//! one step of the member's work: raft, writing the log, or applying entries.
+//! Measures the time that a slow write request has spent in each stage, for the warning about that request. A stage is
+//! one step of the member's work: running raft, writing the log, or applying entries.
 //!
-//! The stages work in batches. Each stage records the times of its last batches, and the last request or log index in
-//! each batch. These records are only searched for a slow write. So a fast write costs a few stores into memory, and no
-//! additional reading of the clock.
+//! The stages work in batches. For each recent batch, raft and the log stage record a time and the last request id or
+//! log index. The apply stage records only its latest batch. These records are searched only if a write was slow. So a
+//! fast write costs a few atomic stores, and no additional reading of the clock.
 //!
 //! The times of a write are those of the batches that contained it. A time is inexact if the record of a batch is
 //! overwritten before or while it is read. The sum of the times is always the duration of the write.
@@ -26,15 +26,17 @@ pub struct StageTimes {
     pub response: Duration,
 }
 
-/// Number of batches whose times are recorded for each stage. While a slow disk syncs, raft can receive many batches.
+/// Number of recent batches that each ring buffer keeps. It is large because raft can receive many further batches
+/// while a write waits for a slow sync.
 const BATCHES: usize = 1024;
 
-/// The records of the stages.
+/// The recorded times of the recent batches of all stages.
 #[derive(Debug)]
 pub(crate) struct StageClock {
     /// The duration in nanoseconds above which a write is slow.
     threshold: AtomicU64,
-    /// For each batch of proposals, the id of its last request, and the time when raft received the batch.
+    /// For each batch of proposals, the id of its last request, and the time on the member's clock when raft received
+    /// the batch.
     proposals: Batches,
     /// For each write to the log, the index of its last entry, and the duration of the write.
     log: Batches,
@@ -69,7 +71,7 @@ impl StageClock {
         self.threshold.store(nanos(threshold), Ordering::Relaxed);
     }
 
-    /// Returns true if a write with this duration is slow, so that its log line contains its times.
+    /// Returns true if a write with this duration is slow. The warning about such a write contains its `StageTimes`.
     pub(crate) fn is_slow(&self, took: Duration) -> bool {
         nanos(took) > self.threshold.load(Ordering::Relaxed)
     }
@@ -92,8 +94,8 @@ impl StageClock {
         self.applied_at.store(ended_at, Ordering::Relaxed);
     }
 
-    /// Returns the times of the write with request `id`, which is in the last applied batch. It arrived at `began` on
-    /// the member's clock, and its duration is `took`.
+    /// Returns the stage times of the write request `id`, which must be in the last applied batch. The request arrived
+    /// at `began` on the member's clock, and its total duration is `took`.
     pub(crate) fn times(&self, id: u64, began: Duration, took: Duration) -> StageTimes {
         let mut rest = nanos(took);
         // Subtracts a stage's time from `rest`, but never more than remains. So the sum is `took`, even if a record is
@@ -109,15 +111,15 @@ impl StageClock {
         let response = part(nanos(self.origin.elapsed()).saturating_sub(applied_at));
         let apply = part(self.apply_nanos.load(Ordering::Relaxed));
         // The entries of the applied batch can have reached the log in several writes. They were applied together, so
-        // all of them waited for the slowest of these writes. The end of the batch is not recorded, so later writes to
-        // the log count too.
+        // all of them waited for the slowest of these writes. The last index of the batch is not recorded, so later
+        // writes to the log count too.
         let log = part(self.log.longest_from(self.applied_first.load(Ordering::Relaxed)));
         StageTimes { queue, log, raft: Duration::from_nanos(rest), apply, response }
     }
 }
 
-/// The last batches of a stage, each with its last number (a request id or a log index) and a time in nanoseconds. Only
-/// one thread adds batches at a time.
+/// The last batches of a stage, each with its last number (a request id or a log index) and a time in nanoseconds (a
+/// point in time or a duration). Only one thread adds batches at a time.
 #[derive(Debug)]
 struct Batches {
     /// Number of batches so far. The next batch is stored at `next % BATCHES`, where it replaces the oldest.
@@ -146,10 +148,11 @@ impl Batches {
     /// oldest recorded one.
     fn find(&self, number: u64) -> Option<u64> {
         let mut batches = self.oldest_first();
-        // It is unknown where the oldest batch starts, so only later batches can contain the number with certainty.
-        let (oldest, _) = batches.next()?;
+        // The first number of the oldest batch is unknown. So a number up to its last one may belong to a batch that
+        // was overwritten.
+        let (last_of_oldest, _) = batches.next()?;
         let found = batches.find(|(last, _)| *last >= number).map(|(_, time)| time);
-        found.filter(|_| oldest < number)
+        found.filter(|_| last_of_oldest < number)
     }
 
     /// Returns the longest time among the batch that contains `number` and all later batches, or 0 if there are none.

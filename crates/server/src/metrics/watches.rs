@@ -56,14 +56,15 @@ impl WatchMetrics {
     /// Returns the number of events that wait for their client.
     #[must_use]
     pub fn pending(&self) -> u64 {
-        // Read the queued events last. Otherwise, events that are queued and sent between the two reads would make the
-        // result negative.
+        // Read `queued` last. Otherwise, events that are queued and sent between the reads could make `finished` exceed
+        // it.
         let finished = self.events.get() + self.discarded.get();
         self.queued.get().saturating_sub(finished)
     }
 
-    /// Records the time `took` to create and queue a response that has `events` events. `progress` is true for a
-    /// progress notification.
+    /// Records the time `took` to create and queue a response that has `events` events. A response without events
+    /// counts as a progress notification if `progress` is true, and otherwise as one about a created or cancelled
+    /// watcher.
     pub fn record_response(&self, took: Duration, events: usize, progress: bool) {
         match u32::try_from(events) {
             Ok(0) if progress => self.progress_sends.record(took),

@@ -3,7 +3,7 @@
 //! ```text
 //! <data-dir>/member.partial/    all files, until they are complete and synced
 //! <data-dir>/member/snap/db     the database
-//! <data-dir>/member/snap/*.snap the members, for etcd 3.6 and before
+//! <data-dir>/member/snap/*.snap the list of members, which etcd 3.6 and earlier read from this file
 //! <data-dir>/member/wal/        the log: a snapshot's record, the hard state, entries; can be in another directory
 //! ```
 //! Invariant: `member` is either complete or absent.
@@ -22,14 +22,14 @@ use vfs::{File, Fs, OpenMode, OsFs};
 use wal::Wal;
 use wal::snap::Snapshotter;
 
-/// The content of a new member.
+/// The directories and the log content of a new member.
 pub(super) struct NewMember<'a> {
     pub data_dir: &'a Path,
     /// The directory of the log; `None` for `member/wal` in `data_dir`.
     pub wal_dir: Option<&'a Path>,
     /// The encoded ids of the member and the cluster, with which each segment of the log starts.
     pub metadata: &'a [u8],
-    /// The snapshot with which the log starts. The database has the same index.
+    /// The snapshot with which the log starts. Its index must be the applied index of the database.
     pub snapshot: Snapshot,
     pub hard_state: HardState,
     /// The entries after the snapshot.
@@ -43,7 +43,7 @@ pub(crate) const PARTIAL: &str = "member.partial";
 /// Number of bytes of bbolt's meta data, at the start of each of the first two pages of a database.
 const META_BYTES: usize = 80;
 
-/// A new file system can contain this directory.
+/// A directory that an otherwise empty file system can contain, so it does not count as content.
 const LOST_AND_FOUND: &str = "lost+found";
 
 limits::limit! {
@@ -125,10 +125,11 @@ impl NewMember<'_> {
         wal.close()?;
         fs.sync_dir(&snap).map_err(Fatal::disk(&snap))?;
         let Some(wal_dir) = self.wal_dir.filter(|_| !log.starts_with(partial)) else {
-            // The log is inside of `partial`, and is renamed with it. No further paths need to be removed after a
-            // signal.
+            // The log is inside `partial`, and is renamed with it. The list is empty because `write` has already
+            // registered `partial` for removal on a signal.
             return self.finish(&**fs, partial, Unfinished::new(Vec::new()));
         };
+        // The log is outside `partial`: move its segments from the temporary subdirectory up into `wal_dir`.
         let names = fs.read_dir(log).map_err(Fatal::disk(log))?;
         let segments: Vec<PathBuf> = names.iter().map(|name| wal_dir.join(name)).collect();
         // Until the member is complete, a signal also removes the moved segments.
@@ -191,13 +192,15 @@ fn write_database(
     bytes: u64,
     report_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), Fatal> {
-    let mut counted =
-        Counted { source, meter: Meter::new("reading the keys", bytes, &mut *report_progress) };
-    let layout = bolt::measure(&mut counted, PageBytes::default()).map_err(Fatal::image(path))?;
-    counted.meter.finish();
+    let mut metered = MeteredSource {
+        source,
+        meter: Meter::new("reading the keys", bytes, &mut *report_progress),
+    };
+    let layout = bolt::measure(&mut metered, PageBytes::default()).map_err(Fatal::image(path))?;
+    metered.meter.finish();
     let file = fs.open(path, OpenMode::CreateNew).map_err(Fatal::disk(path))?;
     let meter = Meter::new("writing the database", layout.file_bytes(), report_progress);
-    let mut out = Output { file, at: 0, synced: 0, meter };
+    let mut out = SyncingWriter { file, written: 0, synced: 0, meter };
     bolt::write_measured(source, &layout, &mut out).map_err(Fatal::image(path))?;
     out.file.sync_all().map_err(Fatal::disk(path))?;
     out.meter.finish();
@@ -219,7 +222,8 @@ pub fn replace_database(
     let fs = OsFs;
     // After an interruption, the next start of etcd or quorate removes files with this prefix.
     let new = path.with_file_name("db.tmp.new");
-    // An existing file can be a link to another file. If it cannot be removed, `write_database` fails.
+    // Remove a leftover file and do not overwrite it, because it can be a link to another file. If the removal fails,
+    // `write_database` fails too.
     drop(fs.remove(&new));
     let _unfinished = Unfinished::new(vec![new.clone()]);
     let old = std::fs::OpenOptions::new().read(true).write(true).open(path);
@@ -284,12 +288,12 @@ impl<'a, 'w> Meter<'a, 'w> {
 }
 
 /// A source that reports how much of it was read.
-struct Counted<'s, 'a, 'w, S> {
+struct MeteredSource<'s, 'a, 'w, S> {
     source: &'s mut S,
     meter: Meter<'a, 'w>,
 }
 
-impl<S: Source> Source for Counted<'_, '_, '_, S> {
+impl<S: Source> Source for MeteredSource<'_, '_, '_, S> {
     fn buckets(&mut self) -> bolt::Result<Vec<Vec<u8>>> {
         self.source.buckets()
     }
@@ -303,23 +307,23 @@ impl<S: Source> Source for Counted<'_, '_, '_, S> {
     }
 }
 
-/// A file that is synced while it is written. A single sync at the end could take long without any report.
-struct Output<'a, 'w> {
+/// A writer that syncs its file after every `DATABASE_SYNC_BYTES`, and reports the progress.
+struct SyncingWriter<'a, 'w> {
     file: Box<dyn File>,
     /// The length of the file so far.
-    at: u64,
+    written: u64,
     /// The length at the last sync.
     synced: u64,
     meter: Meter<'a, 'w>,
 }
 
-impl io::Write for Output<'_, '_> {
+impl io::Write for SyncingWriter<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write_at(bytes, self.at).map_err(io::Error::other)?;
-        self.at += bytes.len() as u64;
-        if self.at - self.synced >= DATABASE_SYNC_BYTES.get() {
+        self.file.write_at(bytes, self.written).map_err(io::Error::other)?;
+        self.written += bytes.len() as u64;
+        if self.written - self.synced >= DATABASE_SYNC_BYTES.get() {
             self.file.sync_data().map_err(io::Error::other)?;
-            self.synced = self.at;
+            self.synced = self.written;
         }
         self.meter.add(bytes.len());
         Ok(bytes.len())
@@ -388,8 +392,8 @@ mod tests {
         std::fs::write(wal_dir.join("file"), "").expect("the directory is writable");
         let error = check().expect_err("the log directory has a file");
         assert!(error.starts_with("wal-dir ") && error.contains("is not empty"), "{error}");
-        let same =
-            check_new(&OsFs, &data_dir, Some(&data_dir.join("."))).map_err(|its| its.to_string());
+        let same = check_new(&OsFs, &data_dir, Some(&data_dir.join(".")))
+            .map_err(|error| error.to_string());
         assert!(same.expect_err("both paths name one directory").contains("is the data directory"));
     }
 
@@ -414,8 +418,8 @@ mod tests {
         std::fs::write(&path, "old").expect("the directory is writable");
         let names = || OsFs.read_dir(dir.path()).expect("the directory exists");
         // The source is read twice: to compute the layout, and to write the database.
-        for calls in 0..2 {
-            let replaced = replace_database(&path, &mut Failing(calls), 9, &mut |_| ());
+        for successful_visits in 0..2 {
+            let replaced = replace_database(&path, &mut Failing(successful_visits), 9, &mut |_| ());
             replaced.expect_err("the source fails");
             assert_eq!(
                 (std::fs::read(&path).expect("the file exists"), names()),
@@ -448,9 +452,9 @@ mod tests {
         let (fs, mut reported) = (MemFs::new(), Vec::new());
         let file = fs.open(Path::new("/db"), OpenMode::CreateNew).expect("the disk works");
         let mut report_progress = |progress: Progress| reported.push(progress.done);
-        let mut out = Output {
+        let mut out = SyncingWriter {
             file,
-            at: 0,
+            written: 0,
             synced: 0,
             meter: Meter::new("writing", 99, &mut report_progress),
         };
@@ -462,6 +466,7 @@ mod tests {
         });
         assert_eq!(operations, [1, 1, 2, 1, 1, 2, 1, 2]);
         out.meter.finish();
+        // The start, each total that is at least 9 bytes after the previous report, and the estimated total of 99.
         assert_eq!(reported, [0, 9, 19, 49, 59, 99]);
         assert_eq!(fs.read(Path::new("/db")).expect("the file exists"), [7; 59]);
     }

@@ -1,5 +1,6 @@
-//! Determines which releases of etcd can apply an entry of the log. A member of an older release crashes at an unknown
-//! entry, or misinterprets it. So an export to etcd's format and `quorateutl migrate` check the entries first.
+//! Determines which releases of etcd can apply an entry of the log. A member crashes at an entry that is too new for
+//! its release, or misinterprets it. So the entries are checked before an export to etcd's format, and before
+//! `quorateutl migrate`.
 //!
 //! Source: the options `etcd_version_field` in `api/etcdserverpb/raft_internal.proto` and
 //! `rpc.proto`.
@@ -28,14 +29,14 @@ pub(super) fn unknown_to(release: Version, entry: &Entry) -> Option<String> {
     {
         return Some(format!("it sets the cluster's version to {}", set.ver));
     }
-    let unknown = fields(&request).into_iter().find(|(since, _)| *since > release);
+    let unknown = versioned_fields(&request).into_iter().find(|(since, _)| *since > release);
     unknown.map(|(since, field)| {
         format!("it has the field {field}, known since etcd {}.{}", since.major, since.minor)
     })
 }
 
-/// Returns the first release that knows all fields of an entry, according to the rules of etcd's tools. Returns `None`
-/// if all releases know them, or if the entry does not contain an `InternalRaftRequest`.
+/// Returns the oldest release that knows all fields of an entry, according to the rules of etcd's tools. Returns `None`
+/// if etcd 3.4 already knows them, or if the entry does not contain an `InternalRaftRequest`.
 #[must_use]
 pub fn first_release(entry: &Entry) -> Option<Version> {
     let is_normal = entry.r#type() == EntryType::EntryNormal;
@@ -43,12 +44,12 @@ pub fn first_release(entry: &Entry) -> Option<Version> {
     // This request exists for tests of etcd's tools, and names the release that it requires.
     let test = request.downgrade_version_test.as_ref();
     let release_in_test = test.and_then(|test| Version::parse(&test.ver).ok());
-    fields(&request).into_iter().map(|(since, _)| since).chain(release_in_test).max()
+    versioned_fields(&request).into_iter().map(|(since, _)| since).chain(release_in_test).max()
 }
 
-/// Returns the fields that are set in a request and that not every release knows, each with the first release that
-/// does.
-fn fields(request: &InternalRaftRequest) -> Vec<(Version, &'static str)> {
+/// Returns the fields that are set in a request and that were added after etcd 3.4, each with the release that added
+/// it.
+fn versioned_fields(request: &InternalRaftRequest) -> Vec<(Version, &'static str)> {
     let adds_hashed = |add: &api::etcdserverpb::AuthUserAddRequest| !add.hashed_password.is_empty();
     let changes_hashed = |change: &api::etcdserverpb::AuthUserChangePasswordRequest| {
         !change.hashed_password.is_empty()
@@ -121,11 +122,15 @@ mod tests {
     #[test]
     fn an_entry_requires_the_release_of_its_newest_field() {
         let first = |request: &InternalRaftRequest| first_release(&entry(request));
-        let new = InternalRaftRequest::default;
-        assert_eq!(first(&InternalRaftRequest { put: Some(PutRequest::default()), ..new() }), None);
+        let empty = InternalRaftRequest::default;
+        assert_eq!(
+            first(&InternalRaftRequest { put: Some(PutRequest::default()), ..empty() }),
+            None
+        );
         let change =
             AuthUserChangePasswordRequest { hashed_password: "x".into(), ..<_>::default() };
-        let mut request = InternalRaftRequest { auth_user_change_password: Some(change), ..new() };
+        let mut request =
+            InternalRaftRequest { auth_user_change_password: Some(change), ..empty() };
         assert_eq!(first(&request), Some(release(5)));
         let test = DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
         request.downgrade_version_test = Some(test);

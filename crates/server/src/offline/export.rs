@@ -1,8 +1,8 @@
 //! Converts the data directory of a stopped member into a new data directory that etcd can use.
 //!
-//! The new log starts with a snapshot of the store, and has all later entries, the term and the vote. So the etcd
-//! process that replaces this member keeps the entries and the vote on which the other members rely. If the store lags
-//! behind the log, etcd applies the remaining entries.
+//! The new log starts with a snapshot at the last entry that the store has applied, and has all later entries, the term
+//! and the vote. So the etcd process that replaces this member keeps the entries and the vote on which the other
+//! members rely. If the store lags behind the log, etcd applies the remaining entries.
 
 use super::directory::{NewMember, check_new, wal_dir};
 use super::{ProgressCallback, Version, entries};
@@ -28,7 +28,7 @@ pub struct Export<'a> {
     pub data_dir: &'a Path,
     /// The directory of the member's log; `None` for `member/wal` in `data_dir`.
     pub wal_dir: Option<&'a Path>,
-    /// The new data directory. It must not exist, or be empty.
+    /// The new data directory. If it exists, it must be empty.
     pub into: &'a Path,
     /// The release of etcd that will use the directory. `None` selects the cluster's version, or the newest supported
     /// release if the cluster has no version yet.
@@ -73,8 +73,9 @@ pub fn export(
     };
     let dirs = source_dirs(&config);
     check_source(&dirs, export)?;
-    // Open the store first, because its lock shows whether a member is running. Keep all of `restored` until the end,
-    // because dropping its other fields would release the lock.
+    // Open the store before the log, because the store's lock shows whether a member is running. `restore` loads the
+    // state machine from it. Keep all of `restored` until the end, because dropping the fields other than `machine`
+    // would release the lock.
     let mut restored = restore(&config, install::open_store(&dirs)?)?;
     let machine = &mut restored.machine;
     let index = machine.consistent_index();
@@ -98,6 +99,7 @@ pub fn export(
         index: Some(index),
         term: Some(log.term),
     };
+    // The data of etcd's snapshots is the JSON of its v2 store, which contains the members and the cluster version.
     let data = Some(member::v2_store_json(cluster).into());
     let new = NewMember {
         data_dir: export.into,
@@ -150,6 +152,7 @@ pub(super) fn source_dirs(config: &Config) -> Dirs {
     }
 }
 
+/// Rejects a source that lacks a Quorate store or a log.
 fn check_source(dirs: &Dirs, export: &Export<'_>) -> Result<(), Fatal> {
     let exists = |path: &Path| dirs.fs.exists(path).map_err(Fatal::disk(path));
     let data_dir = export.data_dir.display();
@@ -179,18 +182,19 @@ struct LogTail {
     _wal: Wal,
     /// The encoded `Metadata` of the log, with the ids of the member and the cluster.
     metadata: Vec<u8>,
-    /// The term of the store's last entry.
+    /// The term of the last entry that the store has applied.
     term: u64,
     hard_state: HardState,
     entries: Vec<Entry>,
 }
 
 /// Reads the log, and locks it. A log that ends before the store's last entry is accepted only if this member is the
-/// only member of its cluster (`boot/recover.rs` explains why).
+/// only member of its cluster. Otherwise, it could help to elect a leader that lacks committed entries (see
+/// `boot/recover.rs`).
 fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogTail, Fatal> {
     let index = machine.consistent_index();
-    let records = wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)?;
-    let start = records.into_iter().rfind(|record| record.index() <= index);
+    let snapshots = wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)?;
+    let start = snapshots.into_iter().rfind(|snapshot| snapshot.index() <= index);
     let start = start.ok_or_else(|| {
         let reason = format!(
             "it ends at entry {index}, and the log begins later: start quorate once more, which \
@@ -206,18 +210,18 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
         return Err(recover::log_behind_store_error(config, dirs, machine, (id, log_end)));
     }
     let mut entries = contents.entries;
-    let applied = entries.partition_point(|entry| entry.index() <= index);
-    let term = match applied.checked_sub(1) {
+    let applied_count = entries.partition_point(|entry| entry.index() <= index);
+    let term = match applied_count.checked_sub(1) {
         // The log does not have the store's last entry.
         _ if index > log_end => machine.term(),
         None => start.term(),
         Some(last) => entries[last].term(),
     };
-    entries.drain(..applied);
+    entries.drain(..applied_count);
     let last_state = contents.hard_state;
     let hard_state = HardState {
         term: Some(last_state.term().max(term).max(1)),
-        // A vote is only valid in its term.
+        // A vote is valid only in its term, so drop it if the store has a later term than the log.
         vote: last_state.vote.filter(|_| last_state.term() >= term),
         // Applied entries are committed, even if the log has not recorded that. The commit index must not exceed the
         // last entry of the exported log.
@@ -262,7 +266,7 @@ mod tests {
         }
 
         /// Replaces `part` of the data directory, "wal" or "store", with its older copy.
-        fn put_back(&self, part: &str) {
+        fn revert_to_copy(&self, part: &str) {
             fs::remove_dir_all(self.part(part)).expect("the directory exists");
             copy_files(&self.dir.path().join(part), &self.part(part));
         }
@@ -301,7 +305,7 @@ mod tests {
 
     /// Reads the log of a data directory. Returns the index of its last snapshot, its hard state, and the entries after
     /// the snapshot.
-    fn read(data_dir: &Path) -> (u64, HardState, Vec<Entry>) {
+    fn read_wal(data_dir: &Path) -> (u64, HardState, Vec<Entry>) {
         let (fs, dir): (Arc<dyn Fs>, _) = (Arc::new(OsFs), data_dir.join("member/wal"));
         let start = wal::valid_snapshot_entries(&*fs, &dir).expect("the log is valid");
         let start = start.last().expect("a log has an initial snapshot record");
@@ -320,12 +324,12 @@ mod tests {
         single.put("new", "value");
         single.sync_store();
         drop(single);
-        let (_, latest, _) = read(data_dir);
-        source.put_back("wal");
-        assert!(read(data_dir).1.term() < latest.term());
+        let (_, latest, _) = read_wal(data_dir);
+        source.revert_to_copy("wal");
+        assert!(read_wal(data_dir).1.term() < latest.term());
         let options = Export { data_dir, wal_dir: None, into: &into, release: None };
         export(&options, &mut |_| ()).expect("no other member has more entries");
-        assert_eq!(read(&into).1.term(), latest.term());
+        assert_eq!(read_wal(&into).1.term(), latest.term());
     }
 
     #[test]
@@ -335,17 +339,18 @@ mod tests {
             single.put("new", "other value");
         });
         // The store lacks the last two entries.
-        source.put_back("store");
+        source.revert_to_copy("store");
         let into = source.dir.path().join("into");
         let data_dir = &source.dir.path().join("data");
         let options = Export { data_dir, wal_dir: None, into: &into, release: None };
         let exported = export(&options, &mut |_| ()).expect("the log has all entries");
         assert_eq!((exported.revision, exported.entries), (2, 2));
-        let ((_, before, all), (start, after, entries)) = (read(data_dir), read(&into));
+        let ((_, before, source_entries), (start, after, entries)) =
+            (read_wal(data_dir), read_wal(&into));
         assert_eq!(start, exported.index);
         assert_eq!((after.term(), after.vote()), (before.term(), before.vote()));
         assert!(after.vote() > 0 && after.commit() >= start, "{after:?}");
-        assert_eq!(entries, all[all.len() - 2..]);
+        assert_eq!(entries, source_entries[source_entries.len() - 2..]);
     }
 
     #[test]
@@ -356,7 +361,7 @@ mod tests {
             single.propose(request).expect("the request is valid");
         });
         // The store lacks the last entry.
-        source.put_back("store");
+        source.revert_to_copy("store");
         let error = source.export(None, 4).expect_err("the log has an entry of etcd 3.5");
         assert!(error.starts_with("etcd 3.4 cannot apply entry "), "{error}");
         assert!(error.contains("the field auth_status, known since etcd 3.5"), "{error}");
@@ -369,18 +374,19 @@ mod tests {
             single.put("new", "value");
             single.sync_store();
         });
-        single.put_back("wal");
+        single.revert_to_copy("wal");
         let exported = single.export(None, 7).expect("no other member has more entries");
         assert_eq!((exported.revision, exported.entries), (3, 0));
-        let of_two = Source::new(Config::default(), |single| {
+        let with_learner = Source::new(Config::default(), |single| {
             let learner = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
             let learner = member::Member { is_learner: true, ..learner };
             single.member.change(&Change::Add(learner), Box::new(drop));
             single.settle();
             single.sync_store();
         });
-        of_two.put_back("wal");
-        let error = of_two.export(None, 7).expect_err("the other member may have more entries");
+        with_learner.revert_to_copy("wal");
+        let error =
+            with_learner.export(None, 7).expect_err("the other member may have more entries");
         assert!(error.contains("the store has applied all"), "{error}");
     }
 
@@ -393,14 +399,14 @@ mod tests {
             ..Config::default()
         };
         let source = Source::new(config, |single| {
-            // Each segment of the log has space for one of these values. With `max_wals: 1`, the old segments are
-            // purged.
+            // A segment of the test's log has 64 KiB, so these values fill many segments. With `max_wals: 1`, the old
+            // segments are purged.
             for _ in 0..20 {
                 single.propose(put("new", &"v".repeat(40 << 10))).expect("the request is valid");
             }
             single.sync_store();
         });
-        source.put_back("store");
+        source.revert_to_copy("store");
         let error = source.export(None, 7).expect_err("entries are missing");
         assert!(error.contains("the log begins later"), "{error}");
     }

@@ -6,7 +6,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 /// Formats of compressed files and archives: offset and bytes of the signature, description, unpack command.
-const PACKED: [(usize, &[u8], &str, &str); 8] = [
+const PACKED_FORMATS: [(usize, &[u8], &str, &str); 8] = [
     (0, b"\x1f\x8b", "compressed with gzip", "gunzip"),
     (0, b"\xfd7zXZ\0", "compressed with xz", "xz -d"),
     (0, b"\x28\xb5\x2f\xfd", "compressed with zstd", "zstd -d"),
@@ -40,7 +40,7 @@ pub fn not_a_database(path: &Path) -> io::Result<Option<String>> {
     }
     let mut head = Vec::new();
     File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
-    for (at, magic, what, command) in PACKED {
+    for (at, magic, what, command) in PACKED_FORMATS {
         if head.get(at..).is_some_and(|rest| rest.starts_with(magic)) {
             return unusable(&format!("{what}: unpack it first, with `{command}`"));
         }

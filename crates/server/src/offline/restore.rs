@@ -1,8 +1,8 @@
 //! Creates a data directory from a snapshot file, for a member of a new cluster, like `etcdutl snapshot restore`.
 //!
-//! Keys with their history, leases, users and alarms are kept. The members are those of the flags. Every member of the
-//! new cluster is restored from the same file and with the same flags, except for its own name and URLs, so that all of
-//! them start with the same log.
+//! Keys with their history, leases, users and alarms are kept. The members are replaced by those in
+//! `--initial-cluster`. Every member of the new cluster is restored from the same file and with the same flags, except
+//! for its own name and URLs, so that all of them start with the same log.
 //!
 //! Source: etcd `etcdutl/snapshot/v3_snapshot.go`.
 
@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use vfs::{File, Fs as _, OpenMode, OsFs};
 
-/// The options of a restore. Strings have the format of the flags with the same names.
+/// The options of a restore. Each string has the format of the `etcdutl snapshot restore` flag with the same name.
 #[derive(Debug, Clone)]
 pub struct Restore<'a> {
     /// The file that `etcdctl snapshot save` wrote, or a copy of a database.
     pub snapshot: &'a Path,
-    /// The new directory, which does not exist or is empty.
+    /// The new data directory. If it exists, it must be empty.
     pub data_dir: PathBuf,
     /// The directory of the log; `None` for `member/wal` in `data_dir`.
     pub wal_dir: Option<PathBuf>,
@@ -66,7 +66,7 @@ const FIRST_TERM: u64 = 1;
 const HASH_BYTES: usize = 32;
 /// The size of a database is a multiple of this number of bytes. So the size of a file shows whether it ends with a
 /// hash.
-const HASHED_UNIT: u64 = 512;
+const DATABASE_SIZE_UNIT: u64 = 512;
 
 limits::limit! {
     /// Bytes of a snapshot file that are read and hashed at once, with a report of the progress after each.
@@ -85,14 +85,15 @@ pub fn restore(
     check_new(&OsFs, &restore.data_dir, restore.wal_dir.as_deref())?;
     check_file(restore, report_progress)?;
     let reader = open_database(&OsFs, restore.snapshot)?;
-    if reader.bucket(KEY).map_err(Fatal::image(restore.snapshot))?.is_none() {
+    if reader.bucket(KEY_BUCKET).map_err(Fatal::image(restore.snapshot))?.is_none() {
         let reason = format!("{} is a database, but no etcd's", restore.snapshot.display());
         return Err(Fatal::Config { field: "snapshot", reason });
     }
     let bytes = reader.used_bytes();
     let cluster = Cluster::with_members(initial.members.clone());
     let members = initial.members.len();
-    // A new log starts with one entry for each member, so the snapshot has the index of the last one.
+    // The log of a new cluster normally starts with one entry for each member. The snapshot stands for these entries,
+    // so it has the index of the last one.
     let index = members as u64;
     let metadata = SnapshotMetadata {
         conf_state: Some(cluster.conf_state()),
@@ -109,16 +110,18 @@ pub fn restore(
     };
     let mut database = RestoredDatabase {
         reader,
-        members: &cluster,
+        cluster: &cluster,
         index,
         bump: i64::try_from(restore.bump_revision).unwrap_or(i64::MAX),
         last: Revision::default(),
     };
     new.write(&mut database, bytes, report_progress)?;
+    // A store without keys has revision 1.
     let (member_id, revision) = (format_id(initial.own_member().id), database.last.main.max(1));
     Ok(RestoredMember { member_id, revision, members })
 }
 
+/// Converts the options to the configuration from which the members of the new cluster are computed.
 fn config(restore: &Restore<'_>) -> Result<Config, Fatal> {
     let invalid = |field: &'static str| {
         move |error: member::UrlError| Fatal::Config {
@@ -137,8 +140,8 @@ fn config(restore: &Restore<'_>) -> Result<Config, Fatal> {
     })
 }
 
-/// Checks that the snapshot file is a database. Unless `skip_hash_check` is set, also checks that the file ends with a
-/// matching hash.
+/// Rejects a snapshot file that is obviously not a database, such as an archive. Unless `skip_hash_check` is set, also
+/// checks that the file ends with a matching hash.
 fn check_file(
     restore: &Restore<'_>,
     report_progress: &mut ProgressCallback<'_>,
@@ -177,7 +180,7 @@ fn check_file(
 /// [`Fatal::Disk`].
 pub fn has_hash(path: &Path) -> Result<bool, Fatal> {
     let file = OsFs.open(path, OpenMode::Read).map_err(Fatal::disk(path))?;
-    Ok(file.len().map_err(Fatal::disk(path))? % HASHED_UNIT == HASH_BYTES as u64)
+    Ok(file.len().map_err(Fatal::disk(path))? % DATABASE_SIZE_UNIT == HASH_BYTES as u64)
 }
 
 /// Compares a snapshot file with the hash at its end. Returns an error text if they differ.
@@ -194,13 +197,13 @@ pub fn hash_error(
     while at < end {
         report_progress(Progress { step: "checking the hash", done: at, total: end });
         let bytes = usize::try_from(end - at).map_or(chunk.len(), |left| left.min(chunk.len()));
-        read_all(&*file, &mut chunk[..bytes], at).map_err(Fatal::disk(path))?;
+        read_available(&*file, &mut chunk[..bytes], at).map_err(Fatal::disk(path))?;
         hash.update(&chunk[..bytes]);
         at += bytes as u64;
     }
     report_progress(Progress { step: "checking the hash", done: end, total: end });
     let mut expected = [0; HASH_BYTES];
-    read_all(&*file, &mut expected, end).map_err(Fatal::disk(path))?;
+    read_available(&*file, &mut expected, end).map_err(Fatal::disk(path))?;
     let actual = hash.finish();
     if actual.as_ref() == expected {
         return Ok(None);
@@ -214,31 +217,31 @@ pub fn hash_error(
     )))
 }
 
-fn read_all(file: &dyn File, buffer: &mut [u8], offset: u64) -> vfs::Result<()> {
-    // If the file has become shorter, only a part of the buffer is read. The hash is then wrong, which is the error.
+fn read_available(file: &dyn File, buffer: &mut [u8], offset: u64) -> vfs::Result<()> {
+    // If the file has become shorter, only a part of the buffer is read. The caller then reports a wrong hash.
     file.read_at(buffer, offset).map(drop)
 }
 
 /// The database of the snapshot, with the members of a new cluster.
 struct RestoredDatabase<'a, R> {
     reader: Reader<R>,
-    members: &'a Cluster,
+    cluster: &'a Cluster,
     /// The index of the snapshot with which the new log starts.
     index: u64,
     /// See [`Restore::bump_revision`].
     bump: i64,
-    /// The last revision, which is known after all keys were read.
+    /// The last revision, including the bump. `visit_keys` sets it.
     last: Revision,
 }
 
-const KEY: &[u8] = b"key";
+const KEY_BUCKET: &[u8] = b"key";
 
 impl<R: ReadAt> RestoredDatabase<'_, R> {
     /// Emits all revisions of the bucket `key`, and sets `self.last`. With a bump, appends a record with the raised
     /// revision.
     fn visit_keys(&mut self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
         let mut last = Revision::default();
-        self.reader.visit(KEY, &mut |key, value| {
+        self.reader.visit(KEY_BUCKET, &mut |key, value| {
             let parsed = RevisionKey::parse(key);
             let (revision, _) = parsed.ok_or_else(|| {
                 bolt::Error::source(format!("key {} is no revision", key.escape_ascii()))
@@ -254,7 +257,8 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
                 bolt::Error::source(reason)
             })?;
             last = Revision { main, sub: 0 };
-            // An empty record, not a tombstone (`false`), makes the new revision the last one in the database.
+            // An empty record makes the new revision the last one in the database. `false` means that it is not a
+            // tombstone.
             emit(RevisionKey::new(last, false).as_bytes(), b"")?;
         }
         self.last = last;
@@ -268,14 +272,15 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
             let item = |member: &member::Member| {
                 (format_id(member.id).into_bytes(), member.to_json().into_bytes())
             };
-            new_items.extend(self.members.members().map(item));
+            new_items.extend(self.cluster.members().map(item));
         }
         if bucket == Bucket::Meta {
             new_items.insert(b"consistent_index".to_vec(), self.index.to_be_bytes().to_vec());
             new_items.insert(b"term".to_vec(), FIRST_TERM.to_be_bytes().to_vec());
-            // Compat: like etcdutl, keep the snapshot's `confState`, which is only replaced when the membership
-            // changes. Otherwise, members that were restored with different tools would report different hashes.
+            // Compat: like etcdutl, do not add a new `confState`. The old one stays until the membership changes.
+            // Otherwise, members that were restored with different tools would report different hashes.
             if self.bump > 0 {
+                // The member compacts up to this revision when it starts.
                 let last = RevisionKey::new(self.last, false).as_bytes().to_vec();
                 new_items.insert(b"scheduledCompactRev".to_vec(), last);
             }
@@ -286,7 +291,7 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
 
 impl<R: ReadAt> Source for RestoredDatabase<'_, R> {
     fn buckets(&mut self) -> bolt::Result<Vec<Vec<u8>>> {
-        let known = Bucket::ALL.iter().map(|bucket| bucket.name().as_bytes()).chain([KEY]);
+        let known = Bucket::ALL.iter().map(|bucket| bucket.name().as_bytes()).chain([KEY_BUCKET]);
         let mut names: BTreeSet<Vec<u8>> = known.map(<[u8]>::to_vec).collect();
         names.extend(Source::buckets(&mut self.reader)?);
         Ok(names.into_iter().collect())
@@ -295,14 +300,14 @@ impl<R: ReadAt> Source for RestoredDatabase<'_, R> {
     /// The caller visits the buckets in the order of their names. So it visits `key` before `meta`, whose content
     /// depends on the last revision.
     fn visit(&mut self, name: &[u8], emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
-        if name == KEY {
+        if name == KEY_BUCKET {
             return self.visit_keys(emit);
         }
         let known = Bucket::ALL.into_iter().find(|bucket| bucket.name().as_bytes() == name);
         // Other tools may have added buckets, which are copied.
         let Some(bucket) = known else { return self.reader.visit(name, emit) };
-        // The old members and removed members are dropped. The other known buckets keep their items, except for those
-        // that `new_items` replaces.
+        // The old cluster's members and its list of removed members are dropped. The other known buckets keep their
+        // items, except for those that `new_items` replaces.
         let is_kept = !matches!(bucket, Bucket::Members | Bucket::MembersRemoved)
             && self.reader.bucket(name)?.is_some();
         let mut items = BTreeMap::new();
@@ -412,7 +417,7 @@ mod tests {
 
     #[test]
     fn a_member_that_was_removed_before_the_backup_can_be_restored() {
-        let new = InternalRaftRequest::default;
+        let empty = InternalRaftRequest::default;
         let mut single = SingleMember::start(Config::default());
         // An id is computed from the peer URLs and the cluster token. Both equal those of the member that is restored
         // below, so the backup lists the restored member's id as removed.
@@ -426,8 +431,8 @@ mod tests {
         let auth_role_add = Some(AuthRoleAddRequest { name: "role".to_owned() });
         let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 600 });
         for request in [
-            InternalRaftRequest { auth_role_add, ..new() },
-            InternalRaftRequest { lease_grant, ..new() },
+            InternalRaftRequest { auth_role_add, ..empty() },
+            InternalRaftRequest { lease_grant, ..empty() },
         ] {
             single.propose(request).expect("the request is valid");
         }
@@ -446,7 +451,7 @@ mod tests {
         let shared = member.member.shared();
         let ids: Vec<u64> = shared.cluster().members().map(|member| member.id).collect();
         assert_eq!(ids, [removed.id]);
-        // The remaining data is that of the backup.
+        // The role and the lease of the backup were kept.
         assert_eq!(shared.auth().roles().collect::<Vec<_>>(), ["role"]);
         assert_eq!(shared.expiry().by_expiry(), [7]);
     }
@@ -471,21 +476,21 @@ mod tests {
 
     #[test]
     fn a_restore_names_the_invalid_flag_or_file() {
-        let mut key = Items(vec![("key", "no revision")]);
-        let mut other = Items(vec![("other", "key")]);
+        let mut invalid_key = Items(vec![("key", "no revision")]);
+        let mut no_key_bucket = Items(vec![("other", "key")]);
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let error = restore_database(dir.path(), &mut other, |_| ())
+        let error = restore_database(dir.path(), &mut no_key_bucket, |_| ())
             .expect_err("the key bucket is missing");
         assert!(error.contains("backup.db is a database, but no etcd's"), "{error}");
-        let error =
-            restore_database(dir.path(), &mut key, |_| ()).expect_err("the key is not a revision");
+        let error = restore_database(dir.path(), &mut invalid_key, |_| ())
+            .expect_err("the key is not a revision");
         assert!(error.contains("key no revision is no revision"), "{error}");
-        let error = restore_database(dir.path(), &mut key, |restore| {
+        let error = restore_database(dir.path(), &mut invalid_key, |restore| {
             restore.initial_cluster = "default=localhost:2380";
         });
         let error = error.expect_err("the URL is invalid");
         assert!(error.starts_with("--initial-cluster: "), "{error}");
-        let error = restore_database(dir.path(), &mut key, |restore| {
+        let error = restore_database(dir.path(), &mut invalid_key, |restore| {
             restore.initial_advertise_peer_urls = "localhost:2380";
         });
         let error = error.expect_err("the URL is invalid");
@@ -501,8 +506,8 @@ mod tests {
         let _limit = HASH_CHUNK_BYTES.set(4);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("backup.db");
-        // Checks a file with `content` and the hash of `hashed`. Returns whether the check fails, and the progress
-        // reports.
+        // Checks a file with `content` and the hash of `hashed`. Returns whether the check fails, and `(done, total)`
+        // of each progress report.
         let check = |content: &[u8], hashed: &[u8]| {
             let hash = aws_lc_rs::digest::digest(&SHA256, hashed);
             std::fs::write(&path, [content, hash.as_ref()].concat())

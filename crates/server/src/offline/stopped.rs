@@ -13,7 +13,7 @@ use std::path::Path;
 #[derive(Debug)]
 pub struct StoppedMember {
     /// Keeps the store locked, so that no member can use it.
-    _member: RestoredMachine,
+    _restored: RestoredMachine,
     image: Image,
 }
 
@@ -29,9 +29,9 @@ impl StoppedMember {
             wal_dir: wal_dir.map(Path::to_owned),
             ..Config::default()
         };
-        let member = restore(&config, install::open_store(&source_dirs(&config))?)?;
-        let image = member.machine.image();
-        Ok(Self { _member: member, image })
+        let restored = restore(&config, install::open_store(&source_dirs(&config))?)?;
+        let image = restored.machine.image();
+        Ok(Self { _restored: restored, image })
     }
 }
 

@@ -57,7 +57,7 @@ impl Versions {
         Version::parse_server(&self.server).ok()
     }
 
-    /// Returns the version of the cluster, if there is one.
+    /// Returns the version of the cluster, or `None` if it is not decided yet or is invalid.
     pub(crate) fn cluster(&self) -> Option<Version> {
         Version::parse(&self.cluster).ok()
     }
@@ -74,7 +74,8 @@ impl HashKvRequest {
         format!("{{\"revision\":{}}}", self.revision)
     }
 
-    /// Reads the request like Go: null is an empty object, and a list is an error.
+    /// Reads the request like Go's JSON decoder: `null` counts as `{}`, and any other value that is not an object is
+    /// invalid.
     pub(crate) fn read(body: &[u8]) -> Option<Self> {
         match serde_json::from_slice(body).ok()? {
             Value::Null => Some(Self::default()),
@@ -84,7 +85,7 @@ impl HashKvRequest {
     }
 }
 
-/// The hash of all keys, and the current revision of the member at that time.
+/// The hash of all keys at the requested revision, and the member's current `revision` when it handled the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HashKvResponse {
     pub hash: KeyHash,
@@ -160,16 +161,19 @@ mod tests {
 
     #[test]
     fn versions_of_all_releases_are_parsed() {
-        let text = |body: &str| {
+        let server_version = |body: &str| {
             Versions::read(body.as_bytes())?.server().map(|version| version.to_string())
         };
-        let go = r#"{"etcdserver":"3.6.4","etcdcluster":"3.6.0","storage":"3.6.0"}"#;
-        assert_eq!(text(go).as_deref(), Some("3.6.4"));
-        let old = r#"{"etcdserver":"3.5.1","etcdcluster":"not_decided"}"#;
-        assert_eq!(text(old).as_deref(), Some("3.5.1"));
-        assert_eq!(text(r#"{"etcdserver":"3.8.0-alpha.1+git"}"#).as_deref(), Some("3.8.0"));
+        let etcd_3_6 = r#"{"etcdserver":"3.6.4","etcdcluster":"3.6.0","storage":"3.6.0"}"#;
+        assert_eq!(server_version(etcd_3_6).as_deref(), Some("3.6.4"));
+        let etcd_3_5 = r#"{"etcdserver":"3.5.1","etcdcluster":"not_decided"}"#;
+        assert_eq!(server_version(etcd_3_5).as_deref(), Some("3.5.1"));
+        assert_eq!(
+            server_version(r#"{"etcdserver":"3.8.0-alpha.1+git"}"#).as_deref(),
+            Some("3.8.0")
+        );
         for bad in ["", "[]", "{}", r#"{"etcdserver":7}"#, r#"{"etcdserver":"seven"}"#] {
-            assert_eq!(text(bad), None, "{bad}");
+            assert_eq!(server_version(bad), None, "{bad}");
         }
         let own = Versions::of_this_member(None, Version::parse("3.7.0").ok());
         let want = format!(

@@ -21,7 +21,7 @@ limits::limit! {
 }
 
 const LEASE_NOT_FOUND: &str = "lease not found";
-const WAITED_TOO_LONG: &str = "waiting for node to catch up its applied index has timed out";
+const APPLIED_INDEX_TIMEOUT: &str = "waiting for node to catch up its applied index has timed out";
 
 /// Renews a lease.
 pub(super) async fn renew(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
@@ -84,13 +84,13 @@ pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Respo
     if method != Method::POST {
         return method_not_allowed("POST");
     }
-    let Ok(number) = id.parse::<u64>() else {
+    let Ok(learner_id) = id.parse::<u64>() else {
         return http_error(StatusCode::NOT_FOUND, &format!("member {id} not found in cluster"));
     };
-    match server.promote_member(number).await {
+    match server.promote_member(learner_id).await {
         Ok(members) => http_response(StatusCode::OK, JSON, member::members_json(members.iter())),
         Err(failure) => {
-            let member_id = member::format_id(number);
+            let member_id = member::format_id(learner_id);
             tracing::warn!(member_id, error = %failure, "failed to promote a member");
             match failure {
                 Error::Api(api::Error::MemberNotFound) => {
@@ -112,9 +112,9 @@ pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Respo
     }
 }
 
-/// Admits a member without data to the cluster, and returns all members. If this member is not the leader, the status
-/// is 421, and the body has the id of the leader if it is known. Only members that run Quorate send this request
-/// (`boot/auto_join/admission.rs`).
+/// Handles the request of a member without data to join the cluster (`--initial-cluster-state auto`), and returns all
+/// members. If this member is not the leader, the status is 421, and the body has the id of the leader if it is known.
+/// Only members that run Quorate send this request (`boot/auto_join/admission.rs`).
 pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Response<ResponseBody> {
     let body = match read_body(request).await {
         Ok(body) => body,
@@ -164,7 +164,7 @@ fn error_response(failure: &Error, default: StatusCode) -> Response<ResponseBody
     match failure {
         Error::Api(api::Error::LeaseNotFound) => http_error(StatusCode::NOT_FOUND, LEASE_NOT_FOUND),
         Error::Api(api::Error::TimeoutWaitAppliedIndex) => {
-            http_error(StatusCode::REQUEST_TIMEOUT, WAITED_TOO_LONG)
+            http_error(StatusCode::REQUEST_TIMEOUT, APPLIED_INDEX_TIMEOUT)
         }
         failure => http_error(default, &failure.to_string()),
     }

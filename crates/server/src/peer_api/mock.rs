@@ -17,14 +17,14 @@ pub(crate) struct MockMember {
 }
 
 impl MockMember {
-    /// Starts a member of the cluster `c1`.
+    /// Starts a mock whose responses have the cluster id `c1`.
     pub(crate) fn start(
         replies: impl FnMut(&str, &[u8]) -> (u16, Vec<u8>) + Send + 'static,
     ) -> Self {
         Self::start_in("c1", replies)
     }
 
-    /// Starts a member of a cluster with this id.
+    /// Starts a mock whose responses have this cluster id, in hexadecimal.
     pub(crate) fn start_in(
         cluster_id: &'static str,
         replies: impl FnMut(&str, &[u8]) -> (u16, Vec<u8>) + Send + 'static,
@@ -42,7 +42,8 @@ impl MockMember {
         Self { url }
     }
 
-    /// Returns a member that never replies. The caller must keep the listener, or connections are refused instead.
+    /// Returns a member that never replies. The caller must keep the listener alive: once it is dropped, connections
+    /// are refused.
     pub(crate) fn silent() -> (Self, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("it is bound"));
@@ -106,7 +107,7 @@ fn serve(stream: TcpStream, cluster_id: &str, replies: &Mutex<Replies>) -> std::
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
     let path = head[0].split(' ').nth(1).expect("the path follows the method");
-    let (status, body) = replies.lock().expect("no test panics with it")(path, &body);
+    let (status, body) = replies.lock().expect("no reply function has panicked")(path, &body);
     let head = format!(
         "HTTP/1.1 {status} x\r\nx-etcd-cluster-id: {cluster_id}\r\nx-quorate-version: 1\r\n\
          connection: close\r\ncontent-length: {}\r\n\r\n",
@@ -115,7 +116,7 @@ fn serve(stream: TcpStream, cluster_id: &str, replies: &Mutex<Replies>) -> std::
     reader.get_mut().write_all(&[head.as_bytes(), &body].concat())
 }
 
-/// Adds spaces to JSON until it has the length `bytes`.
+/// Pads the JSON `text` with spaces to a length of `bytes`.
 pub(crate) fn json_of(bytes: usize, text: &str) -> Vec<u8> {
     format!("{text:bytes$}").into_bytes()
 }

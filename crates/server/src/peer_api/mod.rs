@@ -1,9 +1,10 @@
-//! HTTP requests between members, in addition to the peer protocol. With them, members exchange the list of members,
-//! versions, hashes of the keys and the state of a downgrade, and forward requests of clients to the leader.
+//! HTTP requests between members, in addition to the peer protocol, which carries raft messages. With them, members
+//! exchange the list of members, versions, hashes of the keys and the state of a downgrade, and forward requests of
+//! clients to the leader.
 //!
 //! This module defines the requests for both sides, so that they always match: [`Path`] has the paths, and `bodies.rs`
-//! writes and reads the JSON bodies. `responses.rs` and `leader.rs` respond. The requests are sent by `boot/join.rs`,
-//! `boot/auto_join/`, `requests/{versions,forward,renewals}.rs` and `corruption/`.
+//! writes and reads the JSON bodies. The handlers are in `responses.rs` and `leader.rs`. The requests are sent by
+//! `boot/join.rs`, `boot/auto_join/`, `requests/{versions,forward,renewals}.rs` and `corruption/`.
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/peer.go`, `server/etcdserver/corrupt.go`,
 //! `server/lease/leasehttp/http.go`.
@@ -35,7 +36,7 @@ const JOIN_PATH: &str = "/quorate/join";
 /// Quorate and have no data yet support it.
 const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
-const PROMOTE: &str = "/members/promote/";
+const PROMOTE_PREFIX: &str = "/members/promote/";
 
 /// The paths of all requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,8 +83,9 @@ impl Path {
     /// Parses the path of a request. Returns `None` if it is not one of these paths.
     pub(crate) fn parse(path: &str) -> Option<Path> {
         let fixed = Self::FIXED.into_iter().find(|(text, _)| *text == path);
-        let promote = || path.strip_prefix(PROMOTE).map(|id| Path::Promote(id.to_owned()));
-        let history = || path.strip_prefix(HISTORY_PATH).map(|part| Path::History(part.to_owned()));
+        let promote = || path.strip_prefix(PROMOTE_PREFIX).map(|id| Path::Promote(id.to_owned()));
+        let history =
+            || path.strip_prefix(HISTORY_PATH).map(|revisions| Path::History(revisions.to_owned()));
         fixed.map(|(_, fixed)| fixed).or_else(promote).or_else(history)
     }
 }
@@ -91,8 +93,8 @@ impl Path {
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Path::Promote(id) => write!(f, "{PROMOTE}{id}"),
-            Path::History(part) => write!(f, "{HISTORY_PATH}{part}"),
+            Path::Promote(id) => write!(f, "{PROMOTE_PREFIX}{id}"),
+            Path::History(revisions) => write!(f, "{HISTORY_PATH}{revisions}"),
             fixed => {
                 let text = Self::FIXED.iter().find(|(_, path)| path == fixed);
                 f.write_str(text.map_or("", |(text, _)| text))

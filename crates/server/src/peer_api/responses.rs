@@ -17,7 +17,8 @@ limits::limit! {
     const HASH_REQUEST_BYTES_MAX: usize = 64 << 10, random_min 64;
 }
 
-/// The HTTP API for other members, in addition to the peer protocol. [`Server::serve_peers`] includes it.
+/// The HTTP API for other members, in addition to the peer protocol, which carries raft messages.
+/// [`Server::serve_peers`] includes it.
 #[derive(Debug, Clone)]
 pub struct PeerPaths(pub Server);
 
@@ -58,7 +59,7 @@ async fn respond(
         Path::LeaseTimes => leader::lease_times(server, request).await,
         Path::Promote(id) => leader::promote(server, request.method(), &id).await,
         Path::RenewMany => leader::renew_many(server, request).await,
-        Path::History(part) => hash_history(server, &request, &part).await,
+        Path::History(revisions) => hash_history(server, &request, &revisions).await,
         Path::Join if has_other_cluster_id(server, &request) => {
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
@@ -118,11 +119,11 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     if has_other_cluster_id(server, &request) {
         return http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
-    let read = Limited::new(request.into_body(), HASH_REQUEST_BYTES_MAX.get()).collect().await;
-    let Ok(read) = read else {
+    let body = Limited::new(request.into_body(), HASH_REQUEST_BYTES_MAX.get()).collect().await;
+    let Ok(body) = body else {
         return http_error(StatusCode::BAD_REQUEST, "error reading body");
     };
-    let Some(HashKvRequest { revision }) = HashKvRequest::read(&read.to_bytes()) else {
+    let Some(HashKvRequest { revision }) = HashKvRequest::read(&body.to_bytes()) else {
         return http_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
     let current_revision = server.view().revision();
@@ -135,13 +136,13 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     }
 }
 
-/// Returns the hash of the changes between two revisions, both included. `part` is the end of the path, such as `2-9`.
-/// If there are many changes, the hash covers only the first ones, up to the revision `to` in the response. Only
+/// Returns the hash of the changes between two revisions, both included. `revisions` is the end of the path, such as
+/// `2-9`. If there are many changes, the hash covers only the first ones, up to the revision `to` in the response. Only
 /// members that run Quorate send this request, because etcd does not support it.
 async fn hash_history(
     server: &Server,
     request: &Request<Incoming>,
-    part: &str,
+    revisions: &str,
 ) -> Response<ResponseBody> {
     if request.method() != Method::GET {
         return method_not_allowed("GET");
@@ -149,8 +150,8 @@ async fn hash_history(
     if has_other_cluster_id(server, request) {
         return http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
-    let ends = part.split_once('-').map(|(from, to)| (from.parse(), to.parse()));
-    let Some((Ok(from), Ok(to))) = ends else {
+    let bounds = revisions.split_once('-').map(|(from, to)| (from.parse(), to.parse()));
+    let Some((Ok(from), Ok(to))) = bounds else {
         return http_error(StatusCode::BAD_REQUEST, "the path ends with two revisions, like 2-9");
     };
     match server.hash_history(from, to).await {
@@ -205,8 +206,8 @@ mod tests {
         let address = testkit::ports::free_address().to_string();
         let endpoint = Endpoint::Tcp(address.clone());
         let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
-        let (listener, others) = (listener.expect("the port is free"), PeerPaths(server.clone()));
-        tokio::spawn(server.clone().serve_peers(listener, others));
+        let (listener, paths) = (listener.expect("the port is free"), PeerPaths(server.clone()));
+        tokio::spawn(server.clone().serve_peers(listener, paths));
         address
     }
 
@@ -234,18 +235,18 @@ mod tests {
         let (_dir, server) = start().await;
         let address = serve(&server).await;
         let promote_itself = format!("POST /members/promote/{}", server.id());
-        let (method, message) = ("Method Not Allowed", "error unmarshalling request");
+        let (bad_method, bad_body) = ("Method Not Allowed", "error unmarshalling request");
         // Request, cluster id (`c1` is another cluster) and body; then the expected status and text.
         let cases: &[(&str, &str, &[u8], u16, &str)] = &[
             ("GET /other", "", b"", 404, "404 page not found"),
-            ("POST /version", "", b"", 405, method),
-            ("POST /members", "", b"", 405, method),
-            ("POST /downgrade/enabled", "", b"", 405, method),
+            ("POST /version", "", b"", 405, bad_method),
+            ("POST /members", "", b"", 405, bad_method),
+            ("POST /downgrade/enabled", "", b"", 405, bad_method),
             ("GET /downgrade/enabled", "", b"", 200, "false"),
-            ("POST /members/hashkv", "", b"", 405, method),
+            ("POST /members/hashkv", "", b"", 405, bad_method),
             ("GET /members/hashkv", "c1", b"", 412, "cluster ID mismatch"),
-            ("GET /members/hashkv", "", b"", 400, message),
-            ("GET /members/hashkv", "", b"[]", 400, message),
+            ("GET /members/hashkv", "", b"", 400, bad_body),
+            ("GET /members/hashkv", "", b"[]", 400, bad_body),
             (
                 "GET /members/hashkv",
                 "",
@@ -253,7 +254,7 @@ mod tests {
                 400,
                 "mvcc: required revision is a future revision",
             ),
-            ("POST /quorate/history/2-9", "", b"", 405, method),
+            ("POST /quorate/history/2-9", "", b"", 405, bad_method),
             ("GET /quorate/history/2-9", "c1", b"", 412, "cluster ID mismatch"),
             ("GET /quorate/history/2", "", b"", 400, "the path ends with two revisions, like 2-9"),
             (
@@ -263,15 +264,15 @@ mod tests {
                 400,
                 "mvcc: required revision is a future revision",
             ),
-            ("GET /leases", "", b"", 405, method),
-            ("POST /leases", "", b"\xff", 400, message),
-            ("GET /quorate/leases", "", b"", 405, method),
-            ("GET /leases/internal", "", b"", 405, method),
-            ("POST /leases/internal", "", b"", 400, message),
-            ("GET /quorate/join", "", b"", 405, method),
+            ("GET /leases", "", b"", 405, bad_method),
+            ("POST /leases", "", b"\xff", 400, bad_body),
+            ("GET /quorate/leases", "", b"", 405, bad_method),
+            ("GET /leases/internal", "", b"", 405, bad_method),
+            ("POST /leases/internal", "", b"", 400, bad_body),
+            ("GET /quorate/join", "", b"", 405, bad_method),
             ("POST /quorate/join", "c1", b"", 412, "cluster ID mismatch"),
             ("POST /quorate/join", "", b"{}", 400, "the body is a member with peerURLs"),
-            ("GET /members/promote/9", "", b"", 405, method),
+            ("GET /members/promote/9", "", b"", 405, bad_method),
             ("POST /members/promote/x", "", b"", 404, "member x not found in cluster"),
             ("POST /members/promote/9", "", b"", 404, "membership: ID not found"),
             (&promote_itself, "", b"", 412, crate::NOT_A_LEARNER),
@@ -294,12 +295,13 @@ mod tests {
         let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
         let request = InternalRaftRequest { lease_grant, ..InternalRaftRequest::default() };
         server.propose(request).await.expect("the lease is new");
-        // A successful renewal shows that the leader has started to measure the time of leases.
+        // A successful renewal shows that the leader has started the timers of leases.
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let renewal = LeaseKeepAliveRequest { id: 7 }.encode_to_vec();
         let times = Some(LeaseTimeToLiveRequest { id: 7, keys: false });
         let times = LeaseInternalRequest { lease_time_to_live_request: times }.encode_to_vec();
-        // The member remains the leader, but stops measuring the time of leases.
+        // The member remains the leader, but stops the timers of leases. In etcd's terms, it is no longer the primary
+        // lessor.
         server.shared.expiry().demote();
         let not_primary = |status| (status, "not a primary lessor".to_owned());
         assert_eq!(send(&address, "POST /leases", "", &renewal).await, not_primary(400));
@@ -331,10 +333,11 @@ mod tests {
             request.put.get_or_insert_default().lease = 7;
             server.propose(request).await.expect("the lease exists");
         }
-        // A successful renewal shows that the leader has started to measure the time of leases.
+        // A successful renewal shows that the leader has started the timers of leases.
         assert_eq!(server.lease_renew(7).await, Ok(600));
         let url = PeerUrl::parse(&format!("http://{address}")).expect("the URL is valid");
         let (dialer, cluster_id) = (Dialer::plain(), server.cluster_id());
+        // Returns the body of a successful response. 1000 is the maximum size of the response in bytes.
         let request = async |path, body: Vec<u8>| {
             let request = PeerRequest::post_protobuf(path, body.into(), 1000);
             let timeout = Duration::from_secs(20);
@@ -352,6 +355,7 @@ mod tests {
         let renewals = RenewBatchRequest { ids: vec![8, 9, 7] }.encode_to_vec();
         let renewed = request(RENEWALS_PATH, renewals).await.expect("the member is the leader");
         let renewed = RenewBatchResponse::decode(renewed).expect("the response is valid");
+        // Lease 9 does not exist, so its time to live is 0.
         assert_eq!(renewed.ttls, [900, 0, 600]);
         for (keys, expected) in [(true, &["a", "b"][..]), (false, &[])] {
             let times = Some(LeaseTimeToLiveRequest { id: 7, keys });
@@ -374,9 +378,9 @@ mod tests {
         let address = serve(&server).await;
         let url = PeerUrl::parse(&format!("http://{address}")).expect("the URL is valid");
         let (dialer, cluster_id) = (Dialer::plain(), server.cluster_id());
-        let status = async |question: PeerRequest| {
+        let status = async |request: PeerRequest| {
             let timeout = Duration::from_secs(20);
-            let reply = peer::request_once(&dialer, &url, cluster_id, &question, timeout).await;
+            let reply = peer::request_once(&dialer, &url, cluster_id, &request, timeout).await;
             reply.expect("the member replies").status
         };
         let hash = |bytes| {

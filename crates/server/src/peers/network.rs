@@ -1,11 +1,11 @@
-//! Runs the peer protocol and the driver, the stage that runs raft, on one thread. Implements [`Peers`] with network
+//! Runs the peer protocol and the driver (the task that runs raft) on one thread. Implements [`Peers`] with network
 //! connections to the other members.
 //!
-//! Messages between members are short and frequent, and other members wait for them. With one thread, the task that
-//! receives a message and the driver that processes it need a single wake-up. A thread pool would wake a second thread
-//! to search for more work. Client connections are served on other threads, so they do not delay these messages.
+//! Messages between members are short, frequent and sensitive to latency. With one thread, the task that receives a
+//! message and the driver that processes it need a single wake-up. A thread pool would wake a second thread to search
+//! for more work. Client connections are served on other threads, so they do not delay these messages.
 //!
-//! Long work must not run on this thread, but on the program's main tokio runtime.
+//! Long work must run on the program's main tokio runtime, not on this thread.
 
 use crate::background::thread;
 use crate::peers::Peers;
@@ -102,7 +102,7 @@ impl Peers for NetworkPeers {
 
     fn send_snapshot(&self, message: raftpb::Message) {
         let (shared, transport) = (Arc::clone(&self.shared), self.transport.clone());
-        // The image is the content of the store, in the format of etcd's database.
+        // `image::send` sends the message together with the content of the store, in the format of etcd's database.
         self.runtime.spawn(boxed(image::send(shared, transport, message)));
     }
 
@@ -137,7 +137,7 @@ pub(crate) async fn serve_peers(
     // `OnRuntime` runs `fallback` on the current runtime, which is that of the caller.
     let fallback = OnRuntime::new(fallback);
     let serving = runtime.spawn(boxed(async move { transport.serve(port, fallback).await }));
-    // If the member has stopped, its thread has canceled this task, which is no error.
+    // Ignore a `JoinError`: when the member stops, the raft thread cancels this task.
     if let Ok(Err(error)) = serving.await {
         tracing::error!(%error, "the peer port has ended");
     }
@@ -160,6 +160,7 @@ impl peer::Accept for PeerPort {
                 Ok(incoming) => return Ok(Some(incoming)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer's connection");
+                    // The usual cause is a lack of file descriptors. Other connections may release some.
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

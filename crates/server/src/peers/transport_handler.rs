@@ -1,5 +1,5 @@
-//! Passes messages and reports from the transport (`peer`) to the driver, and saves the databases of received
-//! snapshots.
+//! Passes messages and reports from the transport (`peer`) to the driver (the task that runs raft), and saves the
+//! databases of received snapshots.
 
 use crate::background;
 use crate::boot::install;
@@ -24,7 +24,8 @@ impl RaftHandler {
     fn report(&self, input: Input) {
         if let Some(shared) = self.shared.upgrade() {
             // If the queue is full, the report of an unreachable peer is lost, and the next failure causes another
-            // report. The queue always accepts the result of a snapshot transfer.
+            // report. The result of a snapshot transfer is reported only once, so the queue accepts it even when it is
+            // full.
             let _ = shared.inbox.try_send(input);
         }
     }
@@ -168,7 +169,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
-    fn transport_reports_reach_raft() {
+    fn transport_reports_reach_the_driver() {
         let mut single = SingleMember::start(Config::default());
         let handler = RaftHandler { shared: Arc::downgrade(single.member.shared()) };
         let reports: [fn(&RaftHandler); 3] = [
@@ -257,29 +258,29 @@ mod tests {
     #[test]
     fn the_number_of_buffered_snapshot_parts_is_limited() {
         let _limit = RECEIVED_PARTS_MAX.set(2);
-        let (sender, mut received) = SnapshotReader::channel();
+        let (sender, mut reader) = SnapshotReader::channel();
         let send = |part: &'static str| sender.try_send(Ok(Bytes::from(part))).is_ok();
         assert_eq!(["ab", "c", "d"].map(send), [true, true, false]);
-        assert_eq!(received.read(&mut [0; 4]).expect("two parts were sent"), 2);
+        assert_eq!(reader.read(&mut [0; 4]).expect("two parts were sent"), 2);
         assert!(send("d"));
     }
 
     #[test]
     fn parts_are_read_in_order_and_an_error_is_returned() {
-        let (sender, mut received) = SnapshotReader::channel();
+        let (sender, mut reader) = SnapshotReader::channel();
         for part in ["ab", "", "cde"] {
             sender.try_send(Ok(Bytes::from(part))).expect("the channel has capacity");
         }
         sender.try_send(Err(io::Error::other("cut short"))).expect("the channel has capacity");
         drop(sender);
-        let mut found = [0; 4];
-        received.read_exact(&mut found).expect("five bytes were sent");
-        assert_eq!(&found, b"abcd");
-        assert_eq!(received.read(&mut found).expect("one byte remains"), 1);
-        assert_eq!(found[0], b'e');
-        received.read(&mut found).expect_err("the sender has reported an error");
+        let mut buffer = [0; 4];
+        reader.read_exact(&mut buffer).expect("five bytes were sent");
+        assert_eq!(&buffer, b"abcd");
+        assert_eq!(reader.read(&mut buffer).expect("one byte remains"), 1);
+        assert_eq!(buffer[0], b'e');
+        reader.read(&mut buffer).expect_err("the sender has reported an error");
         assert_eq!(
-            received.read(&mut found).expect("a closed channel reads as the end of the file"),
+            reader.read(&mut buffer).expect("a closed channel reads as the end of the file"),
             0
         );
     }
@@ -300,6 +301,7 @@ mod tests {
         let saved = handler.save_snapshot(&Message::default(), Box::pin(parts)).await;
         saved.expect_err("the directory is missing");
         let received = received.load(Ordering::Relaxed);
+        // At most one part fits into the channel. Sending the next one fails, and ends the transfer.
         assert!(received <= 2, "{received} parts were received despite the disk error");
     }
 }
