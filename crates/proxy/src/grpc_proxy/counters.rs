@@ -9,19 +9,20 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// Changes the number of watches that share the watch of another client.
+    /// Changes the number of watches that sharing saves at the members. If N watches of clients share one watch at a
+    /// member, they count as N - 1.
     pub(super) fn add_shared_watchers(&self, change: i64) {
         self.watchers.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// Counts a watch response that a member sent once and that several watches share. `others` is the number of these
-    /// watches minus one. The number of events in the response does not matter.
-    pub(super) fn add_shared_events(&self, others: usize) {
-        self.events.fetch_add(others as u64, Ordering::Relaxed);
+    /// Counts the responses that sharing saves. If N watches of clients receive one response of a member, `saved` is
+    /// N - 1, regardless of the number of events in the response.
+    pub(super) fn add_shared_events(&self, saved: usize) {
+        self.events.fetch_add(saved as u64, Ordering::Relaxed);
     }
 
-    /// Returns the metrics in the format of Prometheus. Compat: this proxy has no cache, so the metrics of etcd's cache
-    /// are 0.
+    /// Returns the metrics in the format of Prometheus. Compat: the `cache_*` metrics describe the response cache of
+    /// etcd's proxy. This proxy has no such cache, so they are always 0.
     pub(super) fn page(&self) -> String {
         let (watchers, events) =
             (self.watchers.load(Ordering::Relaxed), self.events.load(Ordering::Relaxed));

@@ -2,7 +2,7 @@
 //! *pages*, such as `/health` and `/metrics` (`pages.rs`). It forwards other requests, such as those for the JSON
 //! gateway, to a member. It forwards nothing on the metrics port, or if it uses a namespace or leasing.
 //!
-//! Each request is checked and routed separately, even on a reused connection.
+//! The proxy checks the `Host` header and the path of each request, not only of the first one on a connection.
 
 use super::pages::PATHS;
 use super::proxy::{Port, Proxy};
@@ -52,8 +52,8 @@ pub(super) async fn serve(stream: Rewound, proxy: Arc<Proxy>, port: Port) -> hyp
 
 impl Client {
     async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
-        if let Some(response) = go::http_invalid_host(&request) {
-            return response.map(|text| Either::Left(text.into()));
+        if let Some(rejection) = go::http_invalid_host(&request) {
+            return rejection.map(|text| Either::Left(text.into()));
         }
         let path = request.uri().path();
         // With a namespace or leasing (`is_exclusive`), all accesses to keys must pass through the proxy's gRPC
@@ -75,10 +75,10 @@ impl Client {
 
     /// Sends a request to a member; `None` if there is no response.
     async fn forward(&self, mut request: Request<Incoming>) -> Option<Response<Incoming>> {
-        let client = upgrade::on(&mut request);
-        let mut connection = self.member.lock().await;
+        let client_upgrade = upgrade::on(&mut request);
+        let mut reusable = self.member.lock().await;
         let mut response = loop {
-            let (mut member, is_new) = match connection.take() {
+            let (mut member, is_new) = match reusable.take() {
                 Some(member) => (member, false),
                 None => (self.connect().await?, true),
             };
@@ -87,7 +87,7 @@ impl Client {
             }
             match member.try_send_request(request).await {
                 Ok(response) => {
-                    *connection = Some(member);
+                    *reusable = Some(member);
                     break response;
                 }
                 // A reused connection can be closed already. The error then returns the request,
@@ -100,9 +100,9 @@ impl Client {
         };
         // The JSON gateway also accepts WebSockets. The proxy copies their data without reading it.
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let member = upgrade::on(&mut response);
+            let member_upgrade = upgrade::on(&mut response);
             tokio::spawn(boxed(async move {
-                if let (Ok(client), Ok(member)) = tokio::join!(client, member) {
+                if let (Ok(client), Ok(member)) = tokio::join!(client_upgrade, member_upgrade) {
                     // Either side may close the connection at any time.
                     let (mut client, mut member) = (TokioIo::new(client), TokioIo::new(member));
                     drop(copy_bidirectional(&mut client, &mut member).await);
@@ -112,6 +112,7 @@ impl Client {
         Some(response)
     }
 
+    /// Opens an HTTP/1 connection to the next reachable member.
     async fn connect(&self) -> Option<SendRequest<Incoming>> {
         let (stream, _) = self.proxy.members.stream().await?;
         let (member, connection) = handshake(TokioIo::new(stream)).await.ok()?;

@@ -1,9 +1,10 @@
-//! Calls about keys that the proxy does not forward. It executes them with its own client, through the views that its
-//! flags select: `--namespace` adds a prefix to the keys, `--experimental-leasing-prefix` caches them, and
-//! `--experimental-serializable-ordering` repeats a read whose revision is lower than that of an earlier response.
+//! Executes calls that access keys with the proxy's own client, instead of forwarding them. A *view* is a wrapper
+//! around that client. Flags select the views: `--namespace` adds a prefix to the keys, `--experimental-leasing-prefix`
+//! caches them, and `--experimental-serializable-ordering` repeats a read whose revision is lower than that of an
+//! earlier response.
 //!
-//! Compat: as in etcd, the namespace also applies to the keys with which the leasing view records that this proxy
-//! caches a key.
+//! Compat: for each cached key, the leasing view writes an owner key to the cluster. As in etcd, the owner keys are in
+//! the namespace too.
 
 use super::messages::{self, Messages};
 use api::schema::Method;
@@ -18,7 +19,7 @@ use std::future::poll_fn;
 /// The views through which clients access keys.
 #[derive(Debug)]
 pub(super) struct KeyViews {
-    /// A client with a time limit, which the shared watches and the leasing view use.
+    /// A client with a time limit, for the proxy's own requests: shared watches, leasing, health checks and the like.
     pub(super) client: Client,
     /// Executes the calls of clients. It has no time limit: a call ends when its client stops waiting.
     pub(super) call_client: Client,
@@ -30,7 +31,7 @@ pub(super) struct KeyViews {
     pub(super) leasing: Option<Leasing>,
 }
 
-/// Returns the token of a call.
+/// Returns the auth token of a call.
 pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
     headers.get("token").or_else(|| headers.get("authorization"))?.to_str().ok()
 }
@@ -58,14 +59,14 @@ impl KeyViews {
         path: &str,
         headers: &HeaderMap,
         mut messages: Messages,
-        mut to: SendResponse<Bytes>,
+        mut responder: SendResponse<Bytes>,
     ) {
         let result = tokio::select! {
             result = self.execute(path, token(headers), &mut messages) => result,
             // The client has canceled the call, or its deadline has passed.
-            _ = poll_fn(|context| to.poll_reset(context)) => return,
+            _ = poll_fn(|context| responder.poll_reset(context)) => return,
         };
-        messages::respond(to, result).await;
+        messages::respond(responder, result).await;
     }
 
     async fn execute(
@@ -82,12 +83,14 @@ impl KeyViews {
             return self.time_to_live(&client, messages).await;
         }
         match (&self.leasing, &self.ordered) {
+            // The cache cannot check the permissions of a user.
             (Some(_), _) if token.is_some() => {
                 let text = "--experimental-leasing-prefix does not go together with users";
                 Err(Status::new(Code::FailedPrecondition, text))
             }
             (Some(leasing), _) => self.execute_in_namespace(leasing.clone(), path, messages).await,
             (None, Some(ordered)) => {
+                // `of` returns a view that uses `client`, and shares the highest known revision with `ordered`.
                 self.execute_in_namespace(ordered.of(client), path, messages).await
             }
             (None, None) => self.execute_in_namespace(client, path, messages).await,
@@ -135,9 +138,9 @@ const CLUSTER_SERVICES: [&str; 5] = [
 ];
 
 /// Returns true for a method that concerns the whole cluster, and is forwarded regardless of the views: `Compact`, and
-/// the methods of `CLUSTER_SERVICES`. `route.rs` handles its exceptions first, such as `LeaseTimeToLive` with a
-/// namespace (see `must_parse`). Returns false for unknown paths, because a member may serve keys there, as its JSON
-/// gateway does.
+/// the methods of `CLUSTER_SERVICES`. This includes the few that the proxy may handle itself, such as `LeaseTimeToLive`
+/// with a namespace, so the caller must check for those first. Returns false for unknown paths, because a member may
+/// serve keys there, as its JSON gateway does.
 pub(super) fn is_of_cluster(path: &str) -> bool {
     let method = path.strip_prefix('/').and_then(Method::by_name);
     method.is_some_and(|Method { name, .. }| {
@@ -180,12 +183,15 @@ mod tests {
         let keys = KeyViews { client, call_client, namespace, ordered: None, leasing: None };
         for Method { name, .. } in METHODS {
             let path = format!("/{name}");
-            let applies =
+            let uses_namespace =
                 keys.must_parse(&path) || is_of_locks(&path) || path == "/etcdserverpb.Watch/Watch";
             // A proxy with a namespace rejects the calls of Quorate's own services.
             let is_rejected = name.starts_with("quoratepb.") && !is_of_cluster(&path);
-            let is_known = applies || is_of_cluster(&path) || is_rejected;
-            assert!(is_known, "{name}: does it concern keys? Then the namespace must apply to it");
+            let is_decided = uses_namespace || is_of_cluster(&path) || is_rejected;
+            assert!(
+                is_decided,
+                "{name}: does it concern keys? Then the namespace must apply to it"
+            );
         }
         for path in ["/v3/kv/range", "/etcdserverpb.KV/Range/", "//etcdserverpb.KV/Range", "/"] {
             assert!(!is_of_cluster(path), "{path}");

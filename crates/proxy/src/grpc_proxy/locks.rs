@@ -48,6 +48,7 @@ impl Prefix<'_> {
         *name = [self.0.as_bytes(), name].concat().into();
     }
 
+    /// Removes as many bytes as the prefix has, without checking that `name` starts with it.
     fn remove(self, name: &mut Bytes) {
         name.advance(self.0.len().min(name.len()));
     }
@@ -121,7 +122,7 @@ impl Call<'_> {
         let (mut head, body) = request.into_parts();
         // The prefix changes the length of the message.
         head.headers.remove(header::CONTENT_LENGTH);
-        // The client may accept compressions that the proxy cannot parse.
+        // Otherwise, the member could compress its response in a format that only the client can decompress.
         head.headers.remove("grpc-accept-encoding");
         let mut messages = Messages::new(&head.headers, body);
         // The proxy sends the message uncompressed.
@@ -133,6 +134,7 @@ impl Call<'_> {
         convert_request(&mut message);
         // `false`: the headers do not end the stream, because the message follows.
         let sent = call::send(members, head, false).await;
+        // `_call` counts the call as active until this function returns, so that the proxy pings the member.
         let Sent { response, mut body, call: _call } = match sent {
             Ok(sent) => sent,
             Err(status) => return messages::reject(&mut to, &status),
@@ -171,7 +173,7 @@ impl Call<'_> {
                     }
                 }
                 Ok(None) => break,
-                // The member has disconnected.
+                // `Messages::next` returns this code if the member has disconnected or has reset the stream.
                 Err(status) if status.code == Code::Cancelled => {
                     return messages::finish(&mut stream, Err(member_gone()));
                 }

@@ -33,11 +33,11 @@ limits::limit! {
     pub(super) const PROXY_CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
-/// The members of the cluster, which calls use in turn (round robin).
+/// The members of the cluster, over which the calls are distributed (round robin).
 #[derive(Debug)]
 pub(super) struct Members {
     all: RwLock<Arc<[Arc<Member>]>>,
-    /// The number of times that `in_turn` has run. It selects the member to try first.
+    /// The number of times that `round_robin` has run. It selects the member to try first.
     next: AtomicUsize,
     /// Connects to members for gRPC calls.
     dialer: Dialer,
@@ -72,7 +72,7 @@ enum State {
     Disconnected,
     /// A task (`Member::run`) is connecting.
     Connecting,
-    /// The latest connection, and the time when it was opened. The address of the `Arc` identifies the connection (see
+    /// The latest connection, and the time when it was opened. The pointer of the `Arc` identifies the connection (see
     /// `Member::discard`).
     Connected(SendRequest<Bytes>, Arc<Instant>),
     /// The latest attempt to connect failed at this time.
@@ -115,8 +115,8 @@ impl Members {
 
     /// Replaces the list of members. Members that are in both lists keep their connections.
     pub(super) fn set(&self, addresses: Vec<Address>) {
-        let present = self.all();
-        let member = |address| match present.iter().find(|member| member.address == address) {
+        let previous = self.all();
+        let member = |address| match previous.iter().find(|member| member.address == address) {
             Some(member) => Arc::clone(member),
             None => Arc::new(Member::new(address, self.keep_alive.interval)),
         };
@@ -126,20 +126,20 @@ impl Members {
         self.changed.send_replace(());
     }
 
-    /// Returns all members. The first one moves one position further in the list each time.
-    fn in_turn(&self) -> impl Iterator<Item = Arc<Member>> {
-        let (turn, all) = (self.next.fetch_add(1, Ordering::Relaxed), self.all());
-        (0..all.len()).map(move |nth| Arc::clone(&all[turn.wrapping_add(nth) % all.len()]))
+    /// Returns all members. Each iteration starts one position later in the list than the previous one.
+    fn round_robin(&self) -> impl Iterator<Item = Arc<Member>> {
+        let (start, all) = (self.next.fetch_add(1, Ordering::Relaxed), self.all());
+        (0..all.len()).map(move |nth| Arc::clone(&all[start.wrapping_add(nth) % all.len()]))
     }
 
-    /// Returns the next connected member. If there is none, waits for members to which the proxy is connecting, and
-    /// returns `None` after all attempts have failed.
+    /// Returns the next member whose connection accepts calls. If there is none, waits while the proxy connects or
+    /// reconnects to a member, and returns `None` after all attempts have failed.
     pub(super) async fn ready(&self) -> Option<Ready> {
         let mut changed = self.changed.subscribe();
         loop {
             let (mut is_connecting, mut closing) = (false, None);
-            for member in self.in_turn() {
-                match self.state(&member) {
+            for member in self.round_robin() {
+                match self.connect_if_needed(&member) {
                     State::Connected(connection, opened) => {
                         if let Ok(connection) = connection.ready().await {
                             let call = member.activity.calls.start();
@@ -167,9 +167,9 @@ impl Members {
         }
     }
 
-    /// Returns the state of a member. Starts to connect if the member has no connection, unless the latest attempt
-    /// failed less than `PROXY_CONNECT_RETRY_DELAY` ago.
-    fn state(&self, member: &Arc<Member>) -> State {
+    /// Starts to connect to a member that has no connection, unless the latest attempt failed less than
+    /// `PROXY_CONNECT_RETRY_DELAY` ago. Returns the resulting state, without waiting for the connection.
+    fn connect_if_needed(&self, member: &Arc<Member>) -> State {
         let mut state = member.state();
         let must_connect = match &*state {
             State::Disconnected => true,
@@ -187,7 +187,7 @@ impl Members {
 
     /// Connects to the next reachable member, for HTTP/1.
     pub(super) async fn stream(&self) -> Option<(Stream, Address)> {
-        for member in self.in_turn() {
+        for member in self.round_robin() {
             if let Ok(stream) =
                 self.http1_dialer.connect(&member.address, PROXY_CONNECT_TIMEOUT.get()).await
             {
@@ -227,7 +227,7 @@ impl Member {
         changed: watch::Sender<()>,
     ) {
         match self.connect(&dialer, keep_alive).await {
-            Ok((connection, work)) => {
+            Ok((connection, driver)) => {
                 let opened = Arc::new(Instant::now());
                 *self.state() = State::Connected(connection, Arc::clone(&opened));
                 changed.send_replace(());
@@ -235,7 +235,7 @@ impl Member {
                 // that is removed from the list is dropped, and its connection ends after its last call.
                 let member = Arc::downgrade(&self);
                 drop(self);
-                work.await;
+                driver.await;
                 if let Some(member) = member.upgrade() {
                     member.discard(&opened);
                 }
@@ -260,16 +260,17 @@ impl Member {
             connection: PROXY_CONNECTION_WINDOW_BYTES.get(),
         };
         let connected = timeout(PROXY_CONNECT_TIMEOUT.get(), http2::connect(stream, windows));
-        let (connection, pings, work) = connected.await.map_err(|_| TimedOut)??;
+        let (connection, pings, driver) = connected.await.map_err(|_| TimedOut)??;
         let (activity, address) = (Arc::clone(&self.activity), self.address.clone());
-        let work = async move {
-            let is_needed = || keep_alive.without_calls || !activity.calls.is_empty();
+        let driver = async move {
+            let needs_ping = || keep_alive.without_calls || !activity.calls.is_empty();
             let interval = || *activity.interval();
-            let unresponsive = http2::unresponsive(pings, keep_alive.timeout, interval, is_needed);
+            // Sends the pings, and completes when the member has not replied to one in time.
+            let unresponsive = http2::unresponsive(pings, keep_alive.timeout, interval, needs_ping);
             tokio::select! {
-                // An error is not logged here, because the calls on this connection report it. A member sends
-                // `ENHANCE_YOUR_CALM` if it receives too many pings.
-                ended = work => if ended.is_err_and(|error| error.reason() == Some(Reason::ENHANCE_YOUR_CALM)) {
+                // An error is not logged here, because the calls on this connection report it. A member closes the
+                // connection with `ENHANCE_YOUR_CALM` if it receives too many pings.
+                ended = driver => if ended.is_err_and(|error| error.reason() == Some(Reason::ENHANCE_YOUR_CALM)) {
                     activity.ping_less_often();
                 },
                 () = unresponsive => {
@@ -277,7 +278,7 @@ impl Member {
                 }
             }
         };
-        Ok((connection, work))
+        Ok((connection, driver))
     }
 }
 
@@ -340,6 +341,7 @@ mod tests {
         let request = Request::post("http://member.test/a").body(()).expect("the request is valid");
         let call = ready.connection.send_request(request, true).expect("an open stream");
         sleep(Duration::from_secs(60)).await;
+        // One ping every 10 seconds; the sixth may not have arrived yet.
         assert!(count.load(Ordering::Relaxed) >= 5);
         drop((call, ready));
         let all = members.all();
@@ -427,7 +429,7 @@ mod tests {
         let members = Members::new(vec![address.clone()], dialer, Dialer::plain(), keep_alive);
         let mut ready = members.ready().await.expect("a member is reachable");
         let request = Request::post("http://member.test/a").body(()).expect("the request is valid");
-        let active = ready.connection.send_request(request, true).expect("an open stream");
+        let open_call = ready.connection.send_request(request, true).expect("an open stream");
         sleep(Duration::from_millis(1)).await;
         // While a call waits for the closing connection to be replaced, a member is added. The call uses it at once.
         let start = Instant::now();
@@ -444,7 +446,7 @@ mod tests {
             ready.expect("no call has to end first").expect("a member is reachable");
         }
         // The first connection ends with its last call, and the new one remains.
-        drop((active, ready));
+        drop((open_call, ready));
         sleep(Duration::from_millis(1)).await;
         members.ready().await.expect("a member is reachable");
         // Two connections to the first member, and one to the added member.
@@ -472,14 +474,14 @@ mod tests {
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(addresses.into(), dialer, Dialer::plain(), keep_alive);
         let next = async || {
-            let name = members.ready().await.expect("a member is reachable").address;
-            name.name().to_owned()
+            let address = members.ready().await.expect("a member is reachable").address;
+            address.name().to_owned()
         };
         for _ in 0..4 {
             assert_eq!(next().await, "b.test:1");
         }
         sleep(PROXY_CONNECT_RETRY_DELAY.get()).await;
-        // The call that tries `a` first starts to connect to it, and uses `b` instead of waiting.
+        // One of the next two calls tries `a` before `b`. It starts to connect to `a`, and uses `b` instead of waiting.
         assert_eq!([next().await, next().await], ["b.test:1", "b.test:1"]);
         sleep(Duration::from_millis(1)).await;
         let mut names = [next().await, next().await, next().await, next().await];
@@ -559,8 +561,7 @@ mod tests {
         let addresses = [&closed, &open].map(|url| Address::parse(url).expect("the URL is valid"));
         let time = Duration::from_secs(10);
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
-        let dialers = (Dialer::plain(), Dialer::plain());
-        let members = Members::new(addresses.into(), dialers.0, dialers.1, keep_alive);
+        let members = Members::new(addresses.into(), Dialer::plain(), Dialer::plain(), keep_alive);
         for _ in 0..2 {
             let (_, address) = members.stream().await.expect("one member is reachable");
             assert_eq!(address.to_string(), open);

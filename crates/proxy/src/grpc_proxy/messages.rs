@@ -1,4 +1,4 @@
-//! Reads and sends gRPC messages and statuses, for the calls that the proxy handles itself instead of forwarding them.
+//! Reads and sends gRPC messages and statuses on HTTP/2 streams.
 
 use bytes::Bytes;
 use grpc::{Code, MessageReader, Status, gzip};
@@ -36,6 +36,9 @@ impl Messages {
 
     /// Returns the next message, or `None` after the last one. Cancel safe: if the future is dropped, no message is
     /// lost.
+    ///
+    /// Rejects a message that is longer than `PROXY_MESSAGE_BYTES`. The error has the code `Cancelled` if the sender
+    /// has disconnected or has reset the stream.
     pub(super) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         let is_compressed = self.is_compressed.clone()?;
         loop {
@@ -78,9 +81,9 @@ fn response_builder() -> http::response::Builder {
 
 /// Sends a plain HTTP response, such as a monitoring page. Errors are ignored, because a disconnected client needs no
 /// response.
-pub(super) async fn respond_http(mut to: SendResponse<Bytes>, response: Response<Bytes>) {
+pub(super) async fn respond_http(mut responder: SendResponse<Bytes>, response: Response<Bytes>) {
     let (head, body) = response.into_parts();
-    if let Ok(mut stream) = to.send_response(Response::from_parts(head, ()), false)
+    if let Ok(mut stream) = responder.send_response(Response::from_parts(head, ()), false)
         && send(&mut stream, body).await
     {
         drop(stream.send_data(Bytes::new(), true));
@@ -109,26 +112,26 @@ pub(super) async fn send(stream: &mut SendStream<Bytes>, mut data: Bytes) -> boo
 
 /// Responds with a single message, which [`frame`] has encoded, or with an error. Ignores failures to send, because the
 /// client may have disconnected.
-pub(super) async fn respond(mut to: SendResponse<Bytes>, result: Result<Bytes, Status>) {
+pub(super) async fn respond(mut responder: SendResponse<Bytes>, result: Result<Bytes, Status>) {
     match result {
         Ok(frame) => {
-            if let Some(mut stream) = start_response(&mut to)
+            if let Some(mut stream) = start_response(&mut responder)
                 && send(&mut stream, frame).await
             {
                 finish(&mut stream, Ok(()));
             }
         }
-        Err(status) => reject(&mut to, &status),
+        Err(status) => reject(&mut responder, &status),
     }
 }
 
 /// Responds with only a status, in the headers. Ignores failures to send, because the client may have disconnected.
-pub(super) fn reject(to: &mut SendResponse<Bytes>, status: &Status) {
+pub(super) fn reject(responder: &mut SendResponse<Bytes>, status: &Status) {
     let response = response_builder().body(()).map(|mut response| {
         status.write(response.headers_mut());
         response
     });
-    drop(response.map(|response| to.send_response(response, true)));
+    drop(response.map(|response| responder.send_response(response, true)));
 }
 
 /// Ends a response with a status.

@@ -12,9 +12,10 @@
 //!
 //! Monitoring pages are in `pages.rs`, HTTP/1 is in `http.rs`.
 //!
-//! Invariant: with `--namespace`, only methods that do not access keys are forwarded without parsing.
+//! Invariant: with `--namespace`, only methods that concern the whole cluster are forwarded without parsing. Some of
+//! them also affect keys outside of the namespace, such as `Compact` and `Snapshot`.
 //!
-//! Source of flags and texts: etcd `server/etcdmain/grpc_proxy.go`.
+//! Source of the flags and error messages: etcd `server/etcdmain/grpc_proxy.go`.
 
 mod accept;
 mod call;

@@ -38,10 +38,10 @@ impl Proxy {
         match path {
             "/health" | "/proxy/health" if method != Method::GET => http_method_not_allowed("GET"),
             "/health" | "/proxy/health" => self.health().await,
-            "/proxy/metrics" => metrics(self.counters.page()),
+            "/proxy/metrics" => metrics_response(self.counters.page()),
             "/metrics" => {
                 match timeout(PROXY_METRICS_TIMEOUT.get(), self.page_of_member("/metrics")).await {
-                    Ok(Ok(page)) => metrics(page.into_body()),
+                    Ok(Ok(page)) => metrics_response(page.into_body()),
                     _ => http_error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error"),
                 }
             }
@@ -52,14 +52,14 @@ impl Proxy {
     /// Checks the health of the cluster with a read. Compat: as in etcd, a permission error also means that
     /// the cluster is healthy.
     async fn health(&self) -> Response<Bytes> {
-        // The key need not exist: any successful read shows that the cluster has a quorum.
+        // The key need not exist: any successful linearizable read shows that the cluster has a quorum.
         let key = [self.keys.namespace.as_bytes(), b"a"].concat();
         let reading = async { self.keys.client.get(key).await };
         let error = match timeout(PROXY_HEALTH_TIMEOUT.get(), reading).await {
             Ok(Ok(_)) => None,
             Ok(Err(error)) if error.code() == Code::PermissionDenied => None,
-            // With authentication enabled, members reject a read without a user with this code. Their own health page
-            // needs no authentication, so use it instead.
+            // Members return this code if authentication is enabled, because the read has no token. Their own health
+            // page needs no authentication, so use it instead.
             Ok(Err(error)) if error.code() == Code::InvalidArgument => {
                 match timeout(PROXY_HEALTH_TIMEOUT.get(), self.page_of_member("/health")).await {
                     Ok(Ok(page)) if page.status() == StatusCode::OK => None,
@@ -72,7 +72,7 @@ impl Proxy {
             Err(_) => Some(TIMED_OUT.to_owned()),
         };
         let Some(error) = error else {
-            return respond(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#);
+            return text_response(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#);
         };
         tracing::warn!(error, "the cluster is not healthy");
         let reason = format!("GET ERROR:{error}");
@@ -98,13 +98,17 @@ impl Proxy {
     }
 }
 
-fn metrics(text: impl Into<Bytes>) -> Response<Bytes> {
-    respond(StatusCode::OK, "text/plain; version=0.0.4", text)
+fn metrics_response(text: impl Into<Bytes>) -> Response<Bytes> {
+    text_response(StatusCode::OK, "text/plain; version=0.0.4", text)
 }
 
-fn respond(status: StatusCode, kind: &'static str, text: impl Into<Bytes>) -> Response<Bytes> {
+fn text_response(
+    status: StatusCode,
+    content_type: &'static str,
+    text: impl Into<Bytes>,
+) -> Response<Bytes> {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 limits::limit! {
-    /// Pause after a proxy could not register, or could not watch the other proxies. Shorter pauses would load a cluster
-    /// that recovers.
+    /// Pause after a proxy could not register, or could not watch the other proxies. Shorter pauses would load a
+    /// cluster that recovers.
     pub(super) const REGISTRY_RETRY_DELAY: Duration = Duration::from_secs(1), random_min Duration::from_millis(1);
 }
 
@@ -37,12 +37,13 @@ pub(super) struct RegistryKeys {
 }
 
 impl RegistryKeys {
+    /// Returns a handle that adds, lists and watches the endpoints under the prefix.
     fn service(&self, client: &Client) -> Service<Namespace<Client>> {
         Service::new(Namespace::new(client.clone(), self.namespace.as_str()), &self.prefix)
     }
 }
 
-fn host() -> String {
+fn host_name() -> String {
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
@@ -63,14 +64,14 @@ impl Registry {
         let mut members: Vec<Member> = endpoints
             .values()
             .map(|endpoint| {
-                // Compat: the metadata is a JSON string, which contains another JSON object.
+                // Compat: the metadata is encoded twice. It is a JSON string, whose text is a JSON object.
                 let text = endpoint.metadata.as_str().unwrap_or_default();
                 let metadata: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
                 member(metadata["name"].as_str().unwrap_or_default().to_owned(), &endpoint.address)
             })
             .collect();
         if members.is_empty() {
-            members.push(member(host(), &self.address));
+            members.push(member(host_name(), &self.address));
         }
         frame(&MemberListResponse { members, ..MemberListResponse::default() })
     }
@@ -85,14 +86,14 @@ impl Registry {
     ) {
         let service = keys.service(&client);
         loop {
-            let registered = async {
+            let registration = async {
                 let lease = client.grant(seconds).await?.id;
-                let metadata = serde_json::json!({"name": host()}).to_string().into();
+                let metadata = serde_json::json!({"name": host_name()}).to_string().into();
                 let endpoint = Endpoint { address: self.address.clone(), metadata };
                 service.add(&self.address, endpoint, lease).await?;
                 Ok::<_, client::Error>(client.keep_alive(lease))
             };
-            match registered.await {
+            match registration.await {
                 Ok(keep_alive) => {
                     tracing::info!(address = self.address, ?keys, "registered the proxy");
                     let error = keep_alive.lost().await;
@@ -108,14 +109,14 @@ impl Registry {
     pub(super) async fn follow(self: Arc<Self>, client: Client, keys: RegistryKeys) {
         let service = keys.service(&client);
         loop {
-            let Err(error) = self.follow_once(&service).await;
+            let Err(error) = self.follow_until_error(&service).await;
             tracing::warn!(%error, "cannot watch the other proxies");
             sleep(REGISTRY_RETRY_DELAY.get()).await;
         }
     }
 
-    /// Keeps the list up to date until an error occurs.
-    async fn follow_once(&self, service: &Service<Namespace<Client>>) -> Result<Infallible> {
+    /// Reads the whole list, and then applies its changes.
+    async fn follow_until_error(&self, service: &Service<Namespace<Client>>) -> Result<Infallible> {
         let (all, revision) = service.list().await?;
         let lock = || self.endpoints.write().unwrap_or_else(PoisonError::into_inner);
         *lock() = all.into_iter().collect();

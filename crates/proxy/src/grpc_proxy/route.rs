@@ -24,13 +24,14 @@ impl Proxy {
     ) {
         let path = request.uri().path().to_owned();
         let content_type = request.headers().get("content-type");
-        let is_call =
+        let is_grpc =
             content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-        // Pages are the proxy's own responses to `/health`, `/metrics` and the like. If `has_only_pages` is true, any
-        // other path gets status 404.
-        // The proxy is exclusive if it has a namespace or caches keys (leasing). All access to keys must then pass
+        // The proxy is *exclusive* if it has a namespace or caches keys (leasing). All access to keys must then pass
         // through `self.keys`, so requests for a member's JSON gateway are not forwarded.
-        let has_only_pages = port == Port::Metrics || (self.keys.is_exclusive() && !is_call);
+        //
+        // *Pages* are the proxy's own responses to `/health`, `/metrics` and the like. If `has_only_pages` is true, any
+        // other path gets status 404.
+        let has_only_pages = port == Port::Metrics || (self.keys.is_exclusive() && !is_grpc);
         if has_only_pages || pages::PATHS.contains(&&*path) {
             let page = boxed(self.page(request.method(), &path)).await;
             return messages::respond_http(to, page).await;
@@ -42,11 +43,13 @@ impl Proxy {
             self.keys.respond(&path, &head.headers, messages, to).await;
         } else if path == "/etcdserverpb.Watch/Watch" {
             let (head, body) = request.into_parts();
+            // Only clients with the same auth token share watches.
             match self.watches(token(&head.headers)) {
                 Ok(watches) => watch::serve(watches, Messages::new(&head.headers, body), to).await,
                 Err(status) => messages::respond(to, Err(status)).await,
             }
         } else if path == "/etcdserverpb.Cluster/MemberList" && !self.registry.address.is_empty() {
+            // The response lists the proxies instead of the members.
             messages::respond(to, Ok(self.registry.members())).await;
         } else if has_namespace && is_of_locks(&path) {
             let call = locks::Call { members: &self.members, request, to };

@@ -1,4 +1,5 @@
-//! Reads the flags of `grpc-proxy start`, and runs the proxy.
+//! Reads the flags of `grpc-proxy start`, and runs the proxy. A `Call` in this file is the parsed command line, not a
+//! gRPC call.
 
 use super::accept::accept;
 use super::keys::KeyViews;
@@ -35,8 +36,8 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
 /// Runs the proxy until it is stopped.
 async fn run(call: &mut Call) -> Result<(), Exit> {
     let registry_flags = registry_flags(call)?;
-    let commands = &call.path;
-    for flag in commands.iter().flat_map(|command| command.flags) {
+    let command_and_parents = &call.path;
+    for flag in command_and_parents.iter().flat_map(|command| command.flags) {
         let has_effect = flag.about != NO_EFFECT;
         if !has_effect && call.is_set(flag.name) {
             tracing::info!(setting = flag.name, "setting has no effect");
@@ -82,8 +83,8 @@ async fn run(call: &mut Call) -> Result<(), Exit> {
     let proxy = Arc::new(Proxy { members, keys, registry, counters, watches });
     let sync_interval = call.duration("endpoints-auto-sync-interval");
     if !sync_interval.is_zero() {
-        let clients = vec![call_client, registry_client];
-        let following = follow_members(Arc::clone(&proxy), clients, sync_interval, is_secure);
+        let other_clients = vec![call_client, registry_client];
+        let following = follow_members(Arc::clone(&proxy), other_clients, sync_interval, is_secure);
         tokio::spawn(boxed(following));
     }
     if let Some(listener) = metrics_listener {
@@ -135,7 +136,8 @@ fn metrics_address(call: &Call, security: &Security) -> Result<Option<Address>, 
     Ok(Some(address))
 }
 
-/// Returns the addresses of the members, from the flags or from DNS.
+/// Returns the addresses of the members, from the flags or from DNS. `is_secure` selects TLS for endpoints without a
+/// scheme.
 async fn member_addresses(call: &Call, is_secure: bool) -> Result<Vec<Address>, Exit> {
     let endpoints = match call.text("discovery-srv") {
         "" => without_empty(call.list("endpoints")),
@@ -148,8 +150,8 @@ async fn member_addresses(call: &Call, is_secure: bool) -> Result<Vec<Address>, 
     endpoints.iter().map(|text| parse_endpoint(text, is_secure)).collect()
 }
 
-/// Returns the layers that the flags put between the proxy's clients and the keys: a namespace, a cache of owned keys
-/// (leasing), and ordered serializable reads.
+/// Returns the views through which clients access keys. Flags select each of them: a namespace, a cache (leasing), and
+/// serializable reads that never return older data than earlier responses (ordering).
 async fn key_views(call: &Call, client: Client, call_client: Client) -> Result<KeyViews, Exit> {
     let namespace = call.text("namespace").to_owned();
     let leasing = match call.text("experimental-leasing-prefix") {
@@ -187,7 +189,7 @@ pub(super) fn connect_for_calls(config: Config, options: &TlsOptions) -> Result<
     connect(config.timeout(None), options)
 }
 
-/// Returns a client with which the proxy sends its own requests to the members.
+/// Returns a client of the members, with the TLS settings in `options`.
 fn connect(mut config: Config, options: &TlsOptions) -> Result<Client, Exit> {
     if tls::uses_tls(options) {
         let mut tls = Tls::default();
@@ -203,10 +205,11 @@ fn connect(mut config: Config, options: &TlsOptions) -> Result<Client, Exit> {
     config.connect().map_err(|error| Exit::error(error.to_string()))
 }
 
-/// Updates the endpoints of the proxy and its clients periodically from the cluster's member list.
+/// Periodically requests the cluster's member list, and makes its URLs the endpoints of `proxy.members`,
+/// `proxy.keys.client` and `other_clients`, which are the remaining `Client`s of the proxy.
 async fn follow_members(
     proxy: Arc<Proxy>,
-    clients: Vec<Client>,
+    other_clients: Vec<Client>,
     interval: Duration,
     is_secure: bool,
 ) {
@@ -214,6 +217,7 @@ async fn follow_members(
     loop {
         tokio::time::sleep(interval).await;
         let client = &proxy.keys.client;
+        // `sync` replaces the endpoints of `client` with the URLs in the member list.
         if let Err(error) = client.sync().await {
             tracing::warn!(%error, "cannot request the member list; the endpoints are not changed");
             continue;
@@ -223,8 +227,8 @@ async fn follow_members(
             tracing::info!(?endpoints, "the members have changed");
             last_endpoints.clone_from(&endpoints);
         }
-        for client in &clients {
-            client.set_endpoints(&endpoints).expect("another client has accepted them");
+        for client in &other_clients {
+            client.set_endpoints(&endpoints).expect("`sync` has validated the endpoints");
         }
         let addresses = endpoints.iter().filter_map(|text| parse_endpoint(text, is_secure).ok());
         proxy.members.set(addresses.collect());

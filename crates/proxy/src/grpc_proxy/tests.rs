@@ -78,9 +78,10 @@ async fn watches_are_shared_per_token_and_dropped_when_unused() {
     let watches = |token| proxy.watches(token).expect("a valid token");
     let ann = watches(Some("ann"));
     drop(watches(Some("bob")));
-    let other = watches(None);
+    let without_token = watches(None);
     assert!(Arc::ptr_eq(&ann, &watches(Some("ann"))), "connections with one token share watches");
-    assert!(Arc::ptr_eq(&other, &watches(None)));
+    assert!(Arc::ptr_eq(&without_token, &watches(None)));
+    // Bob's entry was removed, because no client uses it.
     assert_eq!(proxy.watches.lock().expect("the mutex is not poisoned").len(), 2);
 }
 
@@ -94,7 +95,7 @@ async fn messages_can_be_longer_than_the_flow_control_windows() {
         let test = async {
             let mut watchers = Vec::new();
             for number in 0..50 {
-                // All watches use the same stream.
+                // All watches use the same stream. With keys of over 100 bytes, their requests exceed its window.
                 let key = format!("{number}-{:100}", "");
                 watchers.push(client.watch(key).await.expect("the watch starts"));
             }
@@ -194,14 +195,15 @@ async fn unknown_method(client: &Client) -> Error {
 async fn only_permitted_calls_reach_the_members() {
     let server = FakeServer::default();
     server.advertise(&["http://member.test:1"]);
-    let unknown = || server.requests::<PutRequest>("Method").len();
+    // The number of calls of `unknown_method` that have reached the member.
+    let unknown_calls = || server.requests::<PutRequest>("Method").len();
     let urls = async |client: Client| {
         let members = client.members().await.expect("the server responds").members;
         members.into_iter().flat_map(|member| member.client_urls).collect::<Vec<_>>()
     };
     let plain = proxy(dial(&server), |_| {});
     assert_eq!(unknown_method(&connect(&plain)).await.code(), Code::Unimplemented);
-    assert_eq!(unknown(), 1, "a newer member could have this method");
+    assert_eq!(unknown_calls(), 1, "a newer member could have this method");
     assert_eq!(urls(connect(&plain)).await, ["http://member.test:1"]);
     let leasing =
         Leasing::new(&plain.keys.client, "owners/", 60).await.expect("the server responds");
@@ -215,15 +217,16 @@ async fn only_permitted_calls_reach_the_members() {
         assert!(error.to_string().ends_with("for this proxy"), "{error}");
         connect(&proxy).leases().await.expect("calls about leases are forwarded");
     }
-    let registered = proxy(dial(&server), |proxy| {
+    let with_address = proxy(dial(&server), |proxy| {
         proxy.registry = Arc::new(Registry::new("http://local.test:1"));
     });
-    assert_eq!(urls(connect(&registered)).await, ["http://local.test:1"]);
+    assert_eq!(urls(connect(&with_address)).await, ["http://local.test:1"]);
     // The port for monitoring serves only pages.
     let metrics = client::Config::in_process(move || open(&plain, Port::Metrics)).connect();
     let put = metrics.expect("the settings are valid").put("a", "1").await;
     assert!(put.is_err_and(|error| error.code() == Code::Unimplemented));
-    assert_eq!((unknown(), server.requests::<PutRequest>("Put").len()), (1, 0));
+    // Only the plain proxy has forwarded the unknown method, and the put has not reached the member.
+    assert_eq!((unknown_calls(), server.requests::<PutRequest>("Put").len()), (1, 0));
 }
 
 /// `/health` reads the key `a` in the namespace. A permission error counts as healthy, because the cluster has

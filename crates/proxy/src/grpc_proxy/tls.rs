@@ -22,7 +22,8 @@ pub(super) fn member_options(call: &Call) -> Result<TlsOptions, Exit> {
     })
 }
 
-/// Returns true if the proxy uses TLS for endpoints without a scheme.
+/// Returns true if the proxy uses TLS for endpoints without a scheme. It does if `--cert`, `--key`, `--cacert` or
+/// `--insecure-skip-tls-verify` is set.
 pub(super) fn uses_tls(member_options: &TlsOptions) -> bool {
     let TlsOptions { trusted_ca_file, insecure_skip_verify, .. } = member_options;
     !member_options.is_empty() || trusted_ca_file.is_some() || *insecure_skip_verify
@@ -50,8 +51,8 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
         let generated = net::self_signed(&folder, &hosts, years).map_err(failed)?;
         (options.cert_file, options.key_file) = (generated.cert_file, generated.key_file);
     }
-    // `is_empty` means that the proxy has no certificate and key of its own. It would then serve all clients without
-    // TLS, although `--trusted-ca-file` requests that their certificates are verified.
+    // `is_empty` means that the proxy has neither a certificate nor a key. It would then serve all clients without TLS,
+    // although `--trusted-ca-file` requests that their certificates are verified.
     if options.is_empty() && options.trusted_ca_file.is_some() {
         return Err(Exit::error(
             "--trusted-ca-file needs a certificate of the proxy: add --cert-file and --key-file, or --auto-tls",

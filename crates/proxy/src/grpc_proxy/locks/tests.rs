@@ -21,7 +21,7 @@ fn header() -> Option<ResponseHeader> {
 
 /// Returns two frames of a message: as the client sees it, and as the member sees it, with the prefix `ns/`. `message`
 /// builds the message for a prefix.
-fn both<M: Message>(message: impl Fn(&'static str) -> M) -> [Bytes; 2] {
+fn frame_pair<M: Message>(message: impl Fn(&'static str) -> M) -> [Bytes; 2] {
     [frame(&message("")), frame(&message("ns/"))]
 }
 
@@ -33,47 +33,51 @@ fn leader(prefix: &'static str) -> LeaderKey {
     LeaderKey { name: key(prefix, "a"), key: key(prefix, "a/1"), rev: 5, lease: 1 }
 }
 
-/// Returns a call of each method.
+/// Returns a `Conversion` for each method of the two services.
 fn conversions() -> Vec<Conversion> {
     let mut all = Vec::new();
-    let mut add = |path, [request, at_member]: [Bytes; 2], [response, of_member]: [Bytes; 2]| {
-        all.push((path, [request, at_member, of_member, response]));
+    let mut add = |path, [request, ns_request]: [Bytes; 2], [response, ns_response]: [Bytes; 2]| {
+        all.push((path, [request, ns_request, ns_response, response]));
     };
     let header = header();
     add(
         "/v3lockpb.Lock/Lock",
-        both(|prefix| LockRequest { name: key(prefix, "a"), lease: 1 }),
-        both(|prefix| LockResponse { key: key(prefix, "a/1"), header }),
+        frame_pair(|prefix| LockRequest { name: key(prefix, "a"), lease: 1 }),
+        frame_pair(|prefix| LockResponse { key: key(prefix, "a/1"), header }),
     );
     add(
         "/v3lockpb.Lock/Unlock",
-        both(|prefix| UnlockRequest { key: key(prefix, "a/1") }),
-        both(|_| UnlockResponse { header }),
+        frame_pair(|prefix| UnlockRequest { key: key(prefix, "a/1") }),
+        frame_pair(|_| UnlockResponse { header }),
     );
     let value = Bytes::from("value");
     add(
         "/v3electionpb.Election/Campaign",
-        both(|prefix| CampaignRequest { name: key(prefix, "a"), lease: 1, value: value.clone() }),
-        both(|prefix| CampaignResponse { leader: Some(leader(prefix)), header }),
+        frame_pair(|prefix| CampaignRequest {
+            name: key(prefix, "a"),
+            lease: 1,
+            value: value.clone(),
+        }),
+        frame_pair(|prefix| CampaignResponse { leader: Some(leader(prefix)), header }),
     );
     add(
         "/v3electionpb.Election/Proclaim",
-        both(|prefix| ProclaimRequest { leader: Some(leader(prefix)), value: value.clone() }),
-        both(|_| ProclaimResponse { header }),
+        frame_pair(|prefix| ProclaimRequest { leader: Some(leader(prefix)), value: value.clone() }),
+        frame_pair(|_| ProclaimResponse { header }),
     );
     add(
         "/v3electionpb.Election/Resign",
-        both(|prefix| ResignRequest { leader: Some(leader(prefix)) }),
-        both(|_| ResignResponse { header }),
+        frame_pair(|prefix| ResignRequest { leader: Some(leader(prefix)) }),
+        frame_pair(|_| ResignResponse { header }),
     );
     let response = |prefix, value: &'static str| {
         let kv = KeyValue { key: key(prefix, "a/1"), value: value.into(), ..KeyValue::default() };
         LeaderResponse { kv: Some(kv), header }
     };
-    let request = || both(|prefix| LeaderRequest { name: key(prefix, "a") });
-    add("/v3electionpb.Election/Leader", request(), both(|prefix| response(prefix, "1")));
+    let request = || frame_pair(|prefix| LeaderRequest { name: key(prefix, "a") });
+    add("/v3electionpb.Election/Leader", request(), frame_pair(|prefix| response(prefix, "1")));
     // `Observe` returns a stream, so its response here consists of two messages.
-    let [first, second] = ["1", "2"].map(|value| both(|prefix| response(prefix, value)));
+    let [first, second] = ["1", "2"].map(|value| frame_pair(|prefix| response(prefix, value)));
     let joined = [0, 1].map(|nth| Bytes::from([&*first[nth], &*second[nth]].concat()));
     add("/v3electionpb.Election/Observe", request(), joined);
     all
@@ -97,19 +101,19 @@ async fn member(stream: DuplexStream, conversions: Arc<Vec<Conversion>>) {
         tokio::spawn(async move {
             let (head, mut body) = request.into_parts();
             // The request must be uncompressed, because a member may use the same encoding for its response.
-            assert!(!head.headers.contains_key("grpc-encoding"), "the response is uncompressed");
-            let is_it = |conversion: &&Conversion| conversion.0 == head.uri.path();
+            assert!(!head.headers.contains_key("grpc-encoding"), "the request is uncompressed");
+            let has_path = |conversion: &&Conversion| conversion.0 == head.uri.path();
             let (path, [_, expected, response, _]) =
-                conversions.iter().find(is_it).expect("a known path");
+                conversions.iter().find(has_path).expect("a known path");
             assert_eq!(read(&mut body).await, expected, "{path}");
             messages::respond(to, Ok(response.clone())).await;
         });
     }
 }
 
-/// Compresses a message, as some clients do.
-fn compress(message: &[u8]) -> Bytes {
-    let message = &message[grpc::PREFIX_LEN..];
+/// Compresses the message in a gRPC frame, as some clients do, and returns the new frame.
+fn compress(plain_frame: &[u8]) -> Bytes {
+    let message = &plain_frame[grpc::PREFIX_LEN..];
     let compressed = gzip::compress([message].into_iter()).expect("the message fits into memory");
     let mut frame = grpc::frame(&[&compressed]).to_vec();
     // The first byte of a gRPC frame is the flag for a compressed message.
@@ -140,10 +144,10 @@ async fn call(
 #[tokio::test]
 async fn clients_do_not_see_the_namespace_of_their_locks_and_elections() {
     let conversions = Arc::new(conversions());
-    let of_member = Arc::clone(&conversions);
+    let member_conversions = Arc::clone(&conversions);
     let dial = move || {
         let (near, far) = duplex(1 << 16);
-        tokio::spawn(member(far, Arc::clone(&of_member)));
+        tokio::spawn(member(far, Arc::clone(&member_conversions)));
         near
     };
     let proxy = proxy(dial, |proxy| proxy.keys.namespace = "ns/".to_owned());

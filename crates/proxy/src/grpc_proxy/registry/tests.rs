@@ -26,7 +26,7 @@ async fn the_list_contains_all_running_proxies() {
     let second = Duration::from_secs(1);
     let server = FakeServer::default();
     let registry = Arc::new(Registry::new("own.test:1"));
-    let own = (host(), "own.test:1".to_owned());
+    let own = (host_name(), "own.test:1".to_owned());
     assert_eq!(
         members(&registry),
         std::slice::from_ref(&own),

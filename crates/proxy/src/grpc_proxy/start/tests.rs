@@ -55,10 +55,10 @@ async fn the_log_names_the_endpoints_only_after_a_change() {
     let [first] = &proxy.keys.client.endpoints()[..] else { panic!("there is one endpoint") };
     let following = follow_members(Arc::clone(&proxy), Vec::new(), Duration::from_secs(1), false);
     tokio::spawn(boxed(following));
-    for (url, lines) in [(&**first, 0), ("http://b.test:1", 1)] {
+    for (url, expected_lines) in [(&**first, 0), ("http://b.test:1", 1)] {
         server.advertise(&[url]);
         sleep(Duration::from_millis(2500)).await;
-        assert_eq!(logs.take(Level::INFO).len(), lines, "{url}");
+        assert_eq!(logs.take(Level::INFO).len(), expected_lines, "{url}");
     }
 }
 
@@ -67,11 +67,11 @@ fn error_of(flags: &[&str]) -> String {
     // If the proxy accepted the flags, it would connect only to this member, and listen only on this port.
     let member = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = member.local_addr().expect("the socket is bound").to_string();
-    error_at(&address, &free_address().to_string(), flags)
+    error_with_addresses(&address, &free_address().to_string(), flags)
 }
 
 /// Runs `grpc-proxy start` with the endpoint `member`, and returns its error. The command must fail.
-fn error_at(member: &str, listen: &str, flags: &[&str]) -> String {
+fn error_with_addresses(member: &str, listen: &str, flags: &[&str]) -> String {
     let start = ["grpc-proxy", "start", "--endpoints", member, "--listen-addr", listen];
     error_of_command(&[&start[..], flags].concat())
 }
@@ -81,6 +81,7 @@ fn inconsistent_flags_are_rejected() {
     let metrics = format!("https://{}", free_address());
     let registry = ["--resolver-prefix", "proxies", "--resolver-ttl", "5"];
     let without_url = [&registry[..], &["--advertise-client-url="]].concat();
+    // The first two rows omit the prefix and the TTL, respectively.
     for (flags, expected) in [
         (&registry[2..], "invalid resolver-prefix \"\""),
         (&registry[..2], "invalid resolver-ttl 0"),
@@ -113,21 +114,22 @@ fn a_revocation_list_is_reported_if_clients_need_no_certificate() {
     static ROOT: Command = Command::group("", "", &[&CLIENT_SECURITY]);
     let (folder, ca) = (tempfile::tempdir().expect("a temporary folder"), Authority::new("ca"));
     let (cert, key) = ca.sign("", &["127.0.0.1"]).write(folder.path(), "server");
-    let [authority, list] = ["ca.pem", "list.crl"].map(|name| folder.path().join(name));
-    std::fs::write(&authority, ca.pem()).expect("the folder is writable");
-    std::fs::write(&list, ca.revoke(&[7])).expect("the folder is writable");
-    let [cert, key, authority, list] =
-        [cert, key, authority, list].map(|path| path.display().to_string());
+    let [ca_file, crl_file] = ["ca.pem", "list.crl"].map(|name| folder.path().join(name));
+    std::fs::write(&ca_file, ca.pem()).expect("the folder is writable");
+    // The list revokes an arbitrary serial number.
+    std::fs::write(&crl_file, ca.revoke(&[7])).expect("the folder is writable");
+    let [cert, key, ca_file, crl_file] =
+        [cert, key, ca_file, crl_file].map(|path| path.display().to_string());
     let flags = [
         "start",
         "--client-crl-file",
-        &list,
+        &crl_file,
         "--cert-file",
         &cert,
         "--key-file",
         &key,
         "--trusted-ca-file",
-        &authority,
+        &ca_file,
     ];
     // The first 3 words set only the revocation list, 7 add the proxy's certificate, and 9 add the trusted CA.
     for length in [3, 7, 9] {
@@ -157,19 +159,19 @@ fn the_certificate_for_members_must_not_name_a_user() {
 
 /// Runs the proxy with `server` as its member, and returns its error. The listen port is in use, so the proxy fails
 /// there if it accepts all flags.
-fn fail_with_used_port(server: &FakeServer, flags: &[&str]) -> String {
+fn error_with_used_port(server: &FakeServer, flags: &[&str]) -> String {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     let member = runtime.block_on(server.listen()).to_string();
     let used = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let listen = used.local_addr().expect("the socket is bound").to_string();
-    error_at(&member, &listen, flags)
+    error_with_addresses(&member, &listen, flags)
 }
 
 #[test]
-fn all_flags_are_read_before_the_proxy_listens() {
+fn startup_fails_with_a_used_port_a_rejected_lease_or_no_endpoint() {
     let server = FakeServer::default();
     let metrics = format!("http://{}", free_address());
-    let error = fail_with_used_port(
+    let error = error_with_used_port(
         &server,
         &[
             "--debug",
@@ -186,17 +188,18 @@ fn all_flags_are_read_before_the_proxy_listens() {
         ],
     );
     assert!(error.contains("Address already in use"), "{error}");
+    // The proxy has accepted these flags, and has started leasing before it tried to listen.
     let leases = server.requests::<LeaseGrantRequest>("LeaseGrant");
     assert!(leases.iter().any(|lease| lease.ttl == LEASING_SECONDS), "{leases:?}");
     server.set_next_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
-    let error = fail_with_used_port(&server, &["--experimental-leasing-prefix=owners/"]);
+    let error = error_with_used_port(&server, &["--experimental-leasing-prefix=owners/"]);
     assert!(error.contains("permission denied"), "{error}");
-    let error = error_at("", &free_address().to_string(), &[]);
+    let error = error_with_addresses("", &free_address().to_string(), &[]);
     assert!(error.contains("no endpoint is given"), "{error}");
 }
 
-/// A command that runs the proxy, and asserts that no task is alive when the proxy fails. So the proxy has not started
-/// the task that registers it under `--resolver-prefix`.
+/// A command that runs the proxy, and asserts that no task is alive when the proxy fails. This shows that the proxy
+/// has not started the task that registers it under `--resolver-prefix`.
 static WITHOUT_TASKS: Command =
     Command { run: Some(fail_without_tasks), ..*GRPC_PROXY.commands[0] };
 
@@ -251,7 +254,7 @@ fn errors_of_certificates_name_the_flag_or_the_file() {
     // The metrics port also uses the generated certificate, so its `https` URL is accepted.
     let metrics = format!("https://{}", free_address());
     let generated = ["--auto-tls", "--data-dir", &path("data"), "--metrics-addr", &metrics];
-    let error = fail_with_used_port(&FakeServer::default(), &generated);
+    let error = error_with_used_port(&FakeServer::default(), &generated);
     assert!(error.contains("Address already in use"), "{error}");
     assert!(folder.path().join("data/fixtures/proxy").is_dir());
 }
@@ -292,14 +295,15 @@ async fn certificates_of_members_are_verified_unless_a_flag_disables_it() {
     let (server, ca) = (FakeServer::default(), Authority::new("ca"));
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = listen_with_tls(&server, folder.path(), &ca).await;
-    let authority = folder.path().join("ca.pem");
-    std::fs::write(&authority, ca.pem()).expect("the folder is writable");
-    let (trusted_ca_file, insecure_skip_verify) = (Some(authority), true);
+    let ca_file = folder.path().join("ca.pem");
+    std::fs::write(&ca_file, ca.pem()).expect("the folder is writable");
+    let (trusted_ca_file, insecure_skip_verify) = (Some(ca_file), true);
     for (options, is_accepted) in [
         (TlsOptions { trusted_ca_file, ..TlsOptions::default() }, true),
         (TlsOptions { insecure_skip_verify, ..TlsOptions::default() }, true),
         (TlsOptions::default(), false),
     ] {
+        // A request that must fail gets a short timeout, to keep the test fast.
         let timeout = Duration::from_secs(if is_accepted { 20 } else { 1 });
         let config = Config::new([format!("https://{address}")]).timeout(timeout);
         let client = connect(config, &options).expect("valid settings");

@@ -138,7 +138,7 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     for error in errors {
         assert!(matches!(error, Some(Error::Refused(EtcdError::PermissionDenied))), "{error:?}");
     }
-    let error = stream.next().await.expect_err("the key is missing");
+    let error = stream.next().await.expect_err("the request has an empty key");
     assert!(matches!(error, Error::Refused(EtcdError::EmptyKey)), "{error}");
     // Election messages without the field `leader` contain no name or key to which the namespace applies.
     let empty = CampaignResponse::default();
@@ -201,17 +201,18 @@ async fn incomplete_member(stream: DuplexStream, part: Bytes, disconnects: bool)
 #[tokio::test(start_paused = true)]
 async fn calls_are_unavailable_after_their_member_has_disconnected() {
     let request = frame(&LeaderRequest { name: "a".into() });
-    let gone = |status: &Status| {
+    let is_member_gone = |status: &Status| {
         status.code == grpc::Code::Unavailable && status.message == "the member is gone"
     };
     for namespace in ["", "ns/"] {
         let server = FakeServer::default();
-        let lost = with_namespace(&server, namespace);
+        let server_proxy = with_namespace(&server, namespace);
+        // The member closes the connection when it receives the call.
         server.set_next_outcome("Lock", Outcome::LoseRequest);
-        let (_, status) = call(&lost, LOCK, &frame(&LockRequest::default())).await;
-        assert!(gone(&status), "{namespace:?}: {status:?}");
+        let (_, status) = call(&server_proxy, LOCK, &frame(&LockRequest::default())).await;
+        assert!(is_member_gone(&status), "{namespace:?}: {status:?}");
         server.stop();
-        let (_, status) = call(&lost, LOCK, &frame(&LockRequest::default())).await;
+        let (_, status) = call(&server_proxy, LOCK, &frame(&LockRequest::default())).await;
         assert_eq!(status.code, grpc::Code::Unavailable, "{namespace:?}: {status:?}");
         for disconnects in [true, false] {
             let part = frame(&LeaderResponse::default());
@@ -228,7 +229,7 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
             }
             let (data, status) = call(&proxy, OBSERVE, &request).await;
             assert_eq!(data, expected);
-            assert!(gone(&status), "{namespace:?}, {disconnects}: {status:?}");
+            assert!(is_member_gone(&status), "{namespace:?}, {disconnects}: {status:?}");
         }
     }
     let dial = || {
@@ -319,8 +320,8 @@ async fn a_disconnect_at_any_point_of_a_call_leaks_no_task_or_watch() {
         server.put(&format!("{namespace}a"), &"x".repeat(10_000));
         let leader = frame(&LeaderResponse { kv: None, ..LeaderResponse::default() });
         let proxy = with_namespace(&server, namespace);
-        // `steps` varies how far the proxy gets with a call before the client disconnects.
-        for steps in 0..50 {
+        // The more often the client yields, the further the proxy gets with a call before the client disconnects.
+        for yield_count in 0..50 {
             for (path, data) in calls() {
                 if path == OBSERVE {
                     let messages = vec![leader[grpc::PREFIX_LEN..].to_vec(); 100];
@@ -330,10 +331,10 @@ async fn a_disconnect_at_any_point_of_a_call_leaks_no_task_or_watch() {
                     // With a window of 100 bytes, the client accepts only a part of a large response.
                     let mut connection = Connection::open(&proxy, 100).await;
                     let call = connection.call(path, data.clone(), is_end);
-                    for _ in 0..steps {
+                    for _ in 0..yield_count {
                         tokio::task::yield_now().await;
                     }
-                    if steps % 2 == 0 {
+                    if yield_count % 2 == 0 {
                         // The client cancels the call before it disconnects.
                         drop(call);
                         tokio::task::yield_now().await;
@@ -349,9 +350,9 @@ async fn a_disconnect_at_any_point_of_a_call_leaks_no_task_or_watch() {
 }
 
 /// Sends an HTTP/1 request, and returns the first line of the response.
-async fn http1(proxy: &Arc<Proxy>, request: &str) -> String {
+async fn http1(proxy: &Arc<Proxy>, method_and_path: &str) -> String {
     let mut stream = open(proxy, Port::Clients);
-    let request = format!("{request} HTTP/1.1\r\nHost: local.test\r\n\r\n");
+    let request = format!("{method_and_path} HTTP/1.1\r\nHost: local.test\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("the proxy reads the request");
     let head = timeout(100 * SECOND, read_head(&mut stream)).await.expect("the proxy responds");
     let head = head.expect("the proxy responds");
@@ -361,15 +362,16 @@ async fn http1(proxy: &Arc<Proxy>, request: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn http1_requests_fail_if_the_member_closes_the_connection() {
     // One member closes the connection at once. The other one reads the request, and then closes the connection.
-    let closes = || duplex(1).0;
-    let reads = || {
+    let dial_closing = || duplex(1).0;
+    let dial_reading = || {
         let (near, mut far) = duplex(1 << 16);
         tokio::spawn(async move { read_head(&mut far).await });
         near
     };
-    for proxy in [proxy(closes, |_| {}), proxy(reads, |_| {})] {
+    for proxy in [proxy(dial_closing, |_| {}), proxy(dial_reading, |_| {})] {
         assert_eq!(http1(&proxy, "GET /v3/page").await, "HTTP/1.1 502 Bad Gateway");
         assert_eq!(http1(&proxy, "GET /metrics").await, "HTTP/1.1 500 Internal Server Error");
+        // The proxy rejects these requests without contacting a member.
         for path in ["/health", "/proxy/health"] {
             let status = http1(&proxy, &format!("POST {path}")).await;
             assert_eq!(status, "HTTP/1.1 405 Method Not Allowed");
@@ -387,8 +389,8 @@ async fn http1_requests_get_status_502_while_no_member_is_reachable() {
     let proxy = proxy(dial(&server), |proxy| {
         let address = Address::parse(&url).expect("the URL is valid");
         let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
-        let dialers = (Dialer::in_process(dial(&server)), Dialer::plain());
-        proxy.members = Members::new(vec![address], dialers.0, dialers.1, keep_alive);
+        let (grpc_dialer, http1_dialer) = (Dialer::in_process(dial(&server)), Dialer::plain());
+        proxy.members = Members::new(vec![address], grpc_dialer, http1_dialer, keep_alive);
     });
     assert_eq!(http1(&proxy, "GET /v3/page").await, "HTTP/1.1 502 Bad Gateway");
 }
@@ -397,8 +399,8 @@ async fn http1_requests_get_status_502_while_no_member_is_reachable() {
 /// the member, and not forward data in both directions.
 #[tokio::test(start_paused = true)]
 async fn a_member_can_only_change_the_protocol_if_the_client_has_requested_it() {
-    let (spawned, mut tasks) = mpsc::channel(8);
-    let switches = move || {
+    let (task_sender, mut tasks) = mpsc::channel(8);
+    let dial_http1_member = move || {
         let (near, mut far) = duplex(1 << 16);
         let task = tokio::spawn(async move {
             read_head(&mut far).await.expect("the proxy sends a request");
@@ -406,16 +408,17 @@ async fn a_member_can_only_change_the_protocol_if_the_client_has_requested_it() 
             far.write_all(head).await.expect("the proxy reads the response");
             assert_eq!(far.read(&mut [0; 8]).await.expect("the connection ends"), 0);
         });
-        spawned.try_send(task).expect("the proxy opens few connections");
+        task_sender.try_send(task).expect("the proxy opens few connections");
         near
     };
-    // Only HTTP/1 connections reach `switches`, so its first task is the one that receives the request.
+    // Only HTTP/1 connections reach `dial_http1_member`, so its first task is the one that receives the request.
     let server = FakeServer::default();
     let proxy = proxy(dial(&server), |proxy| {
         let address = Address::parse("http://member.test:1").expect("the URL is valid");
         let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
-        let dialers = (Dialer::in_process(dial(&server)), Dialer::in_process(switches));
-        proxy.members = Members::new(vec![address], dialers.0, dialers.1, keep_alive);
+        let (grpc_dialer, http1_dialer) =
+            (Dialer::in_process(dial(&server)), Dialer::in_process(dial_http1_member));
+        proxy.members = Members::new(vec![address], grpc_dialer, http1_dialer, keep_alive);
     });
     http1(&proxy, "GET /v3/page").await;
     let member = tasks.try_recv().expect("the proxy connects to the member");
@@ -437,7 +440,7 @@ async fn with_authentication_the_health_check_uses_the_members_health_page() {
     ] {
         let server = FakeServer::default();
         server.require_login("ann", "secret");
-        let pages = move || {
+        let dial_http1_member = move || {
             let (near, mut far) = duplex(1 << 16);
             tokio::spawn(async move {
                 read_head(&mut far).await.expect("the proxy sends a request");
@@ -451,8 +454,9 @@ async fn with_authentication_the_health_check_uses_the_members_health_page() {
         let proxy = proxy(dial(&server), |proxy| {
             let address = Address::parse("http://member.test:1").expect("the URL is valid");
             let keep_alive = KeepAlive { interval: SECOND, timeout: SECOND, without_calls: false };
-            let dialers = (Dialer::in_process(dial(&server)), Dialer::in_process(pages));
-            proxy.members = Members::new(vec![address], dialers.0, dialers.1, keep_alive);
+            let (grpc_dialer, http1_dialer) =
+                (Dialer::in_process(dial(&server)), Dialer::in_process(dial_http1_member));
+            proxy.members = Members::new(vec![address], grpc_dialer, http1_dialer, keep_alive);
         });
         let page = proxy.page(&Method::GET, "/health").await;
         let text = String::from_utf8_lossy(page.body()).into_owned();

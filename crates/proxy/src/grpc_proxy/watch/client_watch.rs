@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 
-/// The watch id in responses that do not belong to a single watch. Compat: the value of etcd.
+/// The watch id in the response to a progress request, and in the response for a watch that could not start. Compat:
+/// the value of etcd.
 const NO_WATCH: i64 = -1;
 
 /// The watch of a client.
@@ -40,36 +41,36 @@ pub(super) struct ClientWatch {
     pub(super) lagging_watches: LaggingWatches,
     /// The queue of messages to the client.
     pub(super) sender: Sender<Bytes>,
-    /// Space in the queue that is reserved for the next message. Without the reservation, two slow watches of the client
-    /// could take the space from each other for ever, and neither would send anything.
+    /// Space in the queue that is reserved for the next message. Without the reservation, two slow watches of the
+    /// client could take the space from each other for ever, and neither would send anything.
     pub(super) space: Option<OwnedPermit<Bytes>>,
 }
 
-/// A counter for the stream of one client. It increases whenever the client starts a watch, and whenever one of its
-/// watches falls behind its group. It never decreases. If it changes while a progress request is pending, the client
-/// gets no response: the response could confirm a revision whose events that watch has not sent yet. Clones share the
-/// counter.
+/// A generation counter for the stream of one client, not the number of its lagging watches: it never decreases. It
+/// increases whenever the client starts a watch, and whenever one of its watches falls behind its group. If it changes
+/// while a progress request is pending, the client gets no response: the response could confirm a revision whose events
+/// that watch has not sent yet. Clones share the counter.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LaggingWatches(Arc<Mutex<u64>>);
 
 impl LaggingWatches {
-    fn count(&self) -> MutexGuard<'_, u64> {
+    fn generation(&self) -> MutexGuard<'_, u64> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Increases the counter for a watch that starts, or that falls behind its group.
     pub(super) fn add(&self) {
-        *self.count() += 1;
+        *self.generation() += 1;
     }
 }
 
-/// A progress request of a client. All groups with a watch of the client share it. The response is sent when the last
-/// group has dropped the request.
+/// A progress request of a client. All groups with a watch of the client share it. `drop` sends the response, when
+/// the last group has released the request.
 #[derive(Debug)]
 pub(super) struct ProgressRequest {
     lagging_watches: LaggingWatches,
     /// The value of the counter `lagging_watches` at the time of the request.
-    lagging_before: u64,
+    generation_at_request: u64,
     /// The lowest revision that a group has reported, or `i64::MAX` before the first report. A group that cannot
     /// confirm a revision sets it to 0. The client then gets no response.
     pub(super) min_revision: AtomicI64,
@@ -78,8 +79,9 @@ pub(super) struct ProgressRequest {
 
 impl ProgressRequest {
     pub(super) fn new(lagging_watches: LaggingWatches, sender: Sender<Bytes>) -> ProgressRequest {
-        let (min_revision, lagging_before) = (AtomicI64::new(i64::MAX), *lagging_watches.count());
-        ProgressRequest { lagging_watches, lagging_before, min_revision, sender }
+        let (min_revision, generation_at_request) =
+            (AtomicI64::new(i64::MAX), *lagging_watches.generation());
+        ProgressRequest { lagging_watches, generation_at_request, min_revision, sender }
     }
 }
 
@@ -87,8 +89,8 @@ impl Drop for ProgressRequest {
     fn drop(&mut self) {
         let revision = *self.min_revision.get_mut();
         // Keeps the lock, so that no watch starts before the response is in the queue.
-        let lagging = self.lagging_watches.count();
-        if revision > 0 && revision < i64::MAX && *lagging == self.lagging_before {
+        let generation = self.lagging_watches.generation();
+        if revision > 0 && revision < i64::MAX && *generation == self.generation_at_request {
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
             let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
             // If the queue is full, the response is dropped. The client has to repeat its request.
@@ -118,7 +120,7 @@ impl ClientWatch {
     }
 
     /// Notifies the client that the watch has started, with `revision` in the header of the response. Returns false if
-    /// the queue is full.
+    /// the queue is full. The caller must store the result in `is_created`.
     pub(super) fn confirm(&mut self, revision: i64) -> bool {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         let response = WatchResponse { header, created: true, ..WatchResponse::default() };
@@ -169,7 +171,8 @@ impl ClientWatch {
         sent
     }
 
-    /// Returns the last response of a watch, with the reason why it ends.
+    /// Returns the last response of a watch, with the reason why it ends. If the client has not been notified of the
+    /// start, this is also the response to its create request, and has both `created` and `canceled` set.
     fn canceled_response(&self, error: &Error) -> Bytes {
         let compact_revision = if let Error::Compacted(revision) = error { *revision } else { 0 };
         frame(&WatchResponse {

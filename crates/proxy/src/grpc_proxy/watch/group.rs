@@ -52,11 +52,11 @@ struct Group {
     shared: HashMap<u64, ClientWatch>,
     /// The watchers with a separate watch, because they are slow, or need events that are no longer in `history`.
     separate: HashMap<u64, SeparateWatch>,
-    /// New watchers. Before they join, a read at a member checks that their token and its permissions are still valid,
-    /// and returns the latest revision. This read has not been sent yet.
+    /// New watchers. Before they join, a read at a member checks that their token and its permissions are still valid.
+    /// The read also returns the member's revision. For these watchers, it has not been sent yet.
     unchecked: Vec<ClientWatch>,
-    /// The watchers that wait for the response to that read. Watchers that arrive later need a new read, because this
-    /// response can be older than their start.
+    /// The watchers that wait for the response to that read. Watchers that arrive later need a new read, because the
+    /// member may have executed this one before they arrived.
     checking: Vec<ClientWatch>,
     /// The progress requests of clients that wait for a progress response of the shared watch.
     progress_requests: Vec<Arc<ProgressRequest>>,
@@ -100,7 +100,8 @@ async fn run(watches: Arc<Watches>, range: WatchRange, commands: Commands) {
     loop {
         if check.is_none() && !group.unchecked.is_empty() {
             group.checking = std::mem::take(&mut group.unchecked);
-            check = Some(Box::pin(watches.check_access(&range, !group.needs_latest_revision())));
+            let serializable = !group.needs_latest_revision();
+            check = Some(Box::pin(watches.check_access(&range, serializable)));
         }
         let response = tokio::select! {
             revision = async { check.as_mut().expect("it was started").await }, if check.is_some() => {
@@ -180,7 +181,8 @@ impl Group {
                     }
                     if watch.next_revision <= 0 {
                         watch.next_revision = revision + 1;
-                        // After a lost connection, the client continues after the revision in this response.
+                        // The confirmation must contain this revision: after a lost connection, the client resumes
+                        // its watch after the revision of the confirmation.
                         watch.is_created = watch.confirm(*revision);
                     }
                     self.join(watches, range, watch);
@@ -199,12 +201,12 @@ impl Group {
         if requests.iter().any(|request| Arc::ptr_eq(request, &progress)) {
             return;
         }
-        let is_own = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
-        let own: Vec<usize> = (0..requests.len()).filter(is_own).collect();
-        if own.len() >= PENDING_PROGRESS_MAX {
+        let is_same_client = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
+        let client_indices: Vec<usize> = (0..requests.len()).filter(is_same_client).collect();
+        if client_indices.len() >= PENDING_PROGRESS_MAX {
             // The other groups share the dropped request, and must not confirm a revision that this group has not
             // reached. With 0, the client gets no response.
-            requests.remove(own[0]).min_revision.store(0, Ordering::Relaxed);
+            requests.remove(client_indices[0]).min_revision.store(0, Ordering::Relaxed);
         }
         requests.push(progress);
     }
@@ -238,10 +240,11 @@ impl Group {
                 self.checking.retain(|watch| watch.number != number);
             }
             Command::Progress(progress) => {
-                let is_slow = |watch: &SeparateWatch| watch.sender.same_channel(&progress.sender);
-                if self.separate.values().any(is_slow) {
-                    // A watch of this client lags behind. A member would not respond in this case, so set 0, which
-                    // suppresses the response.
+                let is_same_client =
+                    |watch: &SeparateWatch| watch.sender.same_channel(&progress.sender);
+                if self.separate.values().any(is_same_client) {
+                    // A watch of this client lags behind. etcd does not respond to a progress request in this case, so
+                    // set 0, which suppresses the response.
                     progress.min_revision.store(0, Ordering::Relaxed);
                 }
                 self.add_progress_request(progress);
@@ -250,7 +253,7 @@ impl Group {
         }
     }
 
-    /// Removes a watcher that uses the shared watch.
+    /// Removes a watcher from `shared`, and updates the metric, which does not count the first watcher of a group.
     fn remove_shared(&mut self, watches: &Watches, number: u64) -> Option<ClientWatch> {
         let removed = self.shared.remove(&number)?;
         if !self.shared.is_empty() {
@@ -260,7 +263,7 @@ impl Group {
     }
 
     /// Adds a watcher whose first revision is known: confirms its creation if necessary, and sends it the events from
-    /// `history` that it lacks.
+    /// `history` that it lacks. If that is not possible, the watcher gets a separate watch.
     fn join(&mut self, watches: &Arc<Watches>, range: &WatchRange, mut watch: ClientWatch) {
         let revision = self.last_revision.max(watch.next_revision - 1);
         let mut can_share = watch.is_created || watch.confirm(revision);
@@ -272,12 +275,12 @@ impl Group {
                 can_share = can_share && watch.send_events(response, None);
             }
         }
-        self.keep(watches, range, watch, can_share);
+        self.share_or_separate(watches, range, watch, can_share);
     }
 
     /// Adds a watcher to `shared`, or starts a separate watch for it if `can_share` is false: the client's queue is
     /// full, or the watcher needs events that are older than `history`. Drops the watcher of a disconnected client.
-    fn keep(
+    fn share_or_separate(
         &mut self,
         watches: &Arc<Watches>,
         range: &WatchRange,
@@ -294,23 +297,25 @@ impl Group {
             self.shared.insert(watch.number, watch);
         } else {
             let (number, sender) = (watch.number, watch.sender.clone());
+            // The client's pending progress requests must get no response, because this watcher now lacks events.
             watch.lagging_watches.add();
-            // The watcher returns to the group at the revision `from`: when it has advanced by at least one revision,
-            // and has reached the start of `history`.
-            let from = self.history_start.max(watch.next_revision + 1);
+            // The watcher returns to the shared watch when it has advanced by at least one revision, and has reached
+            // the start of `history`.
+            let return_revision = self.history_start.max(watch.next_revision + 1);
             let (watches, range) = (Arc::clone(watches), range.clone());
             let (commands, failure) = (self.commands.clone(), self.failure.subscribe());
-            let task = catch_up(watches, range, watch, from, commands, failure);
+            let task = catch_up(watches, range, watch, return_revision, commands, failure);
             let task = tokio::spawn(boxed(task)).abort_handle();
             self.separate.insert(number, SeparateWatch { task, sender });
         }
     }
 
-    /// Sends a response of the shared watch to all clients. A client whose queue is full gets a separate watch.
+    /// Sends the events of a response of the shared watch to the watchers in `shared`, and adds it to `history`. A
+    /// watcher whose queue is full gets a separate watch. A response without events is a progress notification.
     fn distribute(&mut self, watches: &Arc<Watches>, range: &WatchRange, response: WatchResponse) {
         let revision = response.header.unwrap_or_default().revision;
         let Some(last) = response.events.iter().filter_map(revision_of).max() else {
-            // A response without events confirms that all events up to its revision were sent.
+            // A progress notification confirms that all events up to its revision were sent.
             let bytes = response.encode_to_vec();
             for watch in self.shared.values_mut() {
                 // After a lost connection, a client continues after the revision of its last notification. So a watcher
@@ -335,7 +340,7 @@ impl Group {
         }
         for number in slow {
             let watch = self.remove_shared(watches, number).expect("the loop above has found it");
-            self.keep(watches, range, watch, false);
+            self.share_or_separate(watches, range, watch, false);
         }
         self.history.push_back(response);
         if self.history.len() > SHARED_WATCH_HISTORY.get()
@@ -376,20 +381,20 @@ fn cancel_in_background(watch: ClientWatch, error: Error) {
     tokio::spawn(boxed(async move { watch.cancel(&error).await }));
 }
 
-/// Runs the separate watch of a lagging watcher. The watcher returns to the group after it has received the events
-/// before the revision `from`. If the separate watch or the group fails, the watcher is canceled.
+/// Runs the separate watch of a lagging watcher. The watcher returns to the shared watch after it has received the
+/// events before `return_revision`. If the separate watch or the group fails, the watcher is canceled.
 async fn catch_up(
     watches: Arc<Watches>,
     range: WatchRange,
     mut watch: ClientWatch,
-    from: i64,
+    return_revision: i64,
     commands: Commands,
     mut failure: watch::Receiver<Option<Error>>,
 ) {
     let result = tokio::select! {
         biased;
         error = wait_for_failure(&mut failure) => Err(error),
-        result = receive_until(&watches, &range, &mut watch, from) => result,
+        result = send_missing_events(&watches, &range, &mut watch, return_revision) => result,
     };
     let (watch, error) = match result {
         Err(error) => (watch, error),
@@ -417,12 +422,13 @@ async fn wait_for_failure(failure: &mut watch::Receiver<Option<Error>>) -> Error
     }
 }
 
-/// Sends the events before the revision `from` to a watcher, as fast as its client reads them.
-async fn receive_until(
+/// Sends the events of a separate watch to a watcher, as fast as its client reads them. Returns when the watcher has
+/// received all events before `return_revision`, or the client has disconnected.
+async fn send_missing_events(
     watches: &Watches,
     range: &WatchRange,
     watch: &mut ClientWatch,
-    from: i64,
+    return_revision: i64,
 ) -> Result<(), Error> {
     while !watch.is_created {
         watch.is_created = watch.confirm(watch.next_revision - 1);
@@ -431,7 +437,7 @@ async fn receive_until(
         }
     }
     let mut separate_watch = watches.start(range, watch.next_revision).await?;
-    while watch.next_revision < from && !watch.sender.is_closed() {
+    while watch.next_revision < return_revision && !watch.sender.is_closed() {
         let response = tokio::select! {
             response = separate_watch.next() => response?,
             // A progress response advances `next_revision` while there are no events.
@@ -501,7 +507,7 @@ mod tests {
                 space: None,
             };
             let mut group = Group::new(Commands::default());
-            group.keep(&watches, &range, watch, can_share);
+            group.share_or_separate(&watches, &range, watch, can_share);
             assert_eq!(group.is_empty(), !is_connected);
         }
     }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The watch stream of a client, whose messages the test reads.
 struct TestClient {
-    watches: StreamWatches,
+    stream: StreamWatches,
     /// The responses, each after gRPC's prefix of 5 bytes.
     frames: Receiver<Bytes>,
 }
@@ -30,21 +30,21 @@ impl TestClient {
     /// Creates a client for which at most `queue_len` responses can wait.
     fn new(watches: &Arc<Watches>, queue_len: usize) -> TestClient {
         let (sender, frames) = channel(queue_len);
-        let watches = StreamWatches::new(Arc::clone(watches), sender);
-        TestClient { watches, frames }
+        let stream = StreamWatches::new(Arc::clone(watches), sender);
+        TestClient { stream, frames }
     }
 
     /// Watches the key `a` from a revision on; 0 means from now on.
     async fn watch(&mut self, watch_id: i64, start_revision: i64) {
         let key = "a".into();
         let request = WatchCreateRequest { key, watch_id, start_revision, ..<_>::default() };
-        self.watches.handle(Some(RequestUnion::CreateRequest(request)));
+        self.stream.handle(Some(RequestUnion::CreateRequest(request)));
         // The clock is paused, so this sleep ends only when all other tasks are idle. By then, the watch has started.
         sleep(Duration::from_millis(1)).await;
     }
 
     fn request_progress(&mut self) {
-        self.watches.handle(Some(RequestUnion::ProgressRequest(WatchProgressRequest {})));
+        self.stream.handle(Some(RequestUnion::ProgressRequest(WatchProgressRequest {})));
     }
 
     async fn next(&mut self) -> WatchResponse {
@@ -70,6 +70,7 @@ fn connect(server: &FakeServer) -> Client {
     Config::in_process(move || server.open()).connect().expect("valid settings")
 }
 
+/// Returns the watch groups of a new proxy, which has no namespace.
 fn watches(server: &FakeServer) -> Arc<Watches> {
     Arc::new(Watches::new(connect(server), "", Arc::default()))
 }
@@ -124,7 +125,7 @@ async fn the_id_of_a_canceled_watch_can_be_used_again() {
 /// The proxy reads a key when it starts a watch. That key must be in the namespace, because the user may have
 /// permissions only for the namespace.
 #[tokio::test(start_paused = true)]
-async fn watches_in_a_namespace_read_only_its_keys() {
+async fn the_access_check_of_a_watch_reads_a_key_in_the_namespace() {
     let server = FakeServer::default();
     let watches = Arc::new(Watches::new(connect(&server), "ns/", Arc::default()));
     let mut client = TestClient::new(&watches, 100);
@@ -134,7 +135,8 @@ async fn watches_in_a_namespace_read_only_its_keys() {
     assert_eq!(reads.iter().map(|read| &*read.key).collect::<Vec<_>>(), [b"ns/a"]);
 }
 
-/// The token can have expired since the shared watch started, and its user can have lost a part of the range.
+/// Since the start of the shared watch, the token may have expired, or its user may have lost the permission for a part
+/// of the range. So the proxy reads the range at a member for each new watch.
 #[tokio::test(start_paused = true)]
 async fn a_member_checks_each_watch_that_joins_a_running_group() {
     let server = FakeServer::default();
@@ -145,16 +147,17 @@ async fn a_member_checks_each_watch_that_joins_a_running_group() {
             WatchCreateRequest { key, range_end, watch_id, start_revision, ..<_>::default() };
         Some(RequestUnion::CreateRequest(request))
     };
-    client.watches.handle(create(1, 0));
+    client.stream.handle(create(1, 0));
     assert!(client.next().await.created);
     let revision = server.put("a", "1");
     assert_eq!(client.next().await.events.len(), 1);
+    // These watches start now, in the past, and in the future.
     for (watch_id, start_revision) in [(2, 0), (3, revision), (4, revision + 9)] {
         server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
-        client.watches.handle(create(watch_id, start_revision));
+        client.stream.handle(create(watch_id, start_revision));
         assert_eq!(client.next().await.cancel_reason, EtcdError::PermissionDenied.text());
         let read = server.requests::<RangeRequest>("Range").pop().expect("the proxy has read");
-        // A watch with a start revision must not depend on a leader.
+        // With a start revision, the read is serializable, so that the watch can start without a leader.
         assert_eq!((&*read.range_end, read.serializable), (&b"c"[..], start_revision > 0));
     }
     server.put("b", "1");
@@ -185,7 +188,7 @@ impl Expected {
         let Some(next) = self.next_revision else { return Vec::new() };
         let is_missing = |(revision, key, is_delete): &&Change| {
             (next..=last).contains(revision)
-                && self.key.is_none_or(|own| own == *key)
+                && self.key.is_none_or(|watched| watched == *key)
                 && !(if *is_delete { self.no_delete } else { self.no_put })
         };
         history.iter().filter(is_missing).copied().collect()
@@ -195,7 +198,8 @@ impl Expected {
 /// A client that reads its responses slowly, and compares them with the history of the keys.
 struct SlowClient {
     client: TestClient,
-    watches: HashMap<i64, Expected>,
+    /// The client's watches, by id.
+    expected: HashMap<i64, Expected>,
     /// The watches that the client has canceled, and whose cancellation the proxy has not confirmed yet.
     canceled: BTreeSet<i64>,
     last_id: i64,
@@ -203,7 +207,7 @@ struct SlowClient {
 
 impl SlowClient {
     fn handle(&mut self, request: RequestUnion) {
-        self.client.watches.handle(Some(request));
+        self.client.stream.handle(Some(request));
     }
 
     /// Sends a random request.
@@ -211,12 +215,12 @@ impl SlowClient {
         match random.below(6) {
             0 => self.handle(RequestUnion::ProgressRequest(WatchProgressRequest {})),
             1 => {
-                let Some(watch_id) = self.watches.keys().min().copied() else { return };
-                self.watches.remove(&watch_id);
+                let Some(watch_id) = self.expected.keys().min().copied() else { return };
+                self.expected.remove(&watch_id);
                 self.canceled.insert(watch_id);
                 self.handle(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
             }
-            _ if self.watches.len() < 4 => {
+            _ if self.expected.len() < 4 => {
                 let key = if random.one_in(2) { Some(random.pick(&KEYS)) } else { None };
                 let start = if random.one_in(2) { random.between(2, revision + 1) } else { 0 };
                 let (no_put, no_delete) = (random.one_in(5), random.one_in(5));
@@ -233,7 +237,7 @@ impl SlowClient {
                     ..WatchCreateRequest::default()
                 }));
                 let watch = Expected { key, no_put, no_delete, start, next_revision: None };
-                self.watches.insert(self.last_id, watch);
+                self.expected.insert(self.last_id, watch);
             }
             _ => {}
         }
@@ -249,10 +253,11 @@ impl SlowClient {
             assert!(self.canceled.remove(&watch_id), "the client has not canceled {watch_id}");
         } else if watch_id == -1 || events.is_empty() && !created {
             // The response confirms that the client has received all changes up to this revision.
-            for (_, watch) in self.watches.iter().filter(|(id, _)| [**id, -1].contains(&watch_id)) {
+            for (_, watch) in self.expected.iter().filter(|(id, _)| [**id, -1].contains(&watch_id))
+            {
                 assert_eq!(watch.missing(history, revision), [], "at {revision}: {watch:?}");
             }
-        } else if let Some(watch) = self.watches.get_mut(&watch_id) {
+        } else if let Some(watch) = self.expected.get_mut(&watch_id) {
             if created {
                 let start = if watch.start == 0 { revision + 1 } else { watch.start };
                 assert_eq!(watch.next_revision.replace(start), None, "the watch starts twice");
@@ -276,7 +281,7 @@ impl SlowClient {
         let is_complete = |watch: &Expected| {
             watch.next_revision.is_some() && watch.missing(history, i64::MAX).is_empty()
         };
-        self.canceled.is_empty() && self.watches.values().all(is_complete)
+        self.canceled.is_empty() && self.expected.values().all(is_complete)
     }
 }
 
@@ -302,14 +307,14 @@ async fn change(server: &FakeServer, direct: &Client, random: &mut Rng) -> Vec<C
 async fn slow_clients_receive_each_event_once_and_no_early_progress_notification() {
     for seed in 0..12 {
         let mut random = Rng::new(seed);
-        let _history = SHARED_WATCH_HISTORY.set(random.pick(&[1, 2, 5, 256]));
+        let _history_limit = SHARED_WATCH_HISTORY.set(random.pick(&[1, 2, 5, 256]));
         let _interval = SHARED_PROGRESS_INTERVAL.set(Duration::from_millis(10));
         let server = FakeServer::default();
         let (watches, direct) = (watches(&server), connect(&server));
         let mut clients: Vec<SlowClient> = (0..3)
             .map(|_| SlowClient {
                 client: TestClient::new(&watches, random.pick(&[1, 2, 4, 100])),
-                watches: HashMap::new(),
+                expected: HashMap::new(),
                 canceled: BTreeSet::new(),
                 last_id: 0,
             })
@@ -338,12 +343,12 @@ async fn slow_clients_receive_each_event_once_and_no_early_progress_notification
                 sleep(Duration::from_millis(random.below(5))).await;
             }
         }
-        let end = Instant::now() + Duration::from_secs(60);
+        let deadline = Instant::now() + Duration::from_secs(60);
         while !clients.iter().all(|client| client.is_complete(&history)) {
             for client in &mut clients {
                 while client.read(&history) {}
-                let state = (&client.canceled, &client.watches);
-                assert!(Instant::now() < end, "seed {seed}: {state:?} at {revision}");
+                let state = (&client.canceled, &client.expected);
+                assert!(Instant::now() < deadline, "seed {seed}: {state:?} at {revision}");
             }
             sleep(Duration::from_millis(5)).await;
         }
@@ -378,7 +383,7 @@ async fn an_unanswered_progress_request_is_repeated_after_each_interval() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_start_revision_before_the_shared_history_needs_a_separate_watch() {
-    let _history = SHARED_WATCH_HISTORY.set(3);
+    let _history_limit = SHARED_WATCH_HISTORY.set(3);
     let server = FakeServer::default();
     let watches = watches(&server);
     let mut first = TestClient::new(&watches, 100);
@@ -393,6 +398,7 @@ async fn only_a_start_revision_before_the_shared_history_needs_a_separate_watch(
         let (mut client, before) = (TestClient::new(&watches, 100), creations(&server));
         client.watch(1, start).await;
         sleep(Duration::from_secs(1)).await;
+        // The history holds the last three of the six events.
         let is_separate = start < revisions[3];
         assert_eq!(creations(&server) - before, usize::from(is_separate), "from {start}");
         assert!(client.next().await.created);
@@ -435,14 +441,14 @@ async fn each_watch_of_a_stream_has_its_own_id() {
     assert!(rejected.cancel_reason.contains("duplicate watch ID"), "{rejected:?}");
     let cancel = |watch_id| RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
     for id in [99, 7] {
-        client.watches.handle(Some(cancel(id)));
+        client.stream.handle(Some(cancel(id)));
     }
     let canceled = client.next().await;
     assert_eq!((canceled.watch_id, canceled.canceled), (7, true), "there is no watch 99");
     assert!(canceled.header.is_some(), "clients of etcd read the header of each response");
     // An empty key in the request stands for `\0`, the smallest possible key.
     let request = WatchCreateRequest { watch_id: 8, ..WatchCreateRequest::default() };
-    client.watches.handle(Some(RequestUnion::CreateRequest(request)));
+    client.stream.handle(Some(RequestUnion::CreateRequest(request)));
     assert!(client.next().await.created);
     server.put("\0", "");
     assert_eq!(client.next().await.watch_id, 8);
@@ -452,11 +458,12 @@ async fn each_watch_of_a_stream_has_its_own_id() {
 async fn a_client_is_notified_if_its_watch_cannot_start() {
     let server = FakeServer::default();
     let denied = || Outcome::Fail(EtcdError::PermissionDenied);
+    // Either the shared watch fails, or the read that checks the permissions of the client.
     for method in ["Watch", "Range"] {
         let mut client = TestClient::new(&watches(&server), 100);
         server.set_next_outcome(method, denied());
         let request = WatchCreateRequest { key: "a".into(), watch_id: 1, ..<_>::default() };
-        client.watches.handle(Some(RequestUnion::CreateRequest(request)));
+        client.stream.handle(Some(RequestUnion::CreateRequest(request)));
         // The progress response can arrive before the response that rejects the watch.
         client.request_progress();
         let mut response = client.next().await;
@@ -533,7 +540,7 @@ async fn a_compacted_start_revision_cancels_only_its_own_watch() {
         let mut client = TestClient::new(&watches, 100);
         let request =
             WatchCreateRequest { key: "a".into(), start_revision: start, ..<_>::default() };
-        client.watches.handle(Some(RequestUnion::CreateRequest(request)));
+        client.stream.handle(Some(RequestUnion::CreateRequest(request)));
         client
     });
     assert!(compacted.next().await.created);
@@ -553,7 +560,7 @@ async fn a_future_start_revision_does_not_affect_other_clients() {
     let key = "a".into();
     let request =
         WatchCreateRequest { key, start_revision: 1000, progress_notify: true, ..<_>::default() };
-    future.watches.handle(Some(RequestUnion::CreateRequest(request)));
+    future.stream.handle(Some(RequestUnion::CreateRequest(request)));
     assert!(future.next().await.created);
     other.watch(1, 0).await;
     assert!(other.next().await.created);
