@@ -2,13 +2,12 @@
 //! call them.
 //!
 //! All calls use this table:
-//! - fast calls: the frequent methods of the client port, which are handled without a task for each call
-//!   (`fast_calls`);
+//! - fast calls: calls of the frequent methods, which `fast_calls` handles in the task of their connection;
 //! - all other calls over HTTP/2, and calls as JSON (`grpc/service.rs`);
 //! - calls within the process (`grpc/direct.rs`).
 //!
-//! `grpc/call.rs` enforces the rules for learners and users, and `grpc/dispatch.rs` has the function that implements
-//! each method.
+//! `grpc/dispatch.rs` maps each method to the function that implements it. These functions take a `Call`, which only
+//! the checks for learners and users in `grpc/call.rs` create, so that no kind of call can skip the checks.
 
 /// Defines [`Method`], and the table with the properties of the methods.
 macro_rules! methods {
@@ -30,14 +29,14 @@ macro_rules! methods {
     };
 }
 
-// The columns are the fields of `Row`: the variant of `Method`, the name, the `Kind`, whether `Learners` serve the
-// method, and the `Access` that a caller needs.
+// The columns are the fields of `Row`: the variant of `Method`, the name, the `Kind`, whether a learner serves the
+// method (`Learners`), and the users that may call it (`Access`).
 //
-// The order matters: the fast calls are the first `FAST_METHODS` rows, and metrics always show the
+// The order matters: the methods with fast calls are the first `FAST_METHODS` rows, and metrics always show the
 // first `ALWAYS_SHOWN_METHODS` rows (`metrics/requests.rs`).
 methods! {
     Put "etcdserverpb.KV/Put" Unary Reject CheckedLater;
-    Range "etcdserverpb.KV/Range" Unary ServeStale CheckedLater;
+    Range "etcdserverpb.KV/Range" Unary ServeSerializable CheckedLater;
     Txn "etcdserverpb.KV/Txn" Unary Reject CheckedLater;
     DeleteRange "etcdserverpb.KV/DeleteRange" Unary Reject CheckedLater;
     Watch "etcdserverpb.Watch/Watch" BothStream Reject CheckedLater;
@@ -97,7 +96,7 @@ methods! {
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin;
 }
 
-/// The number of methods at the start of the table that are fast calls (`fast_calls`). Each
+/// The number of methods at the start of the table whose calls can be fast calls (`fast_calls`). Each
 /// connection counts its fast calls separately (`metrics/connection_counts.rs`).
 pub(crate) const FAST_METHODS: usize = 6;
 
@@ -126,7 +125,7 @@ pub(crate) enum Learners {
     Reject,
     Serve,
     /// A learner serves only serializable requests.
-    ServeStale,
+    ServeSerializable,
 }
 
 /// The users that may call a method while authentication is enabled.
@@ -138,7 +137,8 @@ pub(crate) enum Access {
     User,
     /// Users with the role root.
     Admin,
-    /// Depends on the request. The permission is checked when the request is applied or read.
+    /// Depends on the request, so `grpc/call.rs` does not check the user. The permission is checked later, for example
+    /// when the request is applied or when its keys are read.
     CheckedLater,
 }
 
@@ -175,7 +175,7 @@ impl Method {
         METHODS.iter().find(|row| row.name == name).map(|row| row.method)
     }
 
-    /// Returns the method with this path, if its calls are fast calls.
+    /// Returns the method with this path, if it is one of the first `FAST_METHODS` methods.
     pub(crate) fn fast_of_path(path: &str) -> Option<Self> {
         let name = path.strip_prefix('/')?;
         METHODS[..FAST_METHODS].iter().find(|row| row.name == name).map(|row| row.method)
@@ -225,7 +225,7 @@ impl Method {
         match self.row().learners {
             Learners::Reject => false,
             Learners::Serve => true,
-            Learners::ServeStale => serializable,
+            Learners::ServeSerializable => serializable,
         }
     }
 
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(served, expected);
     }
 
-    /// The name of a variant must equal the end of its path without the slash, as `HealthCheck` does for
+    /// The name of a variant must equal the end of its path once the slash is removed, as `HealthCheck` does for
     /// `grpc.health.v1.Health/Check`. This detects a row with the path of another method.
     #[test]
     fn methods_are_named_after_their_paths() {

@@ -31,7 +31,7 @@ pub struct Ports {
     /// TLS options for connections to other members: the configured ones, or those with the
     /// generated certificate.
     pub peer_tls: TlsOptions,
-    /// TLS options of the client ports; empty without a certificate.
+    /// TLS options of the client ports. Their `is_empty` returns true if there is no certificate.
     pub client_tls: TlsOptions,
 }
 
@@ -56,34 +56,36 @@ impl Ports {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub async fn open(checked: &ServerSettings) -> Result<Ports, Error> {
-        let tls = &checked.tls;
+    pub async fn open(settings: &ServerSettings) -> Result<Ports, Error> {
+        let tls = &settings.tls;
         tracing::info!(
-            listen_peer_urls = ?checked.peer_urls.iter().map(|url| &url.text).collect::<Vec<_>>(),
+            listen_peer_urls = ?settings.peer_urls.iter().map(|url| &url.text).collect::<Vec<_>>(),
             "configuring peer listeners"
         );
-        let peer_tls = peer_options(tls, &checked.config.data_dir, &checked.peer_urls)?;
+        let peer_tls = peer_options(tls, &settings.config.data_dir, &settings.peer_urls)?;
         let mut peers = Vec::new();
-        let peer_acceptor = acceptor(&peer_tls, PortKind::Peer, &checked.peer_urls)?;
-        let mut urls: Vec<_> = checked.peer_urls.iter().enumerate().collect();
-        // Open wildcard addresses such as `0.0.0.0` last. They can also occupy the port for IPv6, so that a later
-        // listener on a specific IPv6 address would fail (`Endpoint::is_unspecified`).
+        let peer_acceptor = acceptor(&peer_tls, PortKind::Peer, &settings.peer_urls)?;
+        let mut urls: Vec<_> = settings.peer_urls.iter().enumerate().collect();
+        // Open wildcard addresses (`0.0.0.0` or an empty host) last. They can also occupy the port for IPv6, so that
+        // a later listener on a specific IPv6 address would fail.
         urls.sort_by_key(|(_, url)| url.address.endpoint.is_unspecified());
         for (position, url) in urls {
             peers.push((position, bind(url, &peer_acceptor, tls.sockets).await?));
         }
-        // The result has the order of the URLs.
+        // Restore the configured order.
         peers.sort_by_key(|(position, _)| *position);
         let peers = peers.into_iter().map(|(_, listener)| listener).collect();
         tracing::info!(
-            listen_client_urls = ?checked.client_urls.iter().map(|url| &url.text).collect::<Vec<_>>(),
+            listen_client_urls = ?settings.client_urls.iter().map(|url| &url.text).collect::<Vec<_>>(),
             "configuring client listeners"
         );
-        let console_urls = &checked.console.urls;
+        let console_urls = &settings.console.urls;
+        // The HTTP and console ports use the TLS options of the client ports, as do the metrics ports.
         let client_urls =
-            [&checked.client_urls[..], &checked.http_urls, &console_urls[..]].concat();
-        let client_tls = client_options(tls, &checked.config.data_dir, &client_urls)?;
-        if client_tls.is_empty() && !any_secure(&client_urls) && any_secure(&checked.metrics_urls) {
+            [&settings.client_urls[..], &settings.http_urls, &console_urls[..]].concat();
+        let client_tls = client_options(tls, &settings.config.data_dir, &client_urls)?;
+        if client_tls.is_empty() && !any_secure(&client_urls) && any_secure(&settings.metrics_urls)
+        {
             // Compat: etcd has this separate error text for the case that only a metrics URL needs the missing
             // certificate.
             return Err(Error::Options(
@@ -91,12 +93,12 @@ impl Ports {
                     .to_owned(),
             ));
         }
-        let all = [&client_urls[..], &checked.metrics_urls].concat();
-        let acceptor = acceptor(&client_tls, PortKind::Client, &all)?;
-        let clients = client_ports(&checked.client_urls, &acceptor, tls.sockets).await?;
-        let http = client_ports(&checked.http_urls, &acceptor, tls.sockets).await?;
+        let non_peer_urls = [&client_urls[..], &settings.metrics_urls].concat();
+        let acceptor = acceptor(&client_tls, PortKind::Client, &non_peer_urls)?;
+        let clients = client_ports(&settings.client_urls, &acceptor, tls.sockets).await?;
+        let http = client_ports(&settings.http_urls, &acceptor, tls.sockets).await?;
         let (mut metrics, mut consoles) = (Vec::new(), Vec::new());
-        for url in &checked.metrics_urls {
+        for url in &settings.metrics_urls {
             metrics.push((bind(url, &acceptor, tls.sockets).await?, url.text.clone()));
         }
         for url in console_urls {
@@ -141,7 +143,7 @@ pub async fn reject_peers_until_started<T>(
     }
 }
 
-/// Accepts and closes connections, until the future is dropped.
+/// Accepts and closes connections, until the future is dropped. `empty`, if set, serves each connection first.
 async fn reject_peers(port: &Listener, empty: Option<&EmptyMember>) {
     loop {
         match port.accept().await {
@@ -218,7 +220,8 @@ fn any_secure(urls: &[Url]) -> bool {
     urls.iter().any(|url| url.address.secure)
 }
 
-/// Returns the TLS options of the peer ports, and logs warnings about settings without effect.
+/// Returns the TLS options of the peer ports, with a self-signed certificate if auto TLS is enabled and no certificate
+/// is configured. Logs warnings about settings without effect.
 fn peer_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, Error> {
     let options = match (tls.peer_auto, tls.peer.is_empty()) {
         (true, true) => generated_options(
@@ -262,7 +265,8 @@ fn peer_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, 
     Ok(options)
 }
 
-/// Returns the TLS options of the client ports, and logs warnings about settings without effect.
+/// Returns the TLS options of the client ports, with a self-signed certificate if auto TLS is enabled and no
+/// certificate is configured. Logs warnings about settings without effect.
 fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, Error> {
     let options = match (tls.client_auto, tls.client.is_empty()) {
         (true, true) => generated_options(
@@ -360,6 +364,7 @@ mod tests {
     use tokio::time::timeout;
     use tracing::Level;
 
+    /// Returns settings with these options for clients and peers, and with auto TLS enabled for both.
     fn tls(options: TlsOptions) -> Tls {
         Tls {
             client: options.clone(),
@@ -380,8 +385,8 @@ mod tests {
         let cert_file = Some("cert.pem".into());
         let configured = TlsOptions { cert_file, client_cert_auth: true, ..TlsOptions::default() };
         let (tls, logs) = (tls(configured.clone()), Logs::record("quorate_serve"));
-        for options in [peer_options, client_options] {
-            let options = options(&tls, Path::new("data"), &urls);
+        for build_options in [peer_options, client_options] {
+            let options = build_options(&tls, Path::new("data"), &urls);
             assert_eq!(options.expect("no certificate is generated"), configured);
         }
         let warnings = logs.take(Level::WARN);
@@ -403,24 +408,24 @@ mod tests {
         let (folder, logs) =
             (tempfile::tempdir().expect("a temporary folder"), Logs::record("quorate_serve"));
         let file = |name: &str| Some(name.into());
-        let list = TlsOptions { crl_file: file("revoked.crl"), ..TlsOptions::default() };
+        let crl_only = TlsOptions { crl_file: file("revoked.crl"), ..TlsOptions::default() };
         let (cert_file, key_file) = (file("cert.pem"), file("key.pem"));
-        let certificate = TlsOptions { cert_file, key_file, ..list.clone() };
-        let authority = TlsOptions { trusted_ca_file: file("ca.pem"), ..certificate.clone() };
-        let with_auto = tls(list.clone());
+        let with_cert = TlsOptions { cert_file, key_file, ..crl_only.clone() };
+        let with_ca = TlsOptions { trusted_ca_file: file("ca.pem"), ..with_cert.clone() };
+        let with_auto = tls(crl_only.clone());
         let without_tls = Tls { client_auto: false, peer_auto: false, ..with_auto.clone() };
         for (tls, is_reported) in [
             (without_tls, true),
             // Options with a generated certificate ignore all configured files, including the revocation list.
             (with_auto, true),
-            (tls(certificate), true),
-            (tls(authority), false),
+            (tls(with_cert), true),
+            (tls(with_ca), false),
         ] {
-            for (options, setting) in [peer_options, client_options]
+            for (build_options, setting) in [peer_options, client_options]
                 .into_iter()
                 .zip(["--peer-crl-file", "--client-crl-file"])
             {
-                options(&tls, folder.path(), &[]).expect("the folder is writable");
+                build_options(&tls, folder.path(), &[]).expect("the folder is writable");
                 let warnings = logs.take(Level::WARN);
                 let reported = warnings.iter().any(|warning| {
                     warning.contains("setting has no effect") && warning.contains(setting)
@@ -432,8 +437,8 @@ mod tests {
 
     /// Returns an open port with its address.
     async fn listen() -> (Listener, String) {
-        let here = Endpoint::Tcp("127.0.0.1:0".to_owned());
-        let port = Listener::bind(&here, SocketOptions::default(), Security::Plain).await;
+        let endpoint = Endpoint::Tcp("127.0.0.1:0".to_owned());
+        let port = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;
         let port = port.expect("a free port");
         let address = port.local_address().expect("the listener is bound");
         (port, address)
@@ -476,13 +481,14 @@ mod tests {
         let ((port, address), logs) = (listen().await, Logs::record("quorate_serve"));
         let mut stream = TcpStream::connect(&address).await.expect("the peer port is open");
         let files = Resource::RLIMIT_NOFILE;
-        let (current, most) = getrlimit(files).expect("a process has limits");
-        setrlimit(files, 0, most).expect("a process may lower its limit");
+        let (soft_limit, hard_limit) = getrlimit(files).expect("a process has limits");
+        setrlimit(files, 0, hard_limit).expect("a process may lower its limit");
         let start = async {
+            // Wait for the warning that `accept` has failed.
             while logs.take(Level::WARN).is_empty() {
                 tokio::task::yield_now().await;
             }
-            setrlimit(files, current, most).expect("a process may raise its limit");
+            setrlimit(files, soft_limit, hard_limit).expect("a process may raise its limit");
             assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
         };
         let ports = [port];

@@ -48,6 +48,7 @@ impl Member {
     pub(crate) async fn add_silent_voter(&self) -> TcpListener {
         let port = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let url = format!("http://{}", port.local_addr().expect("a bound socket"));
+        // The voter has no name. Its id is derived from the URL alone, without a cluster token or a time.
         let voter = member::Member::new("", vec![url], "", None);
         self.server.add_member(&voter).await.expect("a new member");
         port
@@ -61,11 +62,11 @@ impl Member {
     pub(crate) async fn call<'a>(&'a self, caller: &'a Caller, method: Method) -> Call<'a> {
         // `false`: the request is not a serializable range.
         let call = Call::admit(self.resources(), caller, method, false).await;
-        call.expect("the caller may call all methods")
+        call.expect("the call is admitted")
     }
 
     /// Creates the user root, and enables authentication. Returns a caller that is identified as root by a certificate.
-    /// This requires [`Config::client_cert_auth`].
+    /// The member accepts that caller only with [`Config::client_cert_auth`].
     pub(crate) async fn enable_auth(&self) -> Caller {
         let anonymous = Caller::default();
         let root_name = || "root".to_owned();
@@ -75,17 +76,18 @@ impl Member {
         let call = self.call(&anonymous, Method::UserAdd).await;
         auth::user_add(call, add).await.expect("a new user");
         let grant = AuthUserGrantRoleRequest { user: root_name(), role: root_name() };
-        auth::user_grant_role(call, grant).await.expect("the role exists");
+        auth::user_grant_role(call, grant).await.expect("root is a built-in role");
         auth::auth_enable(call, AuthEnableRequest {}).await.expect("there is a root");
         let mut root = Caller::default();
         root.credentials.common_name = Some("root".into());
         root
     }
 
-    /// Waits until the member has `count` keys with this prefix, which must end with its only `/`.
+    /// Waits until the member has exactly `count` keys with this prefix. The prefix must end with `/`, and contain no
+    /// other `/`.
     pub(crate) async fn wait_for_keys(&self, prefix: &str, count: i64) {
         let key = Bytes::copy_from_slice(prefix.as_bytes());
-        // `0` is the byte after `/`, so this is the end of the prefix.
+        // The character `0` follows `/` in ASCII, so the range contains exactly the keys with the prefix.
         let range_end = Bytes::from(prefix.replace('/', "0"));
         let query = RangeQuery { key, range_end, count_only: true, ..RangeQuery::default() };
         let is_reached =

@@ -1,4 +1,4 @@
-//! Receives the unread rest of an HTTP/1 request before its response is sent.
+//! Receives and discards the unread rest of an HTTP/1 request before its response is sent.
 //!
 //! Otherwise, hyper closes the connection after the response. A client that is still sending then
 //! receives a reset, often before it has read the response. Go's web server also receives the rest
@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Number of unread bytes of an HTTP/1 request after which the server stops receiving the request, and sends the
-    /// response.
+    /// Number of bytes of an unread HTTP/1 request body that the server receives and discards before it gives up and
+    /// sends the response.
     const UNREAD_BODY_BYTES_MAX: usize = 64 << 20, random_min 1;
 
     /// Maximum time for which the server waits for more data of an incomplete HTTP/1 request before it sends the
@@ -28,12 +28,12 @@ limits::limit! {
     const UNREAD_BODY_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_millis(1);
 }
 
-/// The body of a request. If it is dropped before its end, its [`UnreadBody`] receives the rest.
+/// The body of a request. If it is dropped before its end, the rest moves to its [`UnreadBody`].
 pub(crate) struct RequestBody {
     /// `None` only during `drop`.
     incoming: Option<Incoming>,
     /// The body was polled at least once. Then hyper has sent "100 Continue", if the client expects it.
-    was_read: bool,
+    was_polled: bool,
     unread_body: UnreadBody,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct UnreadBody(Arc<Mutex<Option<RemainingBody>>>);
 
 struct RemainingBody {
     incoming: Incoming,
-    was_read: bool,
+    was_polled: bool,
 }
 
 impl UnreadBody {
@@ -53,18 +53,19 @@ impl UnreadBody {
         let unread_body = Self::default();
         let request = request.map(|incoming| RequestBody {
             incoming: Some(incoming),
-            was_read: false,
+            was_polled: false,
             unread_body: unread_body.clone(),
         });
         (request, unread_body)
     }
 
-    /// Receives the rest of the request before its response is sent. `expects_continue` is true if
-    /// the client waits for "100 Continue" before it sends the body.
+    /// Receives and discards the rest of the request, within the `UNREAD_BODY_*` limits. `expects_continue` is true if
+    /// the client waits for "100 Continue" before it sends the body. If that client is still waiting, this function
+    /// receives nothing, and adds `Connection: close` to `response`.
     pub(crate) async fn receive(&self, expects_continue: bool, response: &mut Response) {
         let remaining = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(RemainingBody { mut incoming, was_read }) = remaining else { return };
-        if expects_continue && !was_read {
+        let Some(RemainingBody { mut incoming, was_polled }) = remaining else { return };
+        if expects_continue && !was_polled {
             // The client has not received "100 Continue", so it may or may not send its body after this response. The
             // server could not tell where the next request starts, and must close the connection.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -92,7 +93,7 @@ impl Body for RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.was_read = true;
+        self.was_polled = true;
         let incoming = self.incoming.as_mut().expect("only `drop` removes it");
         Pin::new(incoming).poll_frame(context)
     }
@@ -101,7 +102,7 @@ impl Body for RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(incoming) = self.incoming.take().filter(|incoming| !incoming.is_end_stream()) {
-            let remaining = RemainingBody { incoming, was_read: self.was_read };
+            let remaining = RemainingBody { incoming, was_polled: self.was_polled };
             *self.unread_body.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(remaining);
         }
     }
@@ -120,9 +121,9 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     /// Sends the head of a request with a body of 1000 bytes, to a service that responds without reading the body. Each
-    /// element of `remaining` is a pause in milliseconds, and the number of bytes to send after the pause. Returns the
+    /// element of `chunks` is a pause in milliseconds, and the number of bytes to send after the pause. Returns the
     /// milliseconds until the response arrives.
-    async fn response_after(remaining: &[(u64, usize)]) -> u128 {
+    async fn response_delay_ms(chunks: &[(u64, usize)]) -> u128 {
         let service = service_fn(|request| async {
             let (request, unread_body) = UnreadBody::track(request);
             drop(request);
@@ -138,8 +139,8 @@ mod tests {
         let sending = async {
             let head = b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 1000\r\n\r\n";
             writer.write_all(head).await.expect("the pipe has space");
-            for (time, len) in remaining {
-                sleep(Duration::from_millis(*time)).await;
+            for (pause_ms, len) in chunks {
+                sleep(Duration::from_millis(*pause_ms)).await;
                 writer.write_all(&vec![b'x'; *len]).await.expect("the pipe has space");
             }
             pending::<()>().await;
@@ -198,8 +199,8 @@ mod tests {
         let head =
             b"POST / HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n";
         client.write_all(head).await.expect("the pipe has space");
-        let mut accepted = [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()];
-        client.read_exact(&mut accepted).await.expect("the server reads the body");
+        let mut interim_response = [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()];
+        client.read_exact(&mut interim_response).await.expect("the server reads the body");
         client.write_all(b"part").await.expect("the pipe has space");
         sleep(Duration::from_millis(100)).await;
         client.write_all(b" rest").await.expect("the pipe has space");
@@ -214,21 +215,29 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_response_waits_for_a_client_that_still_sends() {
         let _limit = UNREAD_BODY_SILENCE_MAX.set(Duration::from_millis(700));
-        assert_eq!(response_after(&[]).await, 700);
-        assert_eq!(response_after(&[(600, 1), (650, 1)]).await, 1950);
-        assert_eq!(response_after(&[(100, 999), (100, 1)]).await, 200, "the request is complete");
+        assert_eq!(response_delay_ms(&[]).await, 700);
+        assert_eq!(
+            response_delay_ms(&[(600, 1), (650, 1)]).await,
+            1950,
+            "600 + 650 + 700 of silence"
+        );
+        assert_eq!(
+            response_delay_ms(&[(100, 999), (100, 1)]).await,
+            200,
+            "the request is complete"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn draining_an_unread_body_stops_at_the_timeout() {
         let _limit = UNREAD_BODY_TIMEOUT.set(Duration::from_millis(2100));
-        assert_eq!(response_after(&[(500, 1); 10]).await, 2100);
+        assert_eq!(response_delay_ms(&[(500, 1); 10]).await, 2100);
     }
 
     #[tokio::test(start_paused = true)]
     async fn draining_an_unread_body_stops_at_the_byte_limit() {
         let _limit = UNREAD_BODY_BYTES_MAX.set(10);
-        assert_eq!(response_after(&[(100, 4), (100, 6)]).await, 200);
-        assert_eq!(response_after(&[(100, 4), (100, 5), (100, 1)]).await, 300);
+        assert_eq!(response_delay_ms(&[(100, 4), (100, 6)]).await, 200);
+        assert_eq!(response_delay_ms(&[(100, 4), (100, 5), (100, 1)]).await, 300);
     }
 }

@@ -49,7 +49,9 @@ pub(crate) struct Parts<P: Peers> {
     /// The stage that writes the store's files; `None` once the code that runs the stages has taken it.
     pub store: Option<StoreStage>,
     pub snapshot_writer: SnapshotWriter,
+    /// The ends of the channels from which the log, the apply stage and the store receive their work.
     pub receivers: StageReceivers,
+    /// The ends of the channels that the member's background tasks use.
     pub task_ports: TaskPorts,
 }
 
@@ -63,14 +65,15 @@ pub(crate) fn assemble<P: Peers>(
     connect: impl FnOnce(&Arc<Shared>) -> P,
 ) -> Parts<P> {
     let (senders, ports, receivers, task_ports) = channels::create();
+    // Each `*_nudge` wakes a stage for background work. `terms` reports that a leader's term has started.
     let Senders { inbox, apply, results, log_nudge, apply_nudge, store_nudge, terms } = senders;
     let ids = IdGenerator::new(booted.id, unix_millis);
     let shared = shared_state(config, &booted, metrics, (clock, ids), (inbox, apply));
     let shared = Arc::new(shared);
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
-        // The entry that removed this member was applied before this start. The member exits after
-        // a delay, because the other members may still need that entry
+        // This member applied its own removal before this start: it was restarted by mistake, or so that the other
+        // members learn that the removal is committed. So it rejects requests, but exits only after a delay
         // (`tasks::exit_after_removal`).
         shared.leave();
     }
@@ -97,7 +100,9 @@ pub(crate) fn assemble<P: Peers>(
         Box::new(task_ports.store.clone()),
         (results, apply_nudge, store_nudge),
     );
+    // The index up to which the log is durable. The store must not write later entries to its files.
     let durable = Arc::new(AtomicU64::new(booted.durable));
+    // The store stage is created without a store, so `reopen` also opens it for the first time.
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.reopen(restored.flusher, restored.compactor);
     let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);

@@ -19,11 +19,11 @@ use std::time::Instant;
 pub(crate) struct ConnectionCounter {
     metrics: Arc<RequestMetrics>,
     counts: Arc<ConnectionCounts>,
-    /// The id under which `counts` is registered in `metrics`.
+    /// The number under which `counts` is registered in `metrics`.
     number: u64,
     /// The API version that the client sent with the last call (`None` if it sent none), and the
     /// id of that version. The outer `None` means that there was no call yet.
-    version: Option<(Option<Box<[u8]>>, VersionId)>,
+    last_version: Option<(Option<Box<[u8]>>, VersionId)>,
 }
 
 /// A call that is counted.
@@ -37,24 +37,25 @@ pub(crate) struct StartedCall {
 impl ConnectionCounter {
     pub(crate) fn new(metrics: Arc<RequestMetrics>) -> Self {
         let (number, counts) = metrics.add_connection();
-        Self { metrics, counts, number, version: None }
+        Self { metrics, counts, number, last_version: None }
     }
 
     /// Returns the id of a client's API version. Most clients send the same version with all calls,
     /// so the last result is cached.
     pub(crate) fn version(&mut self, name: Option<&[u8]>) -> VersionId {
-        if let Some((last, version)) = &self.version
+        if let Some((last, version)) = &self.last_version
             && last.as_deref() == name
         {
             return *version;
         }
         let text = name.map(String::from_utf8_lossy);
         let version = self.metrics.version(text.as_deref());
-        self.version = Some((name.map(Box::from), version));
+        self.last_version = Some((name.map(Box::from), version));
         version
     }
 
-    /// Counts a request by the API version of its client, even if the call does not start.
+    /// Counts a request by the API version of its client. This is separate from `call_started`, because a request that
+    /// is rejected for lack of a leader can count as a request without counting as a started call.
     pub(crate) fn count_request(&self, method: Method, version: VersionId) {
         if !self.counts.count_request(method, version) {
             // The connection's counters are only for the version of its first request. Clients with
@@ -79,7 +80,8 @@ impl ConnectionCounter {
         self.metrics.span(method, server, parent)
     }
 
-    /// Counts a received message.
+    /// Counts a received message. For a unary call, only the bytes matter: the page shows one received message for each
+    /// started call.
     pub(crate) fn received(&self, method: Method, bytes: usize) {
         self.counts.received(method, 1, bytes as u64);
     }
@@ -89,12 +91,13 @@ impl ConnectionCounter {
         self.counts.received(method, 1, 0);
     }
 
-    /// Counts a sent message.
+    /// Counts a sent message. For a unary call, only the bytes matter: the page shows one sent message for each
+    /// completed call.
     pub(crate) fn sent(&self, method: Method, bytes: usize) {
         self.counts.sent(method, 1, bytes as u64);
     }
 
-    /// Counts a completed call.
+    /// Counts a completed call. Errors and durations are recorded only in the metrics that all connections share.
     pub(crate) fn finished(&self, StartedCall { method, started }: StartedCall, code: Code) {
         if code == Code::Ok && started.is_none() {
             self.counts.call_succeeded(method);
@@ -160,6 +163,7 @@ mod tests {
         // Another client on the same connection.
         let version = second.version(Some(b"3.7"));
         second.count_request(Method::Put, version);
+        // `grpc_service="e` selects `etcdserverpb.Watch`. The health service also has a method `Watch`.
         let prefixes = [
             r#"grpc_server_started_total{grpc_method="Put""#,
             r#"grpc_server_msg_sent_total{grpc_method="Put""#,
@@ -171,7 +175,7 @@ mod tests {
             "etcd_network_client_grpc_received_bytes_total ",
             "etcd_network_client_grpc_sent_bytes_total ",
         ];
-        let want = [
+        let expected = [
             "etcd_network_client_grpc_received_bytes_total 31",
             "etcd_network_client_grpc_sent_bytes_total 16",
             r#"etcd_server_client_requests_total{client_api_version="3.7",type="unary"} 4"#,
@@ -183,11 +187,11 @@ mod tests {
             r#"grpc_server_msg_sent_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"} 1"#,
             r#"grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 3"#,
         ];
-        assert_eq!(metrics.lines(&prefixes), want);
+        assert_eq!(metrics.lines(&prefixes), expected);
         drop(first);
-        assert_eq!(metrics.lines(&prefixes), want);
+        assert_eq!(metrics.lines(&prefixes), expected);
         second.finished(watch, Code::Ok);
         drop(second);
-        assert_eq!(metrics.lines(&prefixes), want);
+        assert_eq!(metrics.lines(&prefixes), expected);
     }
 }

@@ -17,8 +17,8 @@ pub struct VersionId(pub(super) usize);
 struct SingleWriterCounter(AtomicU64);
 
 impl SingleWriterCounter {
-    fn add(&self, more: u64) {
-        self.0.store(self.get() + more, Ordering::Relaxed);
+    fn add(&self, amount: u64) {
+        self.0.store(self.get() + amount, Ordering::Relaxed);
     }
 
     fn get(&self) -> u64 {
@@ -32,8 +32,8 @@ pub(super) struct ConnectionCounts {
     methods: [MethodCounters; FAST_METHODS],
     received_bytes: SingleWriterCounter,
     sent_bytes: SingleWriterCounter,
-    /// The index of the client's API version plus one; 0 before the first call.
-    version: AtomicU64,
+    /// The `VersionId` of the connection's first request, plus one; 0 before that request.
+    version_plus_one: AtomicU64,
     /// Unary calls with this version.
     unary: SingleWriterCounter,
     /// Streaming calls with this version.
@@ -52,10 +52,10 @@ impl ConnectionCounts {
     /// Counts a request of a client with this API version. If the first request of the connection had another version,
     /// returns false and does not count the request; the caller then uses the counters that all connections share.
     pub(super) fn count_request(&self, method: Method, version: VersionId) -> bool {
-        let version_number = version.0 as u64 + 1;
-        match self.version.load(Ordering::Relaxed) {
-            0 => self.version.store(version_number, Ordering::Relaxed),
-            number if number == version_number => {}
+        let version_plus_one = version.0 as u64 + 1;
+        match self.version_plus_one.load(Ordering::Relaxed) {
+            0 => self.version_plus_one.store(version_plus_one, Ordering::Relaxed),
+            first if first == version_plus_one => {}
             _ => return false,
         }
         if method.is_unary() {
@@ -85,13 +85,13 @@ impl ConnectionCounts {
     }
 }
 
-/// The sum of a method's counts of several connections.
+/// The counts of one method, summed over several connections.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct MethodTotals {
     pub started: u64,
-    /// Received messages.
+    /// Received messages. The page uses this number only for streaming methods.
     pub received: u64,
-    /// Sent messages.
+    /// Sent messages. The page uses this number only for streaming methods.
     pub sent: u64,
     /// Successful calls. Always 0 if the duration of calls is measured, because `RequestMetrics` then counts them.
     pub ok: u64,
@@ -117,8 +117,9 @@ impl Totals {
         }
         self.received_bytes += counts.received_bytes.get();
         self.sent_bytes += counts.sent_bytes.get();
-        let version = usize::try_from(counts.version.load(Ordering::Relaxed)).unwrap_or_default();
-        let Some(index) = version.checked_sub(1) else { return };
+        let version_plus_one =
+            usize::try_from(counts.version_plus_one.load(Ordering::Relaxed)).unwrap_or_default();
+        let Some(index) = version_plus_one.checked_sub(1) else { return };
         if self.versions.len() <= index {
             self.versions.resize(index + 1, [0; 2]);
         }
@@ -126,7 +127,7 @@ impl Totals {
         self.versions[index][1] += counts.stream.get();
     }
 
-    /// Returns the number of unary calls and streams of clients with this API version.
+    /// Returns the numbers of `[unary calls, streaming calls]` of clients with this API version.
     pub(super) fn by_version(&self, version: VersionId) -> [u64; 2] {
         self.versions.get(version.0).copied().unwrap_or_default()
     }

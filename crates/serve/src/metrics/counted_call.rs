@@ -1,5 +1,5 @@
-//! Counts a call that `grpc/service.rs` executes, and logs it if it is slow. The frequent gRPC calls that the module
-//! `fast_calls` handles ("fast calls") are counted by `connection_counter.rs` instead.
+//! Counts and traces a call that `grpc/service.rs` executes, and logs slow unary calls. The frequent gRPC calls that
+//! the module `fast_calls` handles ("fast calls") are counted by `connection_counter.rs` instead.
 
 use super::requests::RequestMetrics;
 use crate::budget::Connection;
@@ -18,7 +18,7 @@ pub(crate) struct CountedCall {
     connection: Arc<Connection>,
     method: Method,
     /// Unary calls that take longer are logged.
-    warning: Duration,
+    slow_threshold: Duration,
     /// The start time, if the duration is needed for metrics or the log.
     started: Option<Instant>,
     span: Option<Box<Span>>,
@@ -32,7 +32,7 @@ impl CountedCall {
         method: Method,
         headers: &HeaderMap,
         connection: &Arc<Connection>,
-        warning: Duration,
+        slow_threshold: Duration,
     ) -> Self {
         let version = headers.get("client-api-version");
         metrics.started(method, version.and_then(|version| version.to_str().ok()));
@@ -42,7 +42,7 @@ impl CountedCall {
             metrics: Arc::clone(metrics),
             connection: Arc::clone(connection),
             method,
-            warning,
+            slow_threshold,
             started: is_timed.then(Instant::now),
             span: metrics.span(method, connection.local_address(), parent),
             is_finished: false,
@@ -66,11 +66,12 @@ impl CountedCall {
         // The first `FAST_METHODS` methods get here too, for example from the JSON gateway. The unary ones are requests
         // for keys, which the module `grpc` already logs with more details if they are slow. `UsageActivity` is slow on
         // purpose: it measures the load for a period that the client chooses.
-        let is_excluded =
+        let skips_slow_log =
             self.method.index() < FAST_METHODS || self.method == Method::UsageActivity;
-        if let Some(started) = self.started.filter(|_| self.method.is_unary() && !is_excluded) {
-            let slow = SlowRequestLog::new(self.method.name(), self.warning, &self.connection);
-            slow.log(started.elapsed(), || RequestDetails::UNKNOWN);
+        if let Some(started) = self.started.filter(|_| self.method.is_unary() && !skips_slow_log) {
+            let slow_log =
+                SlowRequestLog::new(self.method.name(), self.slow_threshold, &self.connection);
+            slow_log.log(started.elapsed(), || RequestDetails::UNKNOWN);
         }
     }
 }
@@ -114,6 +115,7 @@ mod tests {
         };
         assert!(replies.next().await.is_some_and(|reply| reply.is_ok()), "the watcher is created");
         drop(replies);
+        // The put has succeeded, and the watch was cancelled by the drop. Each had one message in each direction.
         let labels = [
             r#"{grpc_method="Put","#,
             r#"{grpc_method="Watch",grpc_service="etcdserverpb."#,

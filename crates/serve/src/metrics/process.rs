@@ -6,7 +6,7 @@ use super::text::Page;
 use std::fs;
 
 /// Clock ticks per second in `/proc`, the same on every Linux.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 const KIB: u64 = 1024;
 
@@ -49,7 +49,7 @@ impl Memory {
 }
 
 impl Process {
-    /// Reads some files in `/proc`. This is fast, but can block.
+    /// Reads the current values from `/proc`. This is usually fast, but uses blocking I/O.
     pub(crate) fn read() -> Self {
         let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
         let (stat, status, limits) = (read("self/stat"), read("self/status"), read("self/limits"));
@@ -58,14 +58,15 @@ impl Process {
         // any character. So `fields` starts after the last parenthesis, with the third field.
         let fields: Vec<&str> =
             stat.rsplit_once(')').map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
-        // The indexes 11, 12 and 19 are the user time, the system time and the start time: fields
-        // 14, 15 and 22 in proc(5).
-        let seconds = |index: usize| fields.get(index).map_or(0.0, |ticks| float(ticks)) / TICKS;
-        let booted = float(value_of(&read("stat"), "btime "));
+        // The indexes 11, 12 and 19 are the user time, the system time and the time from the boot
+        // to the start of the process: fields 14, 15 and 22 in proc(5).
+        let seconds =
+            |index: usize| fields.get(index).map_or(0.0, |ticks| float(ticks)) / TICKS_PER_SECOND;
+        let boot_seconds = float(value_of(&read("stat"), "btime "));
         let files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         Self {
             cpu_seconds: seconds(11) + seconds(12),
-            start_seconds: booted + seconds(19),
+            start_seconds: boot_seconds + seconds(19),
             threads: number(value_of(&status, "Threads:")),
             // One of the descriptors is the one with which `read_dir` lists `/proc/self/fd`.
             files: u64::try_from(files).unwrap_or_default().saturating_sub(1),

@@ -1,6 +1,7 @@
 //! Metrics of gRPC calls: counts by method and code, messages, bytes, durations.
 //!
-//! Fast calls, those that `fast_calls` handles, are counted separately for each connection (`connection_counter.rs`).
+//! Fast calls are the calls of the most frequent methods, which `fast_calls` handles in the task of their connection.
+//! They are counted separately for each connection (`connection_counter.rs`).
 //! For all other calls, `counted_call.rs` and `grpc/service.rs` call [`RequestMetrics::started`],
 //! [`RequestMetrics::received`], [`RequestMetrics::sent`] and [`RequestMetrics::finished`]. The metrics page contains
 //! the sum.
@@ -23,8 +24,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use usage::Usage;
 
-/// The number of methods at the start of [`Method::all`] that are always shown. Compat: the others,
-/// which start with those of the services Lock and Election, are shown after their first call.
+/// The number of methods at the start of [`Method::all`] that are always on the metrics page. Compat: each later
+/// method (`Lock` is the first) appears only after its first call.
 const ALWAYS_SHOWN_METHODS: usize = 45;
 
 /// All codes with their names, ordered by number.
@@ -50,7 +51,7 @@ const CODES: [(Code, &str); 17] = [
 
 limits::limit! {
     /// Maximum number of client versions that have their own metrics, including `unknown`, which counts all further
-    /// versions. A client can send any text as its version.
+    /// versions. The limit is needed because a client can send any text as its version.
     const CLIENT_VERSIONS_MAX: usize = 64, random_min 1;
 }
 
@@ -95,7 +96,8 @@ struct MethodMetrics {
     handling: Option<Histogram>,
 }
 
-/// The numbers of requests from clients with one API version. `name` is unset while this entry of the list is free.
+/// The numbers of requests from clients with one API version. An entry of `RequestMetrics::versions` is free while its
+/// `name` is unset.
 #[derive(Debug, Default)]
 struct Version {
     name: OnceLock<Box<str>>,
@@ -104,7 +106,7 @@ struct Version {
 }
 
 impl RequestMetrics {
-    /// Creates metrics with the value 0. If `extensive` is true, the duration of every call is measured too.
+    /// Creates the metrics, with all counts at 0. If `extensive` is true, the duration of every call is measured too.
     #[must_use]
     pub fn new(extensive: bool) -> Self {
         let method_metrics = |_| MethodMetrics {
@@ -117,8 +119,8 @@ impl RequestMetrics {
         let versions: Vec<Version> =
             (0..CLIENT_VERSIONS_MAX.get()).map(|_| Version::default()).collect();
         // Entry 0 is `unknown`. It also counts new versions once the list is full.
-        let unknown = versions[0].name.set(UNKNOWN.into());
-        debug_assert!(unknown.is_ok(), "a new version has no name");
+        let named = versions[0].name.set(UNKNOWN.into());
+        debug_assert!(named.is_ok(), "entry 0 of a new list is free");
         Self {
             methods: Method::all().map(method_metrics).collect(),
             received_bytes: Counter::default(),
@@ -179,7 +181,7 @@ impl RequestMetrics {
         self.count_request(method, self.version(client_api_version));
     }
 
-    /// Counts a request by the API version of its client, even if the call does not start.
+    /// Counts a request by the API version of its client, without counting a started call.
     pub(super) fn count_request(&self, method: Method, version: VersionId) {
         let version = &self.versions[version.0];
         if method.is_unary() { version.unary.inc() } else { version.stream.inc() }
@@ -190,9 +192,10 @@ impl RequestMetrics {
     #[must_use]
     pub fn version(&self, name: Option<&str>) -> VersionId {
         let name = name.unwrap_or(UNKNOWN);
-        // The first free entry of the list gets the name of a new version.
-        let gets_name = |version: &Version| **version.name.get_or_init(|| name.into()) == *name;
-        VersionId(self.versions.iter().position(gets_name).unwrap_or_default())
+        // The used entries come first. If none of them has the name, `get_or_init` stores it in the first free entry.
+        let has_or_takes_name =
+            |version: &Version| **version.name.get_or_init(|| name.into()) == *name;
+        VersionId(self.versions.iter().position(has_or_takes_name).unwrap_or_default())
     }
 
     /// Counts received messages and their uncompressed bytes, without gRPC's length prefixes.
@@ -321,11 +324,11 @@ impl RequestMetrics {
         let mut page = Page::default();
         self.render(&mut page);
         let text = page.finish();
-        let is_shown = |line: &&str| prefixes.iter().any(|prefix| line.starts_with(prefix));
-        text.lines().filter(is_shown).map(str::to_owned).collect()
+        let has_prefix = |line: &&str| prefixes.iter().any(|prefix| line.starts_with(prefix));
+        text.lines().filter(has_prefix).map(str::to_owned).collect()
     }
 
-    /// Returns the metrics of the methods that are shown.
+    /// Returns the metrics of the methods that are on the page (see `ALWAYS_SHOWN_METHODS`).
     fn samples(&self, totals: &Totals) -> Vec<MethodSample<'_>> {
         let mut all = Vec::new();
         for (method, method_metrics) in Method::all().zip(&self.methods) {
@@ -340,7 +343,7 @@ impl RequestMetrics {
             }
             let (service, name) = method.name().split_once('/').expect("a path has a service");
             // Compat: a unary call counts as one message in each direction, however it ends.
-            let unary = kind == Kind::Unary;
+            let is_unary = kind == Kind::Unary;
             all.push(MethodSample {
                 labels: [
                     ("grpc_method", name),
@@ -348,12 +351,12 @@ impl RequestMetrics {
                     ("grpc_type", kind.name()),
                 ],
                 started,
-                received: if unary {
+                received: if is_unary {
                     started
                 } else {
                     method_metrics.received.get() + fast.received
                 },
-                sent: if unary {
+                sent: if is_unary {
                     handled.iter().sum()
                 } else {
                     method_metrics.sent.get() + fast.sent

@@ -25,7 +25,7 @@ impl ExportRequest {
     }
 }
 
-/// The response of the collector. It can only report that some spans were rejected.
+/// The response of the collector. Its only field reports the spans that the collector rejected, if any.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ExportResponse {
     #[prost(message, optional, tag = "1")]
@@ -144,14 +144,17 @@ fn attribute(key: &str, value: Value) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }) }
 }
 
+/// Returns a string attribute.
 pub(super) fn text(key: &str, value: &str) -> KeyValue {
     attribute(key, Value::Text(value.to_owned()))
 }
 
+/// Returns a boolean attribute.
 pub(super) fn flag(key: &str, value: bool) -> KeyValue {
     attribute(key, Value::Flag(value))
 }
 
+/// Returns an integer attribute.
 pub(super) fn number(key: &str, value: i64) -> KeyValue {
     attribute(key, Value::Number(value))
 }
@@ -192,7 +195,7 @@ impl From<&FinishedSpan> for Span {
             start_time_unix_nano: start.start_ns,
             end_time_unix_nano: *end_ns,
             attributes,
-            status: is_fault(*code).then_some(Status { code: ERROR }),
+            status: is_server_error(*code).then_some(Status { code: ERROR }),
             flags: REMOTE_PARENT,
         }
     }
@@ -240,9 +243,9 @@ fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// Returns true if the code means that the server has failed, and not that the client's request was wrong. Only such
+/// Returns true if the code indicates a failure of the server, as opposed to an error of the client. Only such
 /// codes mark a span as an error.
-fn is_fault(code: Code) -> bool {
+fn is_server_error(code: Code) -> bool {
     use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
     matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)
 }

@@ -39,12 +39,12 @@ pub(crate) struct Tracer(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     queue: Sender<FinishedSpan>,
-    /// How many of a million calls are sampled if the client has sent no `traceparent`.
+    /// How many of a million calls are sampled if the client has sent no valid `traceparent`.
     per_million: u64,
     /// The random source: a hash function with a random key, applied to a counter.
     random: RandomState,
     random_counter: AtomicU64,
-    /// The number of spans that were dropped because the queue was full. The exporter resets it when it logs it.
+    /// The number of spans that were dropped because the queue was full, since the exporter last logged this number.
     dropped: Arc<AtomicU64>,
 }
 
@@ -91,15 +91,15 @@ struct FinishedSpan {
 }
 
 impl Tracer {
-    /// Starts the span of a call. Returns `None` if the call is not sampled. `parent` is the value of the request's
-    /// `traceparent` header.
+    /// Starts the span of a call. Returns `None` if the call is not sampled. `traceparent` is the value of the
+    /// request's header with that name.
     pub(crate) fn start(
         &self,
         name: &'static str,
         server: Option<SocketAddr>,
-        parent: Option<&[u8]>,
+        traceparent: Option<&[u8]>,
     ) -> Option<Span> {
-        let parent = parent.and_then(Parent::parse);
+        let parent = traceparent.and_then(Parent::parse);
         let id = self.random().to_be_bytes();
         let (trace, parent) = match parent {
             Some(Parent { is_sampled: false, .. }) => return None,
@@ -125,7 +125,7 @@ impl Tracer {
 }
 
 impl Span {
-    /// Starts the inner span of a call whose request has been decoded.
+    /// Starts the child span (`InnerSpan`) after the request has been decoded. The call's own span is already running.
     pub(crate) fn start(&mut self, operation: Operation) {
         let id = self.tracer.random().to_be_bytes();
         self.inner = Some(InnerSpan { id, operation, start_ns: now_ns() });
@@ -195,6 +195,7 @@ mod tests {
     use http::{HeaderMap, HeaderValue};
     use tokio::sync::mpsc::{Receiver, channel};
 
+    /// Returns a tracer, and the receiver of its queue.
     fn tracer(per_million: u64, queue_len: usize) -> (Tracer, Receiver<FinishedSpan>) {
         let (queue, finished) = channel(queue_len);
         let (random, random_counter) = (RandomState::new(), AtomicU64::new(0));
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_decides_whether_a_call_is_sampled() {
+    fn a_valid_traceparent_overrides_the_sampling_rate_and_invalid_ones_are_not_parsed() {
         let trace = "0af7651916cd43dd8448eb211c80319c";
         let parse = |text: &str| Parent::parse(text.as_bytes());
         let sampled =
@@ -222,7 +223,7 @@ mod tests {
             parse(&format!("01-{trace}-b7ad6b7169203331-00-more"))
                 .is_some_and(|parent| !parent.is_sampled)
         );
-        for wrong in [
+        for invalid in [
             String::new(),
             format!("00-{trace}-b7ad6b7169203331"),
             format!("00-{trace}-b7ad6b7169203331-01-more"),
@@ -232,25 +233,25 @@ mod tests {
             format!("00-{trace}-0000000000000000-01"),
             "00-\u{e9}".repeat(9),
         ] {
-            assert_eq!(parse(&wrong), None, "{wrong}");
+            assert_eq!(parse(&invalid), None, "{invalid}");
         }
-        let (unsampled, _ended) = tracer(0, 1);
+        let (rate_zero, _finished) = tracer(0, 1);
         let header = |flag: &str| format!("00-{trace}-b7ad6b7169203331-{flag}").into_bytes();
         let span =
-            unsampled.start("a/B", None, Some(&header("01"))).expect("the client requests a span");
+            rate_zero.start("a/B", None, Some(&header("01"))).expect("the client requests a span");
         assert_eq!((span.start.trace, span.start.parent), (sampled.trace, sampled.span));
-        assert!(unsampled.start("a/B", None, None).is_none());
-        let (sampled_all, _ended) = tracer(MILLION, 1);
-        assert!(sampled_all.start("a/B", None, Some(&header("00"))).is_none());
+        assert!(rate_zero.start("a/B", None, None).is_none());
+        let (rate_full, _finished) = tracer(MILLION, 1);
+        assert!(rate_full.start("a/B", None, Some(&header("00"))).is_none());
         assert_eq!(
-            sampled_all.start("a/B", None, None).expect("every call is sampled").start.parent,
+            rate_full.start("a/B", None, None).expect("every call is sampled").start.parent,
             [0; 8]
         );
     }
 
     #[test]
     fn calls_are_sampled_at_the_configured_rate() {
-        let (tracer, _ended) = tracer(MILLION / 4, 1);
+        let (tracer, _finished) = tracer(MILLION / 4, 1);
         let spans = (0..10_000).filter(|_| tracer.start("a/B", None, None).is_some()).count();
         assert!((2000..3000).contains(&spans), "{spans} of 10000");
     }

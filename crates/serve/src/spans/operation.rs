@@ -1,5 +1,5 @@
 //! The inner span of a traced call: a child of the call's span that describes the operation on keys. The names of the
-//! span and of its attributes are those of etcd.
+//! span and of its attributes are those of etcd. Only the calls that the module `fast_calls` handles have this span.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `tracing.go`.
 
@@ -65,6 +65,7 @@ impl Traced for TxnRequest {
     }
 }
 
+/// Returns a string attribute whose value is a key of the store.
 fn key(name: &str, key: &[u8]) -> KeyValue {
     text(name, &String::from_utf8_lossy(key))
 }
@@ -152,11 +153,12 @@ mod tests {
         };
         let range = || RangeRequest { key: "r".into(), ..RangeRequest::default() };
         let delete = DeleteRangeRequest { key: "d".into(), ..DeleteRangeRequest::default() };
-        let inner = Request::RequestTxn(TxnRequest::default());
+        // A nested transaction has no key, and counts as a write even if it is empty.
+        let nested = Request::RequestTxn(TxnRequest::default());
         check_success(vec![], "", "", -1, true);
         check_success(vec![put("a", 7), put("b", 8)], "a", "put", 7, false);
         check_success(vec![Request::RequestRange(range()), put("b", 8)], "r", "range", 8, false);
         check_success(vec![Request::RequestDeleteRange(delete)], "d", "delete_range", -1, false);
-        check_success(vec![inner, Request::RequestRange(range())], "r", "txn", -1, false);
+        check_success(vec![nested, Request::RequestRange(range())], "r", "txn", -1, false);
     }
 }

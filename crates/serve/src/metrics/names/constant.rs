@@ -1,5 +1,6 @@
-//! Metrics of etcd for which a Quorate member has nothing to measure: those of the v2 store, of bbolt's commits and
-//! defragmentation, and of the gRPC proxy. They are exported with etcd's names and help texts, and always stay at 0.
+//! Metrics of etcd for which a Quorate member has nothing to measure: those of the v2 store, of the gRPC proxy, and
+//! of bbolt (its defragmentation, and two steps of its commits). They are exported with etcd's names and help texts,
+//! and always stay at 0, even when Quorate defragments its own store.
 
 use crate::metrics::text::Page;
 use server::metrics::Histogram;

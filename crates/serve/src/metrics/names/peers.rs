@@ -37,9 +37,9 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
         "counter",
         "Times that another member's latest changes differed from this leader's.",
         |family| {
-            let differ = metrics.histories_differ.get();
-            if differ > 0 {
-                family.sample(&[], float(differ));
+            let differences = metrics.histories_differ.get();
+            if differences > 0 {
+                family.sample(&[], float(differences));
             }
         },
     );
@@ -50,9 +50,9 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
         "The total number of disconnected peers.",
         |family| {
             for (id, peer_metrics) in &all {
-                let (remote, lost) = (member::format_id(*id), peer_metrics.lost.get());
-                if lost > 0 {
-                    family.sample(&[("Local", &local), ("Remote", &remote)], float(lost));
+                let (remote, disconnects) = (member::format_id(*id), peer_metrics.lost.get());
+                if disconnects > 0 {
+                    family.sample(&[("Local", &local), ("Remote", &remote)], float(disconnects));
                 }
             }
         },
@@ -136,10 +136,10 @@ fn peer_counters(page: &mut Page, all: &Peers) {
 
 fn peer_snapshots(page: &mut Page, all: &Peers) {
     // Compat: as in etcd, a peer has samples of these metrics only after a snapshot to or from it has started.
-    let sends = |peer_metrics: &PeerMetrics| {
+    let finished_sends = |peer_metrics: &PeerMetrics| {
         peer_metrics.snapshots_sent.get() + peer_metrics.snapshot_send_failures.get()
     };
-    let receives = |peer_metrics: &PeerMetrics| {
+    let finished_receives = |peer_metrics: &PeerMetrics| {
         peer_metrics.snapshots_received.get() + peer_metrics.snapshot_receive_failures.get()
     };
     page.family(
@@ -148,9 +148,9 @@ fn peer_snapshots(page: &mut Page, all: &Peers) {
         "Total number of inflight snapshot sends",
         |family| {
             for (id, peer_metrics) in all {
-                let now = peer_metrics.snapshots_being_sent.get();
-                if now > 0 || sends(peer_metrics) > 0 {
-                    family.sample(&[("To", &member::format_id(*id))], signed(now));
+                let in_flight = peer_metrics.snapshots_being_sent.get();
+                if in_flight > 0 || finished_sends(peer_metrics) > 0 {
+                    family.sample(&[("To", &member::format_id(*id))], signed(in_flight));
                 }
             }
         },
@@ -161,9 +161,9 @@ fn peer_snapshots(page: &mut Page, all: &Peers) {
         "Total number of inflight snapshot receives",
         |family| {
             for (id, peer_metrics) in all {
-                let now = peer_metrics.snapshots_being_received.get();
-                if now > 0 || receives(peer_metrics) > 0 {
-                    family.sample(&[("From", &member::format_id(*id))], signed(now));
+                let in_flight = peer_metrics.snapshots_being_received.get();
+                if in_flight > 0 || finished_receives(peer_metrics) > 0 {
+                    family.sample(&[("From", &member::format_id(*id))], signed(in_flight));
                 }
             }
         },
@@ -207,6 +207,7 @@ mod tests {
     #[test]
     fn snapshot_metrics_list_only_peers_with_snapshot_transfers() {
         let all = [1, 2, 3, 4].map(|id| (id, Arc::<PeerMetrics>::default()));
+        // Peer 1 (`all[0]`) has no transfer.
         all[1].1.snapshots_being_sent.add(5);
         all[2].1.snapshots_received.inc();
         all[3].1.snapshots_being_received.add(6);

@@ -51,6 +51,7 @@ pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
     for (name, help, histogram) in histograms {
         page.histogram(name, help, histogram);
     }
+    // Compat: a gauge as in etcd, although the name is that of a counter.
     page.gauge(
         "etcd_disk_wal_write_bytes_total",
         "Total number of bytes written in WAL.",
@@ -58,6 +59,7 @@ pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
     );
 }
 
+/// Writes the metrics of raft's snapshot files, and of the databases in the snapshots that this member receives.
 pub(super) fn snapshots(page: &mut Page, metrics: &Metrics) {
     let histograms: [(_, _, &Histogram); 5] = [
         (
@@ -135,7 +137,7 @@ pub(super) fn sizes(page: &mut Page, server: &Server, metrics: &Metrics) {
             "Total size of the underlying database logically in use in bytes.",
             float(status.in_use_bytes),
         ),
-        // Counts only the images that are being written, for each of which etcd keeps a read transaction open.
+        // Counts only the images that are being written. etcd would keep a read transaction open for each of them.
         (
             "etcd_mvcc_db_open_read_transactions",
             "The number of currently open read transactions",
@@ -179,7 +181,8 @@ pub(super) fn compactions(page: &mut Page, metrics: &Metrics) {
         "The unix time of the last db compaction. Resets to 0 on start.",
         signed(metrics.compactions.last.get()),
     );
-    // This histogram has the longest pause of each compaction, and the next one has all pauses.
+    // A pause is a period in which the member runs steps of a compaction instead of applying entries. This histogram
+    // has the longest pause of each compaction, and the next one has all pauses.
     page.histogram(
         "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
         "Bucketed histogram of index compaction pause duration.",

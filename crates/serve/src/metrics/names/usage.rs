@@ -8,15 +8,15 @@ use usage::Usage;
 /// each prefix is a time series.
 const PREFIXES_MAX: usize = 10;
 
-/// The label for keys without a slash, and for prefixes that are rarely used. All other labels except for [`ALL`] end
-/// with a slash.
+/// The label for keys without a slash, and for prefixes that are rarely used. It cannot be confused with a real prefix,
+/// because those end with a slash.
 const OTHERS: &str = "(other)";
 
 /// The label for the sum of all prefixes.
 const ALL: &str = "(all)";
 
-/// Adds the written bytes by prefix to the page, or only their sum if `shows_prefixes` is false. With authentication,
-/// the caller hides the prefixes, because any client can read the metrics.
+/// Adds the written bytes by prefix to the page, or only their sum if `shows_prefixes` is false. The caller passes
+/// false while authentication is enabled, because any client can read the metrics.
 #[allow(clippy::cast_precision_loss, reason = "samples are floats")]
 pub(in crate::metrics) fn written_bytes(page: &mut Page, usage: &Usage, shows_prefixes: bool) {
     let help = "Bytes of keys and values that clients of this member have written, by the prefix of the keys. Only for the prefixes with the most bytes since the start or recently. With authentication, only the sum of all prefixes.";
@@ -31,13 +31,13 @@ pub(in crate::metrics) fn written_bytes(page: &mut Page, usage: &Usage, shows_pr
 }
 
 /// Returns a prefix as text, with Go's escape sequences for control characters and invalid UTF-8. Different prefixes
-/// have different labels. The empty prefix stands for [`OTHERS`].
+/// have different labels. The empty prefix gets the label [`OTHERS`].
 fn label(prefix: &[u8]) -> String {
     if prefix.is_empty() {
         return OTHERS.to_owned();
     }
     let quoted = go::quote(prefix);
-    // The page escapes double quotes itself.
+    // Remove the enclosing quotes. Also undo the escaping of double quotes, because the page escapes them itself.
     quoted[1..quoted.len() - 1].replace("\\\"", "\"")
 }
 
@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn special_bytes_of_a_prefix_are_escaped_in_its_label() {
         let usage = Usage::default();
-        let names = [
+        // Each prefix, and its label on the page, where backslashes are escaped a second time.
+        let cases = [
             (&b""[..], r#"(other)"#),
             (b"/registry/pods/", "/registry/pods/"),
             // A key that tries to add a metric to the page.
@@ -60,13 +61,13 @@ mod tests {
             (b"\x1b\xff\x7f/", r"\\x1b\\xff\\x7f/"),
             ("/k\u{f6}nig/".as_bytes(), "/k\u{f6}nig/"),
         ];
-        names.iter().for_each(|(prefix, _)| usage.write(Sender::default(), prefix, 7));
+        cases.iter().for_each(|(prefix, _)| usage.write(Sender::default(), prefix, 7));
         let mut page = Page::default();
         written_bytes(&mut page, &usage, true);
         let text = page.finish();
         // The two further lines are `# HELP` and `# TYPE`.
-        assert_eq!(text.lines().count(), 2 + names.len(), "{text}");
-        for (_, label) in names {
+        assert_eq!(text.lines().count(), 2 + cases.len(), "{text}");
+        for (_, label) in cases {
             let line = format!("quorate_usage_written_bytes_total{{prefix=\"{label}\"}} 7");
             assert!(text.lines().any(|found| found == line), "{line} is missing in {text}");
         }
@@ -91,6 +92,7 @@ mod tests {
         let mut page = Page::default();
         written_bytes(&mut page, &usage, true);
         let text = page.finish();
+        // `# HELP`, `# TYPE` and only the first list: the list of recently written prefixes requires many more bytes.
         assert_eq!(text.lines().count(), 2 + PREFIXES_MAX, "{text}");
         assert!(text.contains("{prefix=\"/90/\"} 90\n"), "{text}");
     }

@@ -1,4 +1,4 @@
-//! Exports spans to a collector in the same process.
+//! Tests of the exporter, with a mock collector in the same process.
 
 use super::*;
 use crate::body::BoxError;
@@ -41,17 +41,17 @@ fn collector_with_response(
     // A gRPC message has a prefix of five bytes: the compression flag and the length.
     let response = Bytes::from([&[0, 0, 0, 0, len], &response[..]].concat());
     let (received, started) = (Received::default(), Instant::now());
-    let requests = Arc::clone(&received);
+    let recorded = Arc::clone(&received);
     let config = Config::in_process(move || {
-        let (near, far) = duplex(1 << 16);
-        let (received, response) = (Arc::clone(&requests), response.clone());
+        let (client_end, server_end) = duplex(1 << 16);
+        let (received, response) = (Arc::clone(&recorded), response.clone());
         let service = move |request: Request<http2::Body>| {
             let (received, message) = (Arc::clone(&received), response.clone());
             async move {
                 let body = request.into_body().collect().await.expect("a whole request").to_bytes();
                 let request = ExportRequest::decode(&body[5..]).expect("a valid export request");
                 let entry = (started.elapsed().as_millis(), request.len());
-                let number = {
+                let request_count = {
                     let mut received = received.lock().expect("the lock is not poisoned");
                     received.push(entry);
                     received.len()
@@ -59,7 +59,7 @@ fn collector_with_response(
                 if !responds {
                     pending::<()>().await;
                 }
-                let code = if number <= failures { Code::Internal } else { Code::Ok };
+                let code = if request_count <= failures { Code::Internal } else { Code::Ok };
                 let code = HeaderValue::from(i32::from(code));
                 let status = [("grpc-status".parse().expect("a valid header name"), code)];
                 let frames = [Frame::data(message), Frame::trailers(HeaderMap::from_iter(status))];
@@ -69,8 +69,15 @@ fn collector_with_response(
             }
         };
         let options = Arc::<http2::Options>::default();
-        tokio::spawn(http2::serve(far, Bytes::new(), options, NoFastCalls, service, pending()));
-        near
+        tokio::spawn(http2::serve(
+            server_end,
+            Bytes::new(),
+            options,
+            NoFastCalls,
+            service,
+            pending(),
+        ));
+        client_end
     });
     (config, received)
 }
@@ -175,6 +182,7 @@ async fn exports_to_an_unresponsive_collector_time_out() {
     sleep(millis(2000)).await;
     // The first request times out at 700 + 1300 ms, and the next one follows an interval later.
     assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 1), (2700, 2)]);
+    // The second request is still open, so the exporter stops only after `LAST_SPANS_TIMEOUT`.
     let start = Instant::now();
     exporter.end().await;
     assert_eq!(start.elapsed(), millis(400));
@@ -182,7 +190,7 @@ async fn exports_to_an_unresponsive_collector_time_out() {
 
 #[tokio::test(start_paused = true)]
 async fn spans_that_the_collector_rejects_are_logged() {
-    for (rejected_spans, expected) in [(0, 0), (2, 1)] {
+    for (rejected_spans, expected_warnings) in [(0, 0), (2, 1)] {
         let partial_success = PartialSuccess { rejected_spans, error_message: "too old".into() };
         let response = ExportResponse { partial_success: Some(partial_success) };
         let logs = testkit::Logs::record("quorate_serve");
@@ -190,7 +198,7 @@ async fn spans_that_the_collector_rejects_are_logged() {
         end_calls(&tracer, 3);
         exporter.end().await;
         let warnings = logs.take(tracing::Level::WARN);
-        assert_eq!(warnings.len(), expected, "{warnings:?}");
+        assert_eq!(warnings.len(), expected_warnings, "{warnings:?}");
         assert!(warnings.iter().all(|line| line.ends_with(" rejected=2 error=\"too old\"")));
     }
 }
@@ -201,6 +209,7 @@ async fn dropped_spans_are_logged_once_per_interval() {
     let _interval = SPAN_INTERVAL.set(millis(700));
     let logs = testkit::Logs::record("quorate_serve");
     let (tracer, exporter) = start(collector(true).0);
+    // The queue holds three spans, so two are dropped, and then one more in the same interval.
     for calls in [5, 4] {
         end_calls(&tracer, calls);
         sleep(millis(100)).await;
