@@ -40,8 +40,8 @@ limits::limit! {
     /// Time for which a response waits for memory before the call is rejected.
     const BUDGET_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(5);
 
-    /// Length of the list of connections with a share of the budget, at which connections that have released their
-    /// shares are removed from it.
+    /// The budget lists the connections that have a share. When the list reaches this length, the connections that have
+    /// released their shares are removed from it.
     const BUDGET_HOLDERS_MAX: usize = 256, random_min 1;
 
     /// Bytes of a large response body that are passed to the transport at once. The server notices that a client reads
@@ -58,7 +58,7 @@ limits::limit! {
 /// Bytes for each permit of the semaphore.
 const UNIT_BYTES: u64 = 1 << 10;
 
-/// While a response is encoded, it is in memory twice: as records and as a message.
+/// While a response is encoded, it is in memory twice: as the records from the store, and as the encoded message.
 const COPIES: u64 = 2;
 
 /// Parts of a response that are in memory at once: the current one, and the previous one while the
@@ -104,7 +104,7 @@ struct Shared {
     /// The total number of permits.
     units: u64,
     /// The connections that have a share of the budget. A connection that has released its shares stays in the list
-    /// until the next call of `retain`.
+    /// until the next call of `retain_holders`.
     holders: Mutex<Vec<Weak<Connection>>>,
 }
 
@@ -138,7 +138,7 @@ pub struct Connection {
 /// The location of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// Unknown, because another HTTP server has accepted the connection.
+    /// Unknown, for example because a program that embeds the member serves its API with its own HTTP server.
     Unknown,
     /// On this machine: in this process, or connected through a unix socket.
     UnixSocket,
@@ -248,7 +248,8 @@ impl MemoryShare {
         self.0.release_records();
     }
 
-    /// Returns the estimated size of a whole response. Only valid before `release_records`.
+    /// Returns the size of the response, estimated from the share. Only valid for `MemoryNeed::Whole`, and before
+    /// `release_records`.
     pub(crate) fn response_bytes(&self) -> u64 {
         lock(&self.0.permit).num_permits() as u64 * UNIT_BYTES / COPIES
     }
@@ -281,6 +282,7 @@ struct ShareState {
 
 impl Drop for ShareState {
     fn drop(&mut self) {
+        // A response that is dropped during its preparation must no longer count in `in_preparation`.
         self.prepared();
         self.connection.large_responses.fetch_sub(1, Ordering::Relaxed);
     }
@@ -338,8 +340,8 @@ impl Budget {
         tokio::pin!(acquisition);
         let deadline = Instant::now() + BUDGET_TIMEOUT.get();
         let permit = loop {
-            let next = (Instant::now() + STALLED_CLIENT_TIMEOUT.get()).min(deadline);
-            match tokio::time::timeout_at(next, acquisition.as_mut()).await {
+            let next_check = (Instant::now() + STALLED_CLIENT_TIMEOUT.get()).min(deadline);
+            match tokio::time::timeout_at(next_check, acquisition.as_mut()).await {
                 Ok(permit) => break permit.expect("the semaphore is never closed"),
                 Err(_) if Instant::now() >= deadline => return Err(exhausted()),
                 Err(_) => self.close_stalled_connections(),
@@ -369,7 +371,7 @@ impl Budget {
             return;
         }
         if holders.len() >= BUDGET_HOLDERS_MAX.get() {
-            retain(&mut holders, |connection| {
+            retain_holders(&mut holders, |connection| {
                 connection.large_responses.load(Ordering::Relaxed) > 0
             });
         }
@@ -378,7 +380,7 @@ impl Budget {
 
     fn close_stalled_connections(&self) {
         let mut holders = lock(&self.shared.holders);
-        retain(&mut holders, |connection| {
+        retain_holders(&mut holders, |connection| {
             let is_stalled = connection.is_stalled();
             if is_stalled {
                 connection.must_close.notify_one();
@@ -392,7 +394,7 @@ impl Budget {
 ///
 /// The caller has locked the list. So a connection that gets a share during this call is either
 /// kept, or added again when the lock is released.
-fn retain(holders: &mut Vec<Weak<Connection>>, is_kept: impl Fn(&Connection) -> bool) {
+fn retain_holders(holders: &mut Vec<Weak<Connection>>, is_kept: impl Fn(&Connection) -> bool) {
     holders.retain(|holder| {
         let Some(connection) = holder.upgrade() else { return false };
         let is_listed = is_kept(&connection);
@@ -463,8 +465,8 @@ impl hyper::body::Body for BudgetedBody {
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
-        let bytes = self.unsent.len().min(RESPONSE_PIECE_BYTES.get());
-        Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(bytes)))))
+        let len = self.unsent.len().min(RESPONSE_PIECE_BYTES.get());
+        Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(len)))))
     }
 
     fn is_end_stream(&self) -> bool {

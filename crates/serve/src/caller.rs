@@ -29,24 +29,24 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Returns the caller's identity for the audit log, or `None` if the connection has no audit log.
+    /// Returns the value through which the caller's requests are recorded in the audit log, or `None` if the connection
+    /// has no audit log.
     pub(crate) fn audited(&self) -> Option<Requester> {
         let client = Arc::clone(self.connection.audit.as_ref()?);
         Some(Requester { client, credentials: self.credentials.clone() })
     }
 
-    /// Returns the caller with the token of one call. `field` is the value of one of the [`TOKEN_FIELDS`].
-    pub(crate) fn with_token(&self, field: &[u8]) -> Self {
+    /// Returns the caller with the token of one call. `value` is the value of one of the [`TOKEN_FIELDS`].
+    pub(crate) fn with_token(&self, value: &[u8]) -> Self {
         let mut caller = self.clone();
         // A value that is not UTF-8 needs no error here: it is rejected later, like any other invalid token.
-        let text = String::from_utf8_lossy(field);
+        let text = String::from_utf8_lossy(value);
         caller.credentials.token = Some(text.strip_prefix("Bearer ").unwrap_or(&text).into());
         caller
     }
 
-    /// Returns true if a JSON gateway with a client certificate has forwarded the call. `names` are
-    /// the header fields of the call. The certificate identifies the gateway, and not the user of
-    /// the call.
+    /// Returns true if a JSON gateway with a client certificate has forwarded the call. `names` are the names of the
+    /// call's header fields. The certificate then identifies the gateway, and not the user of the call.
     ///
     /// Any field with [`GATEWAY_PREFIX`] counts. etcd checks only `grpcgateway-accept`, which is missing if the
     /// gateway's client sends no `Accept` header.
@@ -54,14 +54,14 @@ impl Caller {
         self.credentials.common_name.is_some() && names.any(|name| name.starts_with(GATEWAY_PREFIX))
     }
 
-    /// Returns the caller without the user of its certificate.
+    /// Returns a copy of the caller whose client certificate does not identify a user.
     pub(crate) fn without_certificate(&self) -> Self {
         let mut caller = self.clone();
         caller.credentials.common_name = None;
         caller
     }
 
-    /// Returns the caller with the credentials and options in the header fields of one call.
+    /// Returns the caller of one call: the header fields supply its token and `needs_leader`.
     pub(crate) fn with_headers(&self, headers: &HeaderMap) -> Self {
         let token = TOKEN_FIELDS.iter().find_map(|name| headers.get(*name));
         let names = headers.keys().map(|name| name.as_str().as_bytes());

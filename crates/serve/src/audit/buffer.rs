@@ -3,10 +3,11 @@
 //!
 //! Invariants:
 //! - adding a line never waits for the disk;
-//! - while the file cannot be written, the memory is limited. Lines above the limit are dropped and counted, and a line
-//!   with their number precedes the next line that is added. With `--audit-log-on-error=reject`, the member rejects new
-//!   changes (requests that write) while lines cannot be written. Lines of changes are then added even above the limit:
-//!   only the few changes that are already in progress can add them.
+//! - while the file cannot be written, the memory is limited. Lines above the limit are dropped and counted. A `lost`
+//!   line with that count precedes the next line that is added;
+//! - with `--audit-log-on-error=reject`, the member rejects new changes (requests that write) while lines cannot be
+//!   written. Lines of changes are then added even above the limit, because only the few changes that are already in
+//!   progress can add them.
 
 use crate::audit::line::{Fields, LineStart};
 use grpc::{Code, Status};
@@ -27,7 +28,7 @@ limits::limit! {
 #[derive(Debug)]
 pub(super) struct Buffer {
     state: Mutex<State>,
-    /// Notified when lines must be written.
+    /// Wakes the writer when the first line is added, when the buffer becomes half full, and when it is closed.
     changed: Condvar,
     /// Whether changes are rejected while the lines cannot be written (`--audit-log-on-error=reject`).
     rejects_on_error: bool,
@@ -78,7 +79,7 @@ impl State {
 /// setting, a full buffer drops every line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Importance {
-    /// The start or stop of the member, or a change that has or may have taken effect. Never dropped if
+    /// The start or stop of the member, or a client's change that has or may have taken effect. Never dropped if
     /// `rejects_on_error` is set.
     High,
     /// Any other line.
@@ -177,7 +178,8 @@ impl Buffer {
         std::mem::take(&mut self.lock().lines)
     }
 
-    /// Records the result of a write. Returns true if the previous write had the opposite result.
+    /// Records the result of a write: `error` is `None` if it succeeded. Returns true if the previous write had the
+    /// opposite result.
     pub(super) fn record_result(&self, error: Option<&String>) -> bool {
         let mut state = self.lock();
         let is_changed = state.error.is_some() != error.is_some();
@@ -223,7 +225,7 @@ mod tests {
 
     fn add(buffer: &Buffer, importance: Importance, number: i64) {
         buffer.add(importance, |fields| {
-            // Each line fills a quarter of the buffer.
+            // Four lines fill a buffer of 4096 bytes.
             fields.number("n", number).text("text", &"x".repeat(1024));
         });
     }
@@ -256,6 +258,8 @@ mod tests {
         let buffer = Buffer::new("m", false);
         add(&buffer, Importance::High, 1);
         let len = buffer.lock().lines.len();
+        // With a limit of exactly `len` bytes, the buffer is full, and line 2 is lost. With one byte more, line 3 is
+        // added, although it exceeds the limit.
         for (max, number) in [(len, 2), (len + 1, 3)] {
             let _limit = AUDIT_BUFFER_BYTES_MAX.set(max);
             add(&buffer, Importance::High, number);
@@ -301,6 +305,7 @@ mod tests {
     fn the_rest_of_a_failed_write_is_written_before_newer_lines() {
         let buffer = Buffer::new("m", false);
         add(&buffer, Importance::High, 1);
+        // Simulate a write that fails after 10 bytes.
         let rest = buffer.take_now().split_off(10);
         add(&buffer, Importance::High, 2);
         // A closed buffer does not wait for the write period.

@@ -2,8 +2,8 @@
 //! select. [The manual](../../../../docs/audit-log.md) describes the lines.
 //!
 //! `write.rs` and `put.rs` create the lines of puts, deletions and transactions, `read.rs` those of reads, and
-//! `call.rs` those of all other calls. `rules.rs` decides which requests are logged, `buffer.rs` collects the lines,
-//! and `writer.rs` writes them to the file.
+//! `call.rs` those of the other logged calls. `rules.rs` decides which requests are logged, `buffer.rs` collects the
+//! lines, and `writer.rs` writes them to the file.
 //!
 //! Invariants:
 //! - only the member that receives a request logs it, with one line, after the request is complete. The line can be
@@ -59,7 +59,7 @@ pub(crate) struct AuditLog {
     rules: Rules,
     buffer: Arc<Buffer>,
     writer: Mutex<Writer>,
-    /// The member, once it has started.
+    /// The member, once it has started. It identifies users, and reports the keys of revoked leases.
     server: OnceLock<Server>,
 }
 
@@ -76,7 +76,8 @@ impl AuditLog {
         Ok(Arc::new(Self { rules, buffer, writer, server }))
     }
 
-    /// Sets the member, and logs its expired leases from then on.
+    /// Connects the log to the started member. From then on, the log records the leases that expire while this member
+    /// is the leader.
     pub(crate) fn observe(self: &Arc<Self>, server: &Server) {
         // The log has a strong reference to the server, so the server's callback needs a weak one to avoid a cycle.
         let log = Arc::downgrade(self);
@@ -100,7 +101,7 @@ impl AuditLog {
         certificate: Option<&str>,
     ) -> Arc<AuditedClient> {
         let mut fields = b",\"client\":".to_vec();
-        // A client on this machine can have no address. It is written as `@`, as in the server's log.
+        // A client without an address, such as one on a unix socket, is written as `@`, as in the server's log.
         let address = address.map_or_else(|| "@".to_owned(), |address| address.to_string());
         push_string(&mut fields, &address);
         if let Some(name) = certificate {
@@ -120,6 +121,7 @@ impl AuditLog {
             is_denied: false,
         };
         let mut decision = self.rules.decide(&subject);
+        // An empty range end means a single key.
         lease.keys.iter().for_each(|key| decision.add_key(key, b""));
         if !decision.is_logged() {
             return;
@@ -350,8 +352,11 @@ mod tests {
             test.log.lease_expired(&lease);
         }
         let lines = test.lines();
-        let without_result =
+        // Cut each line before the first of the fields `request`, `revision` and `result`.
+        let line_starts =
             lines.iter().map(|line| line.split_once(",\"re").map_or(&**line, |(start, _)| start));
+        // Only the requests that access a key under `/s/` have a line. A transaction with a put accesses its compared
+        // keys and those of the executed branch. For one without a put, both branches count.
         let expected = [
             r#""Txn","keys":[{"op":"read","key":"-"},{"op":"put","key":"a"},{"op":"read","key":"/s/b"}]"#,
             r#""Txn","keys":[{"op":"read","key":"-"},{"op":"read","key":"/s/c"}]"#,
@@ -366,7 +371,7 @@ mod tests {
             r#""LeaseRevoke""#,
             r#""LeaseExpiry","lease":"8","keys":[{"op":"delete","key":"/s/e"}]"#,
         ];
-        assert_eq!(without_result.collect::<Vec<_>>(), expected, "{lines:?}");
+        assert_eq!(line_starts.collect::<Vec<_>>(), expected, "{lines:?}");
         member.server.stop().await;
     }
 }

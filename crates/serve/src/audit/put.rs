@@ -23,7 +23,8 @@ impl<'a> PutNames<'a> {
     /// Returns the user and the key in an encoded `InternalRaftRequest`. Returns `None` unless the request starts with
     /// a put, followed by a header with an id, as in the entries that this member proposes.
     pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {
-        // Each field starts with its tag and type, and the fields are in the order of their tags.
+        // The protobuf tags (field number and wire type) with which the fields start. Fields are encoded in the order
+        // of their numbers: `put` (4) before `header` (100), and in the header, `id` (1) before `username` (2).
         const PUT: [u8; 1] = [0x22];
         const KEY: [u8; 1] = [0x0a];
         const HEADER: [u8; 2] = [0xa2, 0x06];
@@ -40,10 +41,10 @@ impl<'a> PutNames<'a> {
     }
 }
 
-/// Returns the content of the first field of a message, and the other fields. Returns `None` if the message does not
-/// start with `start`.
-fn split_field<const N: usize>(message: &[u8], start: [u8; N]) -> Option<(&[u8], &[u8])> {
-    let mut message = message.strip_prefix(&start)?;
+/// Returns the content of the first field of a message, which must be length-delimited, and the other fields. Returns
+/// `None` if the message does not start with `tag`.
+fn split_field<const N: usize>(message: &[u8], tag: [u8; N]) -> Option<(&[u8], &[u8])> {
+    let mut message = message.strip_prefix(&tag)?;
     let len = decode_varint(&mut message).ok()?;
     message.split_at_checked(usize::try_from(len).ok()?)
 }
@@ -120,7 +121,7 @@ mod tests {
         assert_eq!(PutNames::decode(&[]), None);
     }
 
-    /// Names of etcd 3.6 and older can contain bytes that are not UTF-8.
+    /// User names that were created with etcd 3.6 or older can contain bytes that are not UTF-8.
     #[test]
     fn user_names_with_any_bytes_are_logged_as_valid_json() {
         let log = TestLog::open("");

@@ -21,7 +21,7 @@ pub(crate) struct PendingRead {
     requester: Requester,
     method: Method,
     /// The first key or range. It is separate from `others`, so that a read with a single one needs no vector.
-    key: KeyAndEnd,
+    first: KeyAndEnd,
     /// The other keys and ranges.
     others: Vec<KeyAndEnd>,
 }
@@ -52,8 +52,8 @@ impl Requester {
         self.read(Method::Watch, key, Vec::new()).completed(error.map_or(Ok(()), Err));
     }
 
-    fn read(self, method: Method, key: KeyAndEnd, others: Vec<KeyAndEnd>) -> Box<PendingRead> {
-        Box::new(PendingRead { requester: self, method, key, others })
+    fn read(self, method: Method, first: KeyAndEnd, others: Vec<KeyAndEnd>) -> Box<PendingRead> {
+        Box::new(PendingRead { requester: self, method, first, others })
     }
 }
 
@@ -88,7 +88,7 @@ impl PendingRead {
     }
 
     fn keys(&self) -> impl Iterator<Item = &KeyAndEnd> {
-        std::iter::once(&self.key).chain(&self.others)
+        std::iter::once(&self.first).chain(&self.others)
     }
 }
 

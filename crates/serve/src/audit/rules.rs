@@ -78,7 +78,8 @@ impl Decision<'_> {
         }
     }
 
-    /// Returns true if the request has keys, and is logged because of them.
+    /// Returns true if the rules log the request for at least one of the added keys. Unlike `is_logged`, this returns
+    /// false if no key was added.
     pub(super) fn has_logged_key(&self) -> bool {
         self.is_logged
     }
@@ -123,11 +124,11 @@ impl Rules {
 
 impl Rule {
     fn matches(&self, subject: &Subject<'_>, key: Option<(&[u8], &[u8])>) -> bool {
-        let is_method = |name: &String| match &**name {
+        let matches_method = |name: &String| match &**name {
             READS => subject.class == Class::Read,
             name => name == subject.method,
         };
-        let has_key = |prefix: &String| {
+        let matches_prefix = |prefix: &String| {
             key.is_some_and(|(key, end)| {
                 // A `log` rule matches a range if any of its keys can have the prefix, and a `skip` rule only if all of
                 // them have it. So a range that is partly covered is logged rather than omitted.
@@ -139,8 +140,8 @@ impl Rule {
             })
         };
         (self.users.is_empty() || self.users.iter().any(|user| user.as_bytes() == subject.user))
-            && (self.methods.is_empty() || self.methods.iter().any(is_method))
-            && (self.prefixes.is_empty() || self.prefixes.iter().any(has_key))
+            && (self.methods.is_empty() || self.methods.iter().any(matches_method))
+            && (self.prefixes.is_empty() || self.prefixes.iter().any(matches_prefix))
     }
 }
 
@@ -149,6 +150,7 @@ fn contains(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
     // The end is the first key that is not in the range, and `\0` means that the range has no end.
     let ends_in_prefix =
         range_end.is_empty() || (range_end != [0] && range_end <= &*after_prefix(prefix));
+    // If no key is after the prefix (it has only bytes 0xff), every later key has the prefix, so any end is allowed.
     key.starts_with(prefix) && (ends_in_prefix || after_prefix(prefix).is_empty())
 }
 
@@ -250,6 +252,7 @@ impl Parser<'_> {
         taken.to_owned()
     }
 
+    /// Consumes `character` if the text starts with it. Returns true in that case.
     fn accept(&mut self, character: char) -> bool {
         let rest = self.0.strip_prefix(character);
         self.0 = rest.unwrap_or(self.0);
@@ -262,8 +265,7 @@ impl Parser<'_> {
     }
 }
 
-/// Returns the name of the method that the user has written, with its usual capitalization. Ignores the case of
-/// `typed`.
+/// Returns the method name that equals `typed` when case is ignored. `reads` and `LeaseExpiry` count as method names.
 fn method_name(typed: &str) -> Result<String, String> {
     let names = || Method::all().map(short_name).chain([LEASE_EXPIRY, READS]);
     if let Some(name) = names().find(|name| name.eq_ignore_ascii_case(typed)) {
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rule_changes_and_denied_requests_are_logged() {
+    fn without_a_matching_rule_changes_and_denied_requests_are_logged() {
         let (put, range) = (subject("a", "Put"), subject("a", "Range"));
         let denied = Subject { is_denied: true, ..range };
         for rules in ["", " ; ", "skip user=b", "skip method=Txn,Compact"] {
@@ -322,8 +324,9 @@ mod tests {
 
     #[test]
     fn a_skip_rule_must_match_all_keys_and_a_log_rule_any_key() {
-        let (put, range) = (subject("", "Txn"), subject("", "Range"));
+        let (txn, range) = (subject("", "Txn"), subject("", "Range"));
         let skip = "skip prefix=/a/,\"/b \"";
+        // Each row has pairs of key and range end, and whether the request is logged.
         for (keys, expected) in [
             (&[("/a/1", "")][..], false),
             (&[("/a/1", ""), ("/b 1", "")], false),
@@ -333,7 +336,7 @@ mod tests {
             (&[("/a/", "\0")], true),
             (&[], true),
         ] {
-            assert_eq!(is_logged(skip, &put, keys), expected, "{keys:?}");
+            assert_eq!(is_logged(skip, &txn, keys), expected, "{keys:?}");
         }
         let log = "log prefix=/a/";
         for (key, expected) in [

@@ -17,7 +17,7 @@ pub(crate) struct TestLog {
 }
 
 impl TestLog {
-    /// Opens a log for a member with the name `m`. `rules` is a value of `--audit-log-rules`.
+    /// Opens a log for a member with the name `m`. `rules` is a value of `--audit-log-rules`; `""` selects the default.
     pub(crate) fn open(rules: &str) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = folder.path().join("audit.log");

@@ -83,10 +83,10 @@ impl AuditedClient {
         }
         let Entry { header, request } = Entry::decode(entry);
         let response = result.ok();
-        // Also true for a request that has failed, if it would have written a key.
-        let mut has_written = !matches!(request, WriteRequest::Txn(_));
-        if !has_written {
-            request.for_each_key(response, &mut |key| has_written |= key.is_written());
+        // True if the request has written a key or, after an error, would have written one.
+        let mut is_change = !matches!(request, WriteRequest::Txn(_));
+        if !is_change {
+            request.for_each_key(response, &mut |key| is_change |= key.is_written());
         }
         let user = header.as_ref().map_or(b"".as_slice(), |header| &header.username);
         let user = auth::name_from_bytes(user);
@@ -94,25 +94,26 @@ impl AuditedClient {
             user: user.as_bytes(),
             method: short_name(method),
             // A transaction can have executed a branch that only reads.
-            class: if has_written { Class::Change } else { Class::Read },
+            class: if is_change { Class::Change } else { Class::Read },
             is_denied: result.err().is_some_and(is_denied),
         };
         let rules = &self.log.rules;
         let (is_logged, shows_reads) = if rules.is_empty() {
-            (subject.is_logged_by_default(), !has_written)
+            (subject.is_logged_by_default(), !is_change)
         } else {
             // The rules decide separately about the written keys, and about the keys that were only read. If a
             // transaction that writes was denied, the denial is no reason to log the keys that it only reads.
-            let is_denied = subject.is_denied && !has_written;
+            let is_denied = subject.is_denied && !is_change;
             let read = Subject { class: Class::Read, is_denied, ..subject };
             let (mut writes, mut reads) = (rules.decide(&subject), rules.decide(&read));
             request.for_each_key(response, &mut |key| {
                 let decision = if key.is_written() { &mut writes } else { &mut reads };
                 decision.add_key(key.key, key.range_end);
             });
-            let shows_reads = !has_written || reads.has_logged_key();
-            let decision = if has_written { writes } else { reads };
-            (decision.is_logged() || (has_written && shows_reads), shows_reads)
+            let shows_reads = !is_change || reads.has_logged_key();
+            let decision = if is_change { writes } else { reads };
+            // A change is also logged if the rules select only a key that it reads.
+            (decision.is_logged() || (is_change && shows_reads), shows_reads)
         };
         if !is_logged {
             return;
@@ -150,7 +151,7 @@ enum WriteRequest {
 
 /// The fields of an `InternalRaftRequest` that are decoded. All others are skipped.
 #[derive(Clone, PartialEq, Message)]
-struct EncodedEntry {
+struct EntryFields {
     #[prost(message, optional, tag = "100")]
     header: Option<Header>,
     #[prost(message, optional, tag = "4")]
@@ -163,7 +164,8 @@ struct EncodedEntry {
     txn: Option<Bytes>,
 }
 
-/// The user of an entry. Old names can contain bytes that are not UTF-8.
+/// The header of an entry, reduced to the user. User names that were created with etcd 3.6 or older can contain bytes
+/// that are not UTF-8.
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(bytes = "bytes", tag = "2")]
@@ -179,11 +181,11 @@ struct Put {
 
 impl Entry {
     fn decode(entry: &Bytes) -> Self {
-        let entry = EncodedEntry::decode(entry.clone()).unwrap_or_default();
+        let entry = EntryFields::decode(entry.clone()).unwrap_or_default();
         let request = match entry {
-            EncodedEntry { put: Some(put), .. } => WriteRequest::Put(put),
-            EncodedEntry { delete_range: Some(delete), .. } => WriteRequest::DeleteRange(delete),
-            EncodedEntry { txn: Some(txn), .. } => {
+            EntryFields { put: Some(put), .. } => WriteRequest::Put(put),
+            EntryFields { delete_range: Some(delete), .. } => WriteRequest::DeleteRange(delete),
+            EntryFields { txn: Some(txn), .. } => {
                 TxnRequest::decode(txn).map_or(WriteRequest::Unknown, WriteRequest::Txn)
             }
             _ => WriteRequest::Unknown,
@@ -286,6 +288,7 @@ mod tests {
         let inner = Request::RequestTxn(txn(vec![put("b")], vec![put("c")]));
         let entry = encode(txn(vec![put("a"), inner], vec![put("d")]));
         assert_eq!(keys(&entry, None), ["a", "b", "c", "d"], "a rejected transaction");
+        // The outer transaction executes its success branch, and the inner one its failure branch.
         let inner = TxnResponse { succeeded: false, ..TxnResponse::default() };
         let responses =
             [Response::ResponsePut(PutResponse::default()), Response::ResponseTxn(inner)];

@@ -27,14 +27,14 @@ impl Writer {
     /// The `start` line is written here, before the member accepts clients. If the thread wrote it later, a crash could
     /// leave the `stop` line of the previous run at the end of the file, and the next start would not notice the crash.
     pub(super) fn start(buffer: Arc<Buffer>, mut file: RotatingFile) -> io::Result<Self> {
-        let end = file.last_bytes(STOP.len())?;
+        let log_end = file.last_bytes(STOP.len())?;
         let mut lines = Vec::new();
         if !file.ends_with_line() {
             // A crash or a full disk has interrupted the last line.
             lines.push(b'\n');
         }
-        // `end` is `None` for a new log, which has no gap.
-        let has_gap = end.is_some_and(|end| end != STOP);
+        // `log_end` is `None` for a new log, which has no gap.
+        let has_gap = log_end.is_some_and(|end| end != STOP);
         buffer.add(Importance::High, |fields| {
             fields.text("event", "start").boolean("gap", has_gap);
         });
@@ -119,6 +119,7 @@ mod tests {
             // The line is written before `start` returns.
             assert_eq!(lines(&path).last().map(String::as_str), Some(start_line));
             writer.stop();
+            // A line that is added after the stop is ignored.
             buffer.add(Importance::High, |fields| {
                 fields.text("event", "late");
             });
@@ -129,6 +130,7 @@ mod tests {
         fs::write(&path, &whole[..whole.len() - 5]).expect("the file can be written");
         start(&path).1.stop();
         let lines = lines(&path);
+        // The first three lines are `start`, `stop` and `start`.
         assert_eq!(lines[3..5], ["\"event\":\"st", "\"event\":\"start\",\"gap\":true}"]);
     }
 

@@ -13,10 +13,12 @@ use client::concurrency::{CancelReason, Observer, QueueEntry, Result, steps};
 use futures_util::stream::{self, Stream};
 use std::future::Future;
 
-/// Waits until the candidate with the lease of the request is the leader. If the lease already has a key in this
-/// election, the value of that key is replaced first.
+/// Creates the key of a candidate, and waits until all older keys of the election are deleted. The candidate is then
+/// the leader, unless its own key was deleted during the wait; this function does not check that. If the lease already
+/// has a key in this election, that key is used, and gets the value of the request. If the lease is 0, a new one is
+/// granted.
 ///
-/// When `canceled` completes, because the client has disconnected, the candidate resigns.
+/// When `canceled` completes, because the client has disconnected, the wait ends, and the candidate resigns.
 pub(crate) async fn campaign(
     store: &impl LeaseStore,
     request: CampaignRequest,
@@ -30,7 +32,8 @@ pub(crate) async fn campaign(
     Ok(CampaignResponse { header, leader: Some(LeaderKey { name, key, rev, lease }) })
 }
 
-/// Changes the value of the leader. Fails if the key in the request was deleted.
+/// Changes the value of the key that the request names. Fails with `NotLeader` if that key was deleted, but does not
+/// check that it is the oldest one.
 pub(crate) async fn proclaim(
     store: &impl LeaseStore,
     request: ProclaimRequest,
@@ -48,7 +51,7 @@ pub(crate) async fn resign(
     Ok(ResignResponse { header: steps::resign(store, &entry).await? })
 }
 
-/// Returns the leader and its value.
+/// Returns the key and the value of the leader. Fails with `NoLeader` if there is no candidate.
 pub(crate) async fn leader(
     store: &impl LeaseStore,
     request: LeaderRequest,

@@ -104,7 +104,7 @@ impl FakeStore {
         });
     }
 
-    /// Sends a response to all watches, and ends them.
+    /// Sends a response to all current and future watches, and ends them.
     pub fn end_watches(&self, response: WatchResponse) {
         self.change(|state| state.end = Some(response));
     }
@@ -176,8 +176,8 @@ impl State {
     }
 }
 
-fn within(key: &[u8], from: &[u8], to: &[u8]) -> bool {
-    if to.is_empty() { key == from } else { (from..to).contains(&key) }
+fn within(key: &[u8], start: &[u8], range_end: &[u8]) -> bool {
+    if range_end.is_empty() { key == start } else { (start..range_end).contains(&key) }
 }
 
 impl Store for FakeStore {
@@ -277,7 +277,8 @@ pub struct FakeWatch {
 }
 
 impl FakeWatch {
-    fn new_events(&mut self) -> Option<WatchResponse> {
+    /// Returns the response that `end_watches` has set, or else the new events. Returns `None` if there is neither.
+    fn next_response(&mut self) -> Option<WatchResponse> {
         let state = self.store.state();
         if let Some(end) = &state.end {
             self.ended = true;
@@ -298,7 +299,7 @@ impl Events for FakeWatch {
     async fn next(&mut self) -> Result<Option<WatchResponse>> {
         while !self.ended {
             self.changed.mark_unchanged();
-            match self.new_events().map(events_or_error) {
+            match self.next_response().map(events_or_error) {
                 Some(Some(result)) => return result.map(Some),
                 // The response has neither events nor an error.
                 Some(None) => {}

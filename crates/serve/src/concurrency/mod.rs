@@ -1,5 +1,6 @@
 //! The algorithms of the services Lock and Election, which consist of ordinary requests to the store. `grpc/lock.rs`
-//! calls them with this member as the store.
+//! calls them with this member as the store. The requests have the identity of the service's client, and are checked as
+//! if that client had sent them.
 //!
 //! The algorithms use the code of the client library (`client::concurrency`), and therefore the same keys. So clients
 //! that use the services share locks with clients that use the library. The services have no state between calls.

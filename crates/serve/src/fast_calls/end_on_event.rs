@@ -1,4 +1,5 @@
-//! Ends a stream after an event: when the leader is lost, or the permission for a watch is revoked.
+//! Ends a stream with an error when the leader is lost, or when the permission for a watch is revoked. "Event" means
+//! one of these two conditions here, and not the event of a watch.
 
 use crate::caller::Caller;
 use crate::grpc::encode::CallResponse;

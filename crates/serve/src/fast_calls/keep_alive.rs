@@ -35,14 +35,14 @@ pub(crate) struct KeepAlive {
 impl KeepAlive {
     pub(crate) fn new(server: &Server, caller: Caller, responder: Responder<CallResponse>) -> Self {
         let (headers, server) = (server.headers(), server.clone());
-        let leader = EndOnEvent::leader_lost(&server, &caller, &responder);
+        let end_without_leader = EndOnEvent::leader_lost(&server, &caller, &responder);
         Self {
             server,
             headers,
             caller,
             responder: Some(responder),
             queue: None,
-            _end_without_leader: leader,
+            _end_without_leader: end_without_leader,
         }
     }
 
@@ -60,6 +60,8 @@ impl KeepAlive {
             // Compat: as in etcd, the header has the revision from before the renewal.
             let header = Some(self.headers.at(self.server.revision()));
             if let Some(ttl) = self.server.try_lease_renew(id) {
+                // The usage statistics list the clients of each lease. `None`: without authentication, there is no
+                // user.
                 record_client(&self.caller, id, None);
                 responder.send(CallResponse::KeepAlive(LeaseKeepAliveResponse { header, id, ttl }));
                 return;
@@ -123,6 +125,7 @@ mod tests {
 
     /// Starts a member with the lease 1. Returns a request that renews it.
     async fn member_with_lease() -> (Member, Bytes) {
+        // `Member::enable_auth` requires `client_cert_auth`.
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let (member, caller) = (Member::start_with(config).await, Caller::default());
         let call = member.call(&caller, Method::LeaseGrant).await;
@@ -156,6 +159,7 @@ mod tests {
         let mut stream = KeepAlive::new(&member.server, caller, responder);
         stream.message(renewal);
         assert!(stream.queue.is_none());
+        // The arguments are the lease ids, the user names, and a limit for the result.
         assert_eq!(usage.lease_clients(&[1], [], 9).len(), 1);
         member.server.stop().await;
     }

@@ -109,8 +109,10 @@ impl Calls {
         Caller { needs_leader, ..caller }
     }
 
-    /// Checks whether a call is allowed, and counts it. Compat: a call that a learner rejects is
-    /// not counted.
+    /// Counts a call as started, and rejects it if this member is a learner that does not serve it, or if the caller
+    /// requires a leader and there is none. Permissions are checked later, when the request is executed.
+    ///
+    /// Compat: a call that a learner rejects is not counted.
     fn admit<'a>(
         &'a self,
         call: &'a mut Call,
@@ -124,15 +126,15 @@ impl Calls {
         call::Call::admit_frequent(&self.resources, caller, call.method, serializable)
     }
 
-    /// Starts a unary call: decodes its request, checks that the call is allowed, and passes the call and the request
-    /// to `then`. If decoding or the check fails, responds with the error instead.
+    /// Starts a unary call: decodes its request, calls `admit`, and passes the admitted call and the request to
+    /// `execute`. If decoding or `admit` fails, responds with the error instead.
     fn start<T: Message + Default + Traced>(
         &self,
         call: &mut Call,
         message: Bytes,
         responder: Responder<CallResponse>,
         serializable: impl FnOnce(&T) -> bool,
-        then: impl FnOnce(call::Call<'_>, T, Responder<CallResponse>),
+        execute: impl FnOnce(call::Call<'_>, T, Responder<CallResponse>),
     ) {
         let Ok(request) = T::decode(message) else {
             return responder.finish(malformed());
@@ -141,7 +143,7 @@ impl Calls {
             span.start(request.operation());
         }
         match self.admit(call, serializable(&request)) {
-            Ok(call) => then(call, request, responder),
+            Ok(admitted) => execute(admitted, request, responder),
             Err(status) => responder.finish(status),
         }
     }
@@ -152,7 +154,8 @@ fn header_names<'a>(head: &Head<'a>) -> impl Iterator<Item = &'a [u8]> {
     head.iter().map(|(name, _)| name)
 }
 
-/// Returns false. This is for requests without the property `serializable`.
+/// Returns false, for all requests other than ranges. Here, `serializable` only decides whether a learner serves the
+/// request, and learners serve no puts, deletions or transactions.
 fn never_serializable<T>(_: &T) -> bool {
     false
 }
@@ -180,8 +183,8 @@ impl Handler for Calls {
             // connection, so the service handles the call in its own task.
             return Route::Service;
         }
-        let local = self.caller.connection.local_address();
-        let span = self.counts.span(method, local, || head.get(PARENT_HEADER));
+        let local_address = self.caller.connection.local_address();
+        let span = self.counts.span(method, local_address, || head.get(PARENT_HEADER));
         if method.is_unary() {
             let (kind, caller) = (Kind::Unary(responder.clone()), self.caller_of(head));
             return Route::Unary(Call { method, kind, caller, started: None, version, span });

@@ -99,13 +99,13 @@ mod tests {
         let window = Arc::new(());
         let guards = || Arc::strong_count(&window) - 1;
         let (queue, mut receiver) = RequestQueue::new();
-        for (request, paused) in [(1, 0), (2, 0), (3, 1), (4, 2)] {
+        for (request, expected_guards) in [(1, 0), (2, 0), (3, 1), (4, 2)] {
             queue.push(request, || Arc::clone(&window));
-            assert_eq!(guards(), paused, "request {request}");
+            assert_eq!(guards(), expected_guards, "request {request}");
         }
-        for (request, paused) in [(1, 2), (2, 2), (3, 1), (4, 0)] {
+        for (request, expected_guards) in [(1, 2), (2, 2), (3, 1), (4, 0)] {
             assert_eq!(receiver.next().now_or_never(), Some(Some(request)));
-            assert_eq!(guards(), paused, "request {request}");
+            assert_eq!(guards(), expected_guards, "request {request}");
         }
         assert_eq!(receiver.next().now_or_never(), None, "the queue is empty but still open");
         queue.push(5, || Arc::clone(&window));

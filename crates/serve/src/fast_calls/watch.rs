@@ -3,6 +3,8 @@
 //!
 //! The number of bytes that wait for a client is limited. At the limit, the outbox rejects further responses. No event
 //! is lost: the client's watchers fall behind (etcd: "unsynced"), and read their events from the store later.
+//! Responses to requests, such as `Created`, wait in memory instead. Their number is limited too, because the `http2`
+//! crate keeps the flow-control window of the stream closed while the client does not read.
 
 use super::end_on_event::EndOnEvent;
 use super::request_queue::RequestQueue;
@@ -71,6 +73,7 @@ impl Watch {
         let progress_task = tokio::spawn(boxed(async move {
             loop {
                 tokio::time::sleep(period).await;
+                // Sends progress notifications to the idle watchers that have requested them.
                 commands.tick();
             }
         }));
@@ -107,7 +110,7 @@ impl Watch {
         let handler = Arc::clone(&self.handler);
         let mut handling = Box::pin(async move { handler.handle(request).await });
         // A request waits only if another member has just issued the client's token, and this
-        // member has not applied it yet.
+        // member has not applied the entry of that login yet.
         if handling.as_mut().now_or_never().is_none() {
             self.queue = Some(self.start_task(handling));
         }
@@ -150,6 +153,7 @@ struct Outbox {
     responder: Responder<CallResponse>,
     /// The watched ranges whose permissions are checked periodically; `None` unless `recheck_watches` is set.
     ranges: Option<RecheckedRanges>,
+    /// Counts events for the usage statistics by client, key prefix and user.
     counter: WatchCounter,
     metrics: Arc<StreamEvents>,
     /// Larger responses are split into fragments, for clients that request this.
@@ -163,22 +167,23 @@ impl WatchOutbox for Outbox {
 
     fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem> {
         if self.responder.is_closed() {
-            // The client has closed the stream, and its watchers are removed soon.
+            // Drop the item: the stream has ended, and its watchers are removed soon.
             return Ok(());
         }
         if !self.has_room() {
             return Err(item);
         }
         failpoint::hit("beforeSendWatchResponse");
-        let (began, count) = (Instant::now(), item.events());
+        let (began, event_count) = (Instant::now(), item.events());
         if let Some(ranges) = &self.ranges {
+            // The creation or cancellation of a watcher changes the ranges to check.
             ranges.record_response(&item);
         }
         self.counter.sent(&item);
         self.send_item(&item);
-        self.metrics.queued(count);
+        self.metrics.queued(event_count);
         let progress = matches!(item, WatchItem::Progress { .. });
-        self.metrics.watches().record_response(began.elapsed(), count, progress);
+        self.metrics.watches().record_response(began.elapsed(), event_count, progress);
         Ok(())
     }
 }
@@ -258,13 +263,13 @@ pub(super) mod tests {
     /// Starts a call whose responses stay queued, because the client's flow-control window is 0. Returns the client's
     /// end of the connection, and the server's responder.
     pub(in crate::fast_calls) async fn unread_call() -> (DuplexStream, Responder<CallResponse>) {
-        let (mut client, far) = duplex(1000);
+        let (mut client, server_end) = duplex(1000);
         let (sender, receiver) = oneshot::channel();
         let service = |_| async { http::Response::new(crate::body::Body::empty()) };
         let options = Arc::new(Options::default());
         tokio::spawn(async move {
             http2::serve(
-                far,
+                server_end,
                 Bytes::new(),
                 options,
                 ResponderCatcher(Some(sender)),
@@ -273,14 +278,15 @@ pub(super) mod tests {
             )
             .await
         });
-        let start = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
         // SETTINGS with an initial window of 0 bytes. Then HEADERS on stream 1, whose HPACK block is a gRPC call of
         // `/a/b`.
         let settings = b"\0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0";
         let block = b"\x83\x86\x04\x04/a/b\x0f\x10\x10application/grpc";
         let length = u8::try_from(block.len()).expect("the block length fits in one byte");
-        let head = [&[0, 0, length, 1, 4, 0, 0, 0, 1], &block[..]].concat();
-        let bytes = [&start[..], settings, &head].concat();
+        // The frame header: 3 bytes of length, the type HEADERS (1), the flag END_HEADERS (4), and the stream id 1.
+        let headers = [&[0, 0, length, 1, 4, 0, 0, 0, 1], &block[..]].concat();
+        let bytes = [&preface[..], settings, &headers].concat();
         client.write_all(&bytes).await.expect("the pipe has space");
         (client, receiver.await.expect("the call arrives"))
     }
@@ -382,7 +388,7 @@ pub(super) mod tests {
     async fn unread_events_are_limited() {
         let _limit = UNREAD_WATCH_BYTES_MAX.set(30);
         let member = Member::start().await;
-        // Each message has a prefix of five bytes.
+        // With the gRPC prefix of five bytes, a message of 25 bytes reaches the limit.
         for (len, has_room) in [(24, true), (25, false)] {
             let (_client, responder) = unread_call().await;
             responder.send(CallResponse::Encoded(vec![0; len].into()));

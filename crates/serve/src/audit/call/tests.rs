@@ -19,11 +19,11 @@ struct Row {
     class: Class,
     request: Bytes,
     /// The text after `"request":`: the fields of the request, followed by effects such as the id of a new lease.
-    line: &'static str,
+    fields: &'static str,
 }
 
-fn row(method: Method, class: Class, request: &impl Message, line: &'static str) -> Row {
-    Row { method, class, request: request.encode_to_vec().into(), line }
+fn row(method: Method, class: Class, request: &impl Message, fields: &'static str) -> Row {
+    Row { method, class, request: request.encode_to_vec().into(), fields }
 }
 
 fn rows() -> Vec<Row> {
@@ -133,19 +133,19 @@ fn users() -> Vec<Row> {
     let unknown = AuthRoleGrantPermissionRequest { name: role(), perm: unknown };
     let (key, range_end) = ("/a".into(), Bytes::new());
     let revoke = AuthRoleRevokePermissionRequest { role: role(), key, range_end };
-    let (user_line, role_line) = (r#"{"user":"ann"}"#, r#"{"role":"r"}"#);
+    let (only_user, only_role) = (r#"{"user":"ann"}"#, r#"{"role":"r"}"#);
     let user_and_role = r#"{"user":"ann","role":"r"}"#;
     vec![
         row(Method::Authenticate, Sensitive, &login, "{}"),
-        row(Method::UserAdd, Change, &add, user_line),
-        row(Method::UserChangePassword, Change, &change, user_line),
-        row(Method::UserGet, Read, &AuthUserGetRequest { name: user() }, user_line),
-        row(Method::UserDelete, Change, &AuthUserDeleteRequest { name: user() }, user_line),
+        row(Method::UserAdd, Change, &add, only_user),
+        row(Method::UserChangePassword, Change, &change, only_user),
+        row(Method::UserGet, Read, &AuthUserGetRequest { name: user() }, only_user),
+        row(Method::UserDelete, Change, &AuthUserDeleteRequest { name: user() }, only_user),
         row(Method::UserGrantRole, Change, &grant_role, user_and_role),
         row(Method::UserRevokeRole, Change, &revoke_role, user_and_role),
-        row(Method::RoleAdd, Change, &AuthRoleAddRequest { name: role() }, role_line),
-        row(Method::RoleGet, Read, &AuthRoleGetRequest { role: role() }, role_line),
-        row(Method::RoleDelete, Change, &AuthRoleDeleteRequest { role: role() }, role_line),
+        row(Method::RoleAdd, Change, &AuthRoleAddRequest { name: role() }, only_role),
+        row(Method::RoleGet, Read, &AuthRoleGetRequest { role: role() }, only_role),
+        row(Method::RoleDelete, Change, &AuthRoleDeleteRequest { role: role() }, only_role),
         row(
             Method::RoleGrantPermission,
             Change,
@@ -177,7 +177,7 @@ fn reads() -> Vec<Row> {
     let a_to_b = r#"{"key":"a","range_end":"b"}"#;
     vec![
         row(Method::RangeStream, Read, &range, a_to_b),
-        // All keys.
+        // The empty prefix stands for all keys, so the range has no end (`\0`).
         row(
             Method::ExploreList,
             Read,
@@ -190,7 +190,8 @@ fn reads() -> Vec<Row> {
     ]
 }
 
-/// Starts a call that has a line.
+/// Starts the audit record of a call. Its line is added when the result is passed to `completed`, or when the record is
+/// dropped, which counts as a cancellation.
 fn start(log: &TestLog, method: Method, request: &Bytes) -> PendingCall {
     let call = log.caller().audited().expect("a log").call(method, request);
     call.expect("the file can be written").expect("the method has a line")
@@ -203,6 +204,7 @@ fn each_method_has_its_fields_and_is_logged_according_to_its_class() {
         let has_row = rows.iter().any(|row| row.method == method);
         assert_eq!(class(method, b"").is_some(), has_row, "{method:?}");
     }
+    // One response serves for all methods: the log reads only its revision and, for `LeaseGrant`, the lease id.
     let header = Some(ResponseHeader { revision: 9, ..ResponseHeader::default() });
     let response = LeaseGrantResponse { header, id: 31, ..LeaseGrantResponse::default() };
     let response = Ok(response.encode_to_vec());
@@ -213,13 +215,13 @@ fn each_method_has_its_fields_and_is_logged_according_to_its_class() {
         }
     }
     let line = |row: &Row| {
-        let (name, fields) = (short_name(row.method), row.line);
+        let (name, fields) = (short_name(row.method), row.fields);
         format!("\"{name}\",\"request\":{fields},\"revision\":9,\"result\":\"ok\"}}")
     };
     assert_eq!(all.lines(), rows.iter().map(line).collect::<Vec<_>>());
     let logged_by_default = rows.iter().filter(|row| row.class != Read).map(line);
     assert_eq!(default.lines(), logged_by_default.collect::<Vec<_>>());
-    // The user of a login is in its request.
+    // The line of a login has the user name from the request. `TestLog` supplies the address and the certificate.
     let login =
         r#""user":"ann","client":"127.0.0.1:7","certificate":"gateway","method":"Authenticate""#;
     assert!(default.text().contains(login), "{}", default.text());
@@ -237,6 +239,7 @@ fn rejected_and_cancelled_calls_have_their_errors() {
         start(&log, method, &empty).completed(&Err(error.into()), Vec::clone);
     }
     drop(start(&log, Method::AuthEnable, &empty));
+    // The `MemberList` that timed out has no line: by default, a read is logged only if it is denied.
     let expected = [
         ("MemberList", "rejected", "etcdserver: permission denied"),
         ("Defragment", "rejected", "etcdserver: permission denied"),
@@ -254,11 +257,11 @@ fn rejected_and_cancelled_calls_have_their_errors() {
 #[test]
 fn a_revocation_with_an_unknown_result_is_logged_if_a_key_could_be() {
     let request: Bytes = LeaseRevokeRequest { id: 31 }.encode_to_vec().into();
-    for (rules, lines) in [("log prefix=/s/; skip", 1), ("skip", 0)] {
+    for (rules, line_count) in [("log prefix=/s/; skip", 1), ("skip", 0)] {
         let log = TestLog::open(rules);
         drop(start(&log, Method::LeaseRevoke, &request));
         let rejected = Err(api::Error::LeaseNotFound.into());
         start(&log, Method::LeaseRevoke, &request).completed(&rejected, Vec::clone);
-        assert_eq!(log.lines().len(), lines, "{rules}");
+        assert_eq!(log.lines().len(), line_count, "{rules}");
     }
 }

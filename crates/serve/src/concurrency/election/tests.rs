@@ -23,7 +23,8 @@ async fn elect(store: &FakeStore, lease: i64, value: &'static str) -> LeaderKey 
 
 type Campaign = JoinHandle<Result<CampaignResponse>>;
 
-/// Starts a campaign in a task. Returns the task, and a sender that simulates a disconnect of the client.
+/// Starts a campaign in a task. Returns the task, and a sender that simulates a disconnect of the client. Dropping the
+/// sender does not cancel the campaign.
 fn start(store: &FakeStore, lease: i64) -> (Campaign, oneshot::Sender<CancelReason>) {
     let (sender, receiver) = oneshot::channel();
     let store = store.clone();
@@ -43,10 +44,10 @@ fn start(store: &FakeStore, lease: i64) -> (Campaign, oneshot::Sender<CancelReas
 
 async fn current_leader(store: &FakeStore) -> Result<(String, String)> {
     let response = leader(store, LeaderRequest { name: "e".into() }).await?;
-    Ok(parts(response))
+    Ok(key_and_value(response))
 }
 
-fn parts(response: LeaderResponse) -> (String, String) {
+fn key_and_value(response: LeaderResponse) -> (String, String) {
     let kv = response.kv.unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&kv.key), text(&kv.value))
@@ -93,7 +94,8 @@ async fn proclaim_and_resign_require_the_leader_field() {
     let resigned = resign(&store, ResignRequest::default()).await;
     assert_eq!(status_of(resigned.unwrap_err()), expected);
     assert!(store.granted().is_empty());
-    // Without a lease in the request, one is created, even if the request fails.
+    // If the field `leader` has no lease, one is granted, even if the request then fails. So the campaign, which has no
+    // lease either, gets the second id.
     let leader = Some(LeaderKey { key: "e/a".into(), rev: 2, ..LeaderKey::default() });
     proclaim(&store, ProclaimRequest { leader, value: "v".into() }).await.unwrap_err();
     assert_eq!(store.granted().len(), 1);
@@ -104,13 +106,13 @@ async fn proclaim_and_resign_require_the_leader_field() {
 async fn candidates_are_elected_in_order() {
     let store = FakeStore::new(&[1, 2, 3]);
     let first = elect(&store, 1, "v").await;
-    let (second, _keep) = start(&store, 2);
+    let (second, _cancel_second) = start(&store, 2);
     store.wait_for_idle_watches(1).await;
-    let (third, sender) = start(&store, 3);
+    let (third, cancel_third) = start(&store, 3);
     store.wait_for_idle_watches(2).await;
     assert_eq!(current_leader(&store).await.unwrap().0, "e/1");
     // A candidate resigns when its client is gone.
-    sender.send(CancelReason::Canceled).unwrap();
+    cancel_third.send(CancelReason::Canceled).unwrap();
     assert_eq!(
         status_of(third.await.unwrap().unwrap_err()),
         (Code::Cancelled, "context canceled".into())
@@ -127,7 +129,7 @@ async fn candidates_are_elected_in_order() {
 async fn a_campaign_fails_but_keeps_its_key_if_its_watch_ends() {
     let store = FakeStore::new(&[1, 2]);
     elect(&store, 1, "v").await;
-    let (second, _keep) = start(&store, 2);
+    let (second, _cancel_second) = start(&store, 2);
     store.wait_for_idle_watches(1).await;
     store.end_watches(WatchResponse::default());
     let error = status_of(second.await.unwrap().unwrap_err());
@@ -139,11 +141,12 @@ async fn a_campaign_fails_but_keeps_its_key_if_its_watch_ends() {
 async fn an_observer_receives_leaders_and_values() {
     let store = FakeStore::new(&[1, 2]);
     let mut leaders = Box::pin(observe(store.clone(), LeaderRequest { name: "e".into() }));
-    let (observed, mut received) = tokio::sync::mpsc::channel(1);
+    // The channel carries the revision of each response, with the leader's key and value.
+    let (sender, mut received) = tokio::sync::mpsc::channel(1);
     let observing = tokio::spawn(async move {
         while let Some(response) = leaders.next().await {
             let revision = revision(response.header);
-            observed.send((revision, parts(response))).await.unwrap();
+            sender.send((revision, key_and_value(response))).await.unwrap();
         }
     });
     store.wait_for_idle_watches(1).await;

@@ -1,7 +1,8 @@
 //! Tests of the Lock service with a store in memory.
 //!
 //! `FakeStore::new` takes the ids of the leases that exist. The store starts at revision 1. The key of a client is the
-//! name of the lock, a slash, and the id of the client's lease in hexadecimal.
+//! name of the lock, a slash, and the id of the client's lease in hexadecimal. `wait_for_idle_watches(n)`
+//! returns once watches have found no new event `n` times in total. The tests use it to wait until a client is blocked.
 
 use super::super::fake_store::{FIRST_LEASE, FakeStore, revision, status_of};
 use super::*;
@@ -69,9 +70,9 @@ async fn a_request_without_a_lease_gets_one_for_a_minute() {
 async fn waiting_clients_get_the_lock_in_order() {
     let store = FakeStore::new(&[1, 2, 3]);
     acquire(&store, 1).await;
-    let (second, _keep) = start(&store, 2);
+    let (second, _cancel_second) = start(&store, 2);
     store.wait_for_idle_watches(1).await;
-    let (third, _keep_too) = start(&store, 3);
+    let (third, _cancel_third) = start(&store, 3);
     store.wait_for_idle_watches(2).await;
     assert_eq!(store.keys(), ["l/1", "l/2", "l/3"]);
     store.revoke(1);
@@ -87,8 +88,9 @@ async fn waiting_clients_get_the_lock_in_order() {
 async fn a_waiting_request_fails_if_its_lease_was_revoked() {
     let store = FakeStore::new(&[1, 2]);
     acquire(&store, 1).await;
-    let (second, _keep) = start(&store, 2);
+    let (second, _cancel_second) = start(&store, 2);
     store.wait_for_idle_watches(1).await;
+    // The waiting client notices the loss of its own key only after the holder's key is deleted too.
     store.revoke(2);
     store.revoke(1);
     let error = second.await.unwrap().unwrap_err();
@@ -136,17 +138,18 @@ async fn a_waiting_request_fails_and_deletes_its_key_if_its_watch_ends() {
         cancel_reason: reason.to_owned(),
         ..Default::default()
     };
-    let client_error = "etcdserver: permission denied";
+    let etcd_error = "etcdserver: permission denied";
     for (end, code, text) in [
         (compacted, Code::Unknown, "etcdserver: mvcc: required revision has been compacted"),
+        // etcd's Go client reports a cancellation without a reason as this error.
         (canceled(""), Code::Unknown, "etcdserver: mvcc: required revision is a future revision"),
-        (canceled(client_error), Code::Unknown, client_error),
+        (canceled(etcd_error), Code::Unknown, etcd_error),
         (canceled("other"), Code::FailedPrecondition, "other"),
         (WatchResponse::default(), Code::Unknown, "lost watcher waiting for delete"),
     ] {
         let store = FakeStore::new(&[1, 2]);
         acquire(&store, 1).await;
-        let (second, _keep) = start(&store, 2);
+        let (second, _cancel_second) = start(&store, 2);
         store.wait_for_idle_watches(1).await;
         store.end_watches(end);
         let error = second.await.unwrap().unwrap_err();
