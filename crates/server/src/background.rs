@@ -21,9 +21,10 @@ pub(crate) enum Priority {
 
 /// The priority that [`start`] uses, for long copies such as snapshots. While other threads need the processor, a
 /// thread with this priority gets about a tenth of the processor's time.
-const COPY: Priority = Priority::Nice(10);
+const DEFAULT_PRIORITY: Priority = Priority::Nice(10);
 
-/// Runs `work` on a new thread and returns a receiver for its result. The receiver is closed if the work panics.
+/// Runs `work` on a new thread with lower priority, and returns a receiver for its result. The receiver is closed if
+/// the work panics.
 ///
 /// # Panics
 /// If the system cannot start a thread.
@@ -31,7 +32,7 @@ pub(crate) fn start<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {
-    start_with_priority(COPY, name, work)
+    start_with_priority(DEFAULT_PRIORITY, name, work)
 }
 
 /// Like [`start`], with another priority.
@@ -66,14 +67,15 @@ fn lower_priority(priority: Priority) {
         set_thread_priority_and_policy(thread_native_id(), priority, policy).is_ok()
     };
     match priority {
-        Priority::Nice(more) => {
-            let new_niceness = niceness().saturating_add(more).clamp(0, NICE_MAX);
+        Priority::Nice(increment) => {
+            let new_niceness = niceness().saturating_add(increment).clamp(0, NICE_MAX);
             // The crate `thread_priority` expects 0 to 99 for the nice values 19 to -20.
             let value = u8::try_from((NICE_MAX - new_niceness) * 99 / 39).unwrap_or_default();
             let value = ThreadPriorityValue::try_from(value).unwrap_or(ThreadPriorityValue::MIN);
             set(ThreadPriority::Crossplatform(value), NormalThreadSchedulePolicy::Other);
         }
         Priority::Idle => {
+            // If the system rejects the idle policy, use the lowest priority of the normal policy.
             if !set(ThreadPriority::Min, NormalThreadSchedulePolicy::Idle) {
                 set(ThreadPriority::Min, NormalThreadSchedulePolicy::Other);
             }

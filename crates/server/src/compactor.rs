@@ -12,9 +12,9 @@ use std::time::Duration;
 /// The history that a member keeps when it compacts automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// All revisions of this period.
+    /// All revisions of the most recent period of this length.
     Periodic(Duration),
-    /// This number of revisions.
+    /// This number of the most recent revisions.
     Revision(i64),
 }
 
@@ -41,8 +41,8 @@ pub(crate) struct Compactor {
     /// The last revision that this member has compacted automatically, or 0.
     last_compacted: i64,
     /// The time of the last successful compaction, or of the start.
-    last_at: Duration,
-    /// Whether this member has attempted a compaction. Until then, it waits for a whole period.
+    last_compacted_at: Duration,
+    /// Whether this member has attempted a compaction. The first attempt waits for a whole period.
     first_period_passed: bool,
 }
 
@@ -53,7 +53,7 @@ impl Compactor {
             revisions: VecDeque::new(),
             wake_at: Duration::ZERO,
             last_compacted: 0,
-            last_at: now,
+            last_compacted_at: now,
             first_period_passed: false,
         };
         compactor.record(now, revision);
@@ -65,7 +65,8 @@ impl Compactor {
         self.wake_at
     }
 
-    /// Returns the time between two records, which is also the time until a failed compaction is repeated.
+    /// Returns the time between two steps, which is also the time until a failed compaction is repeated. In periodic
+    /// mode, each step records the current revision.
     pub(crate) fn record_period(&self) -> Duration {
         match self.keep {
             AutoCompaction::Periodic(period) => {
@@ -96,8 +97,8 @@ impl Compactor {
                 // Later compactions run every hour.
                 let wait = if self.first_period_passed { period.min(HOUR) } else { period };
                 let oldest = *self.revisions.front()?;
-                let is_due =
-                    now.saturating_sub(self.last_at) >= wait && oldest != self.last_compacted;
+                let is_due = now.saturating_sub(self.last_compacted_at) >= wait
+                    && oldest != self.last_compacted;
                 is_due.then_some(oldest)
             }
             AutoCompaction::Revision(keep) => {
@@ -114,7 +115,7 @@ impl Compactor {
         self.first_period_passed = true;
         if let Some(compacted) = compacted {
             self.last_compacted = compacted;
-            self.last_at = now;
+            self.last_compacted_at = now;
         }
         self.record(now, revision);
     }
@@ -123,6 +124,7 @@ impl Compactor {
     fn record(&mut self, now: Duration, revision: i64) {
         if let AutoCompaction::Periodic(period) = self.keep {
             self.revisions.push_back(revision);
+            // One record more than there are intervals in a period, so that the oldest record is a period old.
             let records_max = period.as_nanos() / self.record_period().as_nanos() + 1;
             if self.revisions.len() as u128 > records_max {
                 self.revisions.pop_front();
@@ -145,31 +147,31 @@ mod tests {
             i64::try_from(now.as_secs() / 60).expect("the minutes fit in an i64") + 1
         };
         let mut compactor = Compactor::new(keep, Duration::ZERO, 1);
-        let mut done = Vec::new();
+        let mut compactions = Vec::new();
         while compactor.wake_at() <= MINUTE * minutes {
             let now = compactor.wake_at();
             if let Some(revision) = compactor.step(now, minute(now), is_leader(minute(now))) {
-                done.push((minute(now), revision));
+                compactions.push((minute(now), revision));
                 compactor.compacted(Some(revision), now, minute(now));
             }
         }
-        done
+        compactions
     }
 
     #[test]
     fn a_retention_below_an_hour_compacts_once_per_retention_period() {
-        let done = run(AutoCompaction::Periodic(10 * MINUTE), 40, |_| true);
+        let compactions = run(AutoCompaction::Periodic(10 * MINUTE), 40, |_| true);
         // There is no compaction in the first period. Each compaction uses the revision that was recorded about a
         // period earlier.
-        assert_eq!(done, [(11, 1), (21, 10), (31, 20), (41, 30)]);
+        assert_eq!(compactions, [(11, 1), (21, 10), (31, 20), (41, 30)]);
     }
 
     #[test]
     fn a_retention_above_an_hour_compacts_hourly() {
-        let done = run(AutoCompaction::Periodic(120 * MINUTE), 250, |_| true);
+        let compactions = run(AutoCompaction::Periodic(120 * MINUTE), 250, |_| true);
         // The first compaction waits for the whole period, and later ones for an hour. The revision is recorded every 6
         // minutes, so up to 6 minutes more than the period are kept.
-        assert_eq!(done, [(121, 1), (181, 55), (241, 115)]);
+        assert_eq!(compactions, [(121, 1), (181, 55), (241, 115)]);
     }
 
     #[test]

@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The configuration of a member. [`Config::default`] has etcd's values, for a cluster with one member.
+/// The configuration of a member. [`Config::default`] has etcd's values, for a cluster with one member. There are no
+/// listen addresses here, because the crate `serve` opens the ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// The member's name, which is also its name in `initial_cluster`.
@@ -23,12 +24,12 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// True to create a new cluster, false to join an existing one. Has no effect if the member already has a log.
     pub new_cluster: bool,
-    /// Whether a member with `new_cluster` first asks the other initial members whether the cluster exists
-    /// (`--initial-cluster-state=auto`). If the cluster exists, the member adds itself and joins. After its removal
-    /// from the cluster, such a member also renames the directories with its data when it stops.
+    /// Whether a member with `new_cluster` first checks with the other initial members whether the cluster exists
+    /// (`--initial-cluster-state=auto`). If the cluster exists, the member adds itself and joins. If such a member is
+    /// removed from the cluster, it renames its directories when it stops, so that it can join again without data.
     pub auto_join: bool,
-    /// Whether the member continues without the other members of its cluster, and without the entries that only they
-    /// have. For a cluster that has lost its quorum permanently.
+    /// Whether a member with data continues without the other members of its cluster. It keeps only the entries that it
+    /// knows to be committed. For a cluster that has lost its quorum permanently.
     pub force_new_cluster: bool,
     /// The URLs that other members use to reach this member when it enters the cluster. A membership change can replace
     /// them later.
@@ -47,7 +48,7 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// Ticks in an election timeout.
     pub election_ticks: u32,
-    /// Whether the member shortens its first election timeout, once it is connected to other members.
+    /// Whether the member shortens its first election timeout, once it is connected to at least two other members.
     pub initial_election_tick_advance: bool,
     /// Whether the member starts an election only after a pre-vote, which shows that it could win.
     pub pre_vote: bool,
@@ -99,7 +100,7 @@ pub struct Config {
     /// Whether the remaining time of long leases is recorded in the log from time to time. Without it, a new leader
     /// gives them their full time again.
     pub lease_checkpoints: bool,
-    /// Whether the member records the keys and the creators of leases for an audit log
+    /// Whether the member records the creator of each lease, and the keys that its revocation deletes, for an audit log
     /// ([`crate::Server::observe_expired_leases`]).
     pub audit_leases: bool,
     /// Whether the name in a client's certificate identifies the user.

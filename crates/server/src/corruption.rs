@@ -12,8 +12,8 @@
 //! `InitialCheck` and the two `monitor_` functions also exist in etcd. For these, `hash_request.rs` requests the
 //! hashes, and this file compares them and logs the result.
 //!
-//! A member is marked as corrupt with the alarm CORRUPT. Invariants: hashes are compared only if both members have
-//! compacted the same revision, and a missing hash is never a reason to mark a member.
+//! A member is marked as corrupt with the alarm CORRUPT. Invariants: hashes are compared only if both members have the
+//! same compact revision, and a missing hash is never a reason to mark a member.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
@@ -164,7 +164,8 @@ pub(crate) fn find_corrupt_member(
 /// Compares the hashes of compactions, and keeps track of those that were compared.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionHashes {
-    /// All members have the same hashes up to this revision.
+    /// The revision of the newest compaction for which all members have reported the same hash. Older compactions are
+    /// not compared any more.
     checked_revision: i64,
 }
 
@@ -177,9 +178,13 @@ impl CompactionHashes {
     }
 
     /// Compares the hash `local` that the leader `id` computed during a compaction with those of the other members.
-    /// Returns the members to mark as corrupt, which are none if all hashes are equal. If hashes differ and no quorum
-    /// has the same hash, returns the single id 0, which means the whole cluster. Returns `None` if the comparable
-    /// hashes are equal, but some members reported none: the caller then continues with the next older hash.
+    /// Returns the members to mark as corrupt:
+    /// - an empty list, if all members have reported the same hash;
+    /// - the members whose hash differs from that of a quorum;
+    /// - the single id 0, which means the whole cluster, if hashes differ and no quorum has the same hash.
+    ///
+    /// Returns `None` if the comparable hashes are equal, but some members have reported no comparable hash. The caller
+    /// then continues with the next older hash.
     pub(crate) fn compare(
         &mut self,
         id: u64,
@@ -212,7 +217,8 @@ impl CompactionHashes {
         Some(corrupt_members(id, local, by_hash, quorum))
     }
 
-    /// Records that all `checked` hashes are equal to the leader's. Returns true if all `peers` reported one.
+    /// Logs that `checked` of the `peers` other members have reported the leader's hash. If that is all of them, marks
+    /// the compaction as compared, and returns true.
     fn record_equal_hashes(&mut self, local: KeyHash, checked: usize, peers: usize) -> bool {
         let KeyHash { compact_revision, hash_revision: revision, .. } = local;
         if checked < peers {

@@ -112,7 +112,7 @@ pub(crate) fn boot(
     }
 }
 
-/// The directories of a member that starts.
+/// The directories of a member that starts, and the access to its snapshot files.
 struct Disk {
     dirs: Dirs,
     snapshotter: Snapshotter,
@@ -141,7 +141,7 @@ pub(crate) fn restore(config: &Config, opened: backend::Opened) -> Result<Restor
     Ok(restored)
 }
 
-/// Starts a member of a new cluster.
+/// Starts a member of a new cluster. If the store already has data, calls `start_without_log` instead.
 fn start_new_cluster(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
     let initial = InitialMembers::of_config(config)?;
     let metadata = initial.log_metadata();
@@ -155,7 +155,7 @@ fn start_new_cluster(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
     let Disk { dirs, snapshotter } = disk;
     let wal = create_log(&dirs, &metadata)?;
     let mut raw = RawNode::new(raft_config(config, id, 0), MemoryStorage::new())?;
-    raw.bootstrap(&initial.raft_peers()).expect("it has members, and its log is empty");
+    raw.bootstrap(&initial.raft_peers()).expect("there are peers, and the log is empty");
     info!(cluster_id = member::format_id(cluster_id), "starting a new cluster");
     Ok(Booted {
         id,
@@ -186,9 +186,10 @@ fn start_without_log(
     let Some(id) = recover::member_to_continue(config, cluster) else {
         let dirs = &disk.dirs;
         let error = recover::other_member_error(config, dirs, &dirs.store, cluster);
-        let id = identity_in_flags.node_id();
-        return Err(error
-            .unwrap_or_else(|| recover::log_behind_store_error(config, dirs, machine, (id, 0))));
+        let (id, log_end) = (identity_in_flags.node_id(), 0);
+        return Err(error.unwrap_or_else(|| {
+            recover::log_behind_store_error(config, dirs, machine, (id, log_end))
+        }));
     };
     drop(restored);
     warn!(
@@ -196,8 +197,7 @@ fn start_without_log(
         "the log of this member is missing: starting a new one from its store. If the log is in another \
          directory, stop the server and name it with --wal-dir"
     );
-    // The restart continues this empty log after the last entry of the store
-    // (`recover::continue_log`).
+    // The restart makes this empty log start after the last entry of the store (`recover::continue_log`).
     create_log(&disk.dirs, &Metadata { node_id: Some(id), ..identity_in_flags })?.close()?;
     restart(config, disk)
 }
@@ -246,21 +246,23 @@ fn restart(config: &Config, disk: Disk) -> Result<Booted, Fatal> {
 
 /// Like [`restart`], but starts from the newest snapshot whose index is at most `index_max`.
 ///
-/// In three cases, closes the files and repeats the start: the store ends before the snapshot, the log ends before the
-/// store and had to be continued, or `--force-new-cluster` has removed the other members.
+/// In three cases, closes the files and repeats the start:
+/// - the store ends before the snapshot;
+/// - the log ended before the store, and `recover::continue_log` has added a snapshot of the store to the log;
+/// - `--force-new-cluster` has appended the entries that remove the other members.
 fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, Fatal> {
     let snapshot = load_snapshot(&disk, index_max)?;
     let (start, mut storage) = (snapshot.record, snapshot.storage);
     let opened = open_log_and_store(config, &disk, &start, snapshot.members)?;
     let OpenedFiles { mut wal, contents, emptied_to, metadata, restored } = opened;
     let (id, cluster_id) = (metadata.node_id(), metadata.cluster_id());
-    let applied = restored.machine.consistent_index();
-    if applied < start.index() {
+    let store_end = restored.machine.consistent_index();
+    if store_end < start.index() {
         drop((wal, restored));
-        return restart_with_incomplete_store(config, disk, applied, start.index());
+        return restart_with_incomplete_store(config, disk, store_end, start.index());
     }
     let log_end = contents.entries.last().map_or(start.index(), Entry::index);
-    if applied > log_end {
+    if store_end > log_end {
         // The log lacks entries that the store has: it was lost, or replaced by an older copy.
         let (log, machine) = ((wal, log_end), &restored.machine);
         recover::continue_log(config, &disk.dirs, &disk.snapshotter, machine, log, id)?;
@@ -269,7 +271,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     }
     // Find the term that the log has for the store's last entry, to check that both have the same history. If the log
     // starts directly after this entry, the term is that of the log's snapshot.
-    let last_applied = contents.entries.iter().rfind(|entry| entry.index() == applied);
+    let last_applied = contents.entries.iter().rfind(|entry| entry.index() == store_end);
     let log_term = last_applied.map_or(start.term(), Entry::term);
     recover::check_same_history(&disk.dirs, &restored.machine, log_term)?;
     let has_hard_state = contents.hard_state.term() > 0;
@@ -285,6 +287,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     // must not send such emptied entries to a follower, so its log starts after them.
     let raft_applied = if has_hard_state { emptied_to.min(log_end) } else { start.index() };
     fill_storage(&mut storage, &contents, &restored.machine, (start.index(), raft_applied));
+    // Rename etcd's database if it is still there, so that backup scripts do not copy outdated data.
     etcd_directory::rename_imported(&disk.dirs, log_end);
     let mut raw = RawNode::new(raft_config(config, id, raft_applied), storage)?;
     if !has_hard_state {
@@ -314,6 +317,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
 /// The snapshot with which the log starts. All parts are empty if there is none.
 #[derive(Default)]
 struct LogStart {
+    /// The snapshot's record in the log, with its index and term.
     record: raftpb::wal::Snapshot,
     /// The snapshot's data, which lists the members in the JSON format of etcd's v2 store.
     members: Option<Bytes>,
@@ -350,9 +354,11 @@ struct OpenedFiles {
     restored: RestoredMachine,
 }
 
-/// Opens the log after the snapshot `start`, and then the store. If etcd has used the directory, and its database has
-/// more entries than the store, imports the database. If a crash has interrupted the replacement of the store by the
-/// leader's snapshot, completes the replacement. `members` is the list of members in the snapshot `start`.
+/// Opens the log after the snapshot `start`, and the store. `members` is the list of members in that snapshot.
+///
+/// If the store is empty or ends before the snapshot, and a database of etcd includes the snapshot, imports that
+/// database. If a crash has interrupted the replacement of the store by the leader's snapshot, completes the
+/// replacement.
 fn open_log_and_store(
     config: &Config,
     disk: &Disk,
@@ -406,20 +412,22 @@ fn fill_storage(
     let mut hard_state = contents.hard_state;
     if hard_state.term() > 0 {
         storage.append(&contents.entries);
-        // The store contains only committed entries, but the log records the commit index late. The commit index must
-        // include the change that has led to the store's membership. Otherwise, a new member would receive this change
-        // as uncommitted and never campaign, although its log can become the only one that wins an election.
-        // An earlier release can have left entries of another term at this index, and those are not committed.
-        let stored = (machine.consistent_index(), machine.term());
-        if contents.entries.iter().any(|entry| (entry.index(), entry.term()) == stored) {
-            hard_state.commit = Some(hard_state.commit().max(stored.0));
+        // Raise the commit index to the store's last entry. The store contains only committed entries, but the log
+        // records the commit index late. The commit index must include the last membership change in the store.
+        // Otherwise, a newly added member would receive that change as uncommitted, and would never campaign, even if
+        // no other member has a log that can win an election.
+        //
+        // The term must match too: an earlier release can have left an uncommitted entry of another term at this index.
+        let (index, term) = (machine.consistent_index(), machine.term());
+        if contents.entries.iter().any(|entry| (entry.index(), entry.term()) == (index, term)) {
+            hard_state.commit = Some(hard_state.commit().max(index));
         }
     }
     if applied > start {
         // The same as after a snapshot at this index: a follower that needs earlier entries receives the store.
         let data = member::v2_store_json(cluster).into();
         let conf_state = Some(cluster.conf_state());
-        storage.create_snapshot(applied, conf_state, data).expect("it is newer than the log's");
+        storage.create_snapshot(applied, conf_state, data).expect("`applied` is after `start`");
         storage.compact(applied).expect("the log contains the entry `applied`");
         hard_state.commit = Some(hard_state.commit().max(applied));
     }
@@ -466,6 +474,7 @@ fn restart_with_incomplete_store(
 ) -> Result<Booted, Fatal> {
     let store = disk.dirs.store.clone();
     let names = disk.dirs.fs.read_dir(&store).unwrap_or_default();
+    // When the store is opened, it moves unreadable data into `.broken` files.
     let broken: Vec<_> = names.into_iter().filter(|name| name.contains(".broken")).collect();
     warn!(applied, snapshot, ?broken, "the store lacks entries; looking for them in the log");
     restart_from(config, disk, applied).map_err(|error| {
@@ -495,7 +504,7 @@ fn repeat_first_start(config: &Config, log: &Metadata, raw: &mut RawNode<MemoryS
     match InitialMembers::of_config(config) {
         Ok(initial) if initial.log_metadata() == *log => {
             info!("the first start was cut short; starting the new cluster again");
-            raw.bootstrap(&initial.raft_peers()).expect("it has members, and its log is empty");
+            raw.bootstrap(&initial.raft_peers()).expect("there are peers, and the log is empty");
         }
         _ => warn!(
             "the log is empty: waiting for the leader of the cluster that this member joins. If its first start was \

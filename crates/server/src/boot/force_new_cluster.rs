@@ -1,7 +1,7 @@
 //! `--force-new-cluster`: a member whose cluster has permanently lost its quorum continues alone, with all entries that
 //! it knows to be committed.
 //!
-//! This module appends entries that remove all other members to the log, and marks them as committed. The member
+//! This module appends log entries that remove all other members, and marks these entries as committed. The member
 //! applies them like other entries, so that the store, snapshots and raft agree. The new entries have a new term. They
 //! replace the entries that are not known to be committed, which the other members may or may not have.
 //!
@@ -77,8 +77,8 @@ pub(crate) fn remove_others(
          behind it are dropped, and what only other members had is lost; never start these again on \
          their old data"
     );
-    let commit = entries.last().map(Entry::index);
-    wal.save(&HardState { term: Some(term), vote: Some(id), commit }, &entries)?;
+    let new_commit = entries.last().map(Entry::index);
+    wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?;
     Ok(true)
 }
 
@@ -213,10 +213,10 @@ mod tests {
         let (mut wal, entries) = (wal.expect("the disk works"), Vec::new());
         let contents =
             Contents { metadata: Bytes::new(), hard_state: HardState::default(), entries };
-        let removed = single.member.with_machine(|machine| {
+        let result = single.member.with_machine(|machine| {
             remove_others(&Config::default(), machine, (&mut wal, &contents), 7)
         });
-        let error = removed.expect_err("the cluster has no member 7").to_string();
+        let error = result.expect_err("the cluster has no member 7").to_string();
         assert!(error.starts_with("--force-new-cluster: member 7 was removed"), "{error}");
     }
 }

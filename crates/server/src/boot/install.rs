@@ -1,10 +1,10 @@
 //! Replaces the store with a database that another member sent.
 //!
 //! ```text
-//! <snap-dir>/<index>.snap.db    the received database, durable before raft receives the snapshot's message
-//! <member>/store.new/           the new store, filled from the database and synced
-//! <member>/store/               the old store until the renames, then the new one
-//! <member>/store.old/           the old store, from the first rename until it is removed
+//! member/snap/<index>.snap.db    the received database, durable before raft receives the snapshot's message
+//! member/store.new/              the new store, filled from the database and synced
+//! member/store/                  the old store until the renames, then the new one
+//! member/store.old/              the old store, from the first rename until it is removed
 //! ```
 //! The steps become durable in this order:
 //!
@@ -37,12 +37,13 @@ pub(crate) fn receive_database(
     index: u64,
 ) -> Result<(), Fatal> {
     let snapshotter = Snapshotter::new(Arc::clone(&dirs.snap_fs), &dirs.snap);
-    let began = Instant::now();
+    let started_at = Instant::now();
     snapshotter.save_db_from(from, index)?;
-    metrics.database_saves.record(began.elapsed());
+    metrics.database_saves.record(started_at.elapsed());
     let path = snapshotter.db_file_path(index)?;
     let checked = open_database(&*dirs.fs, &path)
         .and_then(|database| database.check().map(drop).map_err(Fatal::image(&path)));
+    // A deliberate bug that only the simulator enables: it removes earlier databases that may not be installed yet.
     if planted::is(Bug::SnapshotDatabaseRemovedEarly) {
         snapshotter.release_snap_dbs(index)?;
     }
@@ -91,7 +92,7 @@ pub(crate) fn open_store(dirs: &Dirs) -> Result<Opened, Fatal> {
     Ok(backend::open(Arc::clone(&dirs.store_fs), &dirs.store, dirs.store_options)?)
 }
 
-/// Removes the received databases of snapshots up to `index`, which are not needed any more.
+/// Removes the received databases of snapshots up to and including `index`, which are not needed any more.
 pub(crate) fn remove_databases(snapshotter: &Snapshotter, index: u64) {
     if let Err(error) = snapshotter.release_snap_dbs(index + 1) {
         tracing::warn!(%error, "a received database is left behind");
@@ -117,7 +118,7 @@ pub(crate) fn complete_replacement(
     }
     match snapshotter.db_file_path(index) {
         Ok(path) => tracing::info!(path = %path.display(), "taking in a received database"),
-        // The caller reports the missing entries.
+        // The caller looks for the missing entries in the log, and fails if they are not there.
         Err(wal::snap::Error::NoDatabase { .. }) => return Ok(opened),
         Err(error) => return Err(error.into()),
     }
@@ -165,12 +166,13 @@ mod tests {
 
     #[test]
     fn an_invalid_database_is_deleted() {
-        let home = tempfile::tempdir().unwrap();
-        let config = crate::Config { data_dir: home.path().to_owned(), ..Default::default() };
+        let dir = tempfile::tempdir().unwrap();
+        let config = crate::Config { data_dir: dir.path().to_owned(), ..Default::default() };
         let dirs = Dirs::new(&config, &Arc::default());
         dirs.fs.create_dir_all(&dirs.snap).unwrap();
         let single = SingleMember::start(crate::Config::default());
-        let (mut image, mut damaged) = (single.member.with_machine(|its| its.image()), Vec::new());
+        let (mut image, mut damaged) =
+            (single.member.with_machine(|machine| machine.image()), Vec::new());
         bolt::write_image(&mut image, bolt::PageBytes::default(), &mut damaged).unwrap();
         // Keep the two meta pages, so that the database can be opened and only its check fails.
         damaged[2 * 4096..].fill(0);
@@ -187,10 +189,10 @@ mod tests {
         let path = dir.path().join("db");
         std::fs::write(&path, b"abc").unwrap();
         let database = Database(vfs::OsFs.open(&path, OpenMode::Read).unwrap());
-        let mut found = [0; 2];
-        database.read_exact_at(&mut found, 1).unwrap();
-        assert_eq!(&found, b"bc");
-        let error = database.read_exact_at(&mut found, 2).unwrap_err();
+        let mut buffer = [0; 2];
+        database.read_exact_at(&mut buffer, 1).unwrap();
+        assert_eq!(&buffer, b"bc");
+        let error = database.read_exact_at(&mut buffer, 2).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }
 }

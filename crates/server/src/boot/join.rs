@@ -38,7 +38,7 @@ limits::limit! {
 }
 
 /// Time before the requests are repeated.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 limits::limit! {
     /// Maximum size in bytes of a reply with the members of a cluster that this member joins. Each member takes a few
@@ -77,6 +77,7 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
 /// `member::MIN_VERSION` only after all initial members have started.
 pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> bool {
     let all_have_started = cluster_version.as_ref().is_some_and(older_members::is_decided);
+    // `is_started` only checks that the member has a name.
     !member.client_urls.is_empty() || (member.is_started() && all_have_started)
 }
 
@@ -132,7 +133,7 @@ impl JoinedCluster {
             if let Some(joined) = replies.evaluate(config, start.elapsed())? {
                 return Ok(joined);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -157,7 +158,7 @@ impl JoinedCluster {
         Self::new(id, cluster_id, version, members)
     }
 
-    /// Returns the identity of member `id`, unless the cluster has a newer version than this server.
+    /// Returns the identity of member `id`. Fails if the cluster's major and minor version is newer than this server's.
     pub(super) fn new(
         id: u64,
         cluster_id: u64,
@@ -203,8 +204,9 @@ impl Replies {
         let (mut pending, mut replies) =
             (requests.collect::<FuturesUnordered<_>>(), Self::default());
         loop {
-            // After the first match, wait only as long as a running member needs to reply. The other replies can still
-            // show that this member has been active.
+            // Before the first match, wait longer than the timeout of the requests, so that each reports its own error.
+            // After a match, the other replies can still show that this member has been active. But wait for each of
+            // them only as long as a running member needs to reply.
             let reply_timeout = if replies.matches.is_empty() {
                 JOIN_REPLY_TIMEOUT.get() * 2
             } else {
@@ -238,13 +240,13 @@ impl Replies {
     /// round started.
     fn evaluate(self, config: &Config, waited: Duration) -> Result<Option<JoinedCluster>, Fatal> {
         let Self { mut matches, clusters, mismatch, failures } = self;
-        let is_in_time = waited < JOIN_RETRY_TIME.get();
+        let may_retry = waited < JOIN_RETRY_TIME.get();
         if let Some(joined) = matches.pop() {
             let mut others = matches.iter().map(|other| other.id);
             if let Some(other) = others.find(|id| *id != joined.id) {
                 // This member replaces a removed one with the same URLs, and a member that lags behind still reports
                 // the id of the removed one.
-                if is_in_time {
+                if may_retry {
                     return Ok(None);
                 }
                 return Err(invalid(format!(
@@ -260,7 +262,7 @@ impl Replies {
         }
         match mismatch {
             // The members that did not reply may have a newer membership.
-            Some(_) if !failures.is_empty() && is_in_time => Ok(None),
+            Some(_) if !failures.is_empty() && may_retry => Ok(None),
             Some(error) => Err(error),
             None => Err(invalid(format!(
                 "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({})",
@@ -287,15 +289,16 @@ fn match_by_urls<'a>(
             members.len()
         )));
     }
-    let is_listed =
+    let has_listed_urls =
         |member: &&Member| initial.urls.values().any(|urls| is_same_text(&member.peer_urls, urls));
-    let (listed, others): (Vec<&Member>, Vec<&Member>) = members.iter().partition(is_listed);
+    let (text_matches, unmatched_members): (Vec<&Member>, Vec<&Member>) =
+        members.iter().partition(has_listed_urls);
     let mut matched_ids = BTreeSet::new();
     let matches = initial.urls.iter().map(|(name, urls)| {
-        let same_text = listed.iter().find(|member| is_same_text(&member.peer_urls, urls));
+        let same_text = text_matches.iter().find(|member| is_same_text(&member.peer_urls, urls));
         let member = same_text.or_else(|| {
             let has_same_address = |member: &&&Member| matcher.is_same(&member.peer_urls, urls);
-            let mut candidates = others.iter().filter(has_same_address);
+            let mut candidates = unmatched_members.iter().filter(has_same_address);
             candidates.next().filter(|_| candidates.next().is_none())
         });
         // Two names in the flags cannot be the same member.

@@ -11,6 +11,7 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 /// A comparer of lists of peer URLs. It looks up each host name at most once, and only if schemes and ports match.
 pub(crate) struct PeerUrlMatcher {
     lookup: fn(&str) -> Vec<IpAddr>,
+    /// The results of earlier lookups, by host name.
     addresses: BTreeMap<String, Vec<IpAddr>>,
 }
 
@@ -59,8 +60,8 @@ impl PeerUrlMatcher {
         left.iter().any(|address| right.contains(address))
     }
 
-    /// Returns the IP addresses of a URL's host. Returns none for a unix socket, for `localhost`, and if the lookup
-    /// fails.
+    /// Returns the IP addresses of a URL's host. The list is empty for a unix socket, for `localhost`, and if the
+    /// lookup fails.
     fn addresses_of(&mut self, url: &Address) -> Vec<IpAddr> {
         let host = url.host();
         if matches!(url.endpoint, Endpoint::Unix(_)) || host == "localhost" {

@@ -33,13 +33,13 @@ limits::limit! {
 
 /// Compares the latest changes when this member becomes the leader, and then periodically.
 pub(crate) async fn compare_history(server: Server) {
-    let (mut lead, mut history) = (server.shared.lead.subscribe(), History::default());
+    let (mut leader_id, mut history) = (server.shared.lead.subscribe(), History::default());
     loop {
         if server.leads() && server.cluster().members().len() > 1 {
             compare_latest(&server, &mut history).await;
         }
         tokio::select! {
-            _ = lead.changed() => {}
+            _ = leader_id.changed() => {}
             () = sleep(HISTORY_CHECK_PERIOD.get()) => {}
         }
     }
@@ -48,10 +48,11 @@ pub(crate) async fn compare_history(server: Server) {
 async fn compare_latest(server: &Server, history: &mut History) {
     let to = server.revision();
     sleep(HISTORY_CHECK_DELAY.get()).await;
-    let Some(from) = history.next(to, server.view().compact_revision()) else { return };
+    let Some(from) = history.next_from(to, server.view().compact_revision()) else { return };
     // Errors of the store are ignored here. Clients that read the same data receive them.
     let Some(Ok(own)) = server.hash_history(from, to).await else { return };
-    history.compared = own.to;
+    // `own.to` can be lower than `to`, because the hash stops after about `HISTORY_CHANGES_MAX` changes.
+    history.compared_to = own.to;
     let cluster = server.cluster();
     let others = cluster.members().map(|member| member.id).filter(|id| *id != server.id());
     let replies = join_few(others.map(|id| request_hash(server, id, from, to))).await;
@@ -88,17 +89,18 @@ async fn request_hash(server: &Server, id: u64, from: i64, to: i64) -> Option<(u
 #[derive(Debug, Default)]
 struct History {
     /// The last compared revision.
-    compared: i64,
+    compared_to: i64,
 }
 
 impl History {
     /// Returns the first revision of the next comparison, or `None` if there are no new changes. `to` is the last
     /// revision to compare, and `compacted` the compact revision, or -1 if there was no compaction.
-    fn next(&self, to: i64, compacted: i64) -> Option<i64> {
-        let before_limit = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
-        // Revision 1 contains no changes.
-        let before = self.compared.max(compacted).max(before_limit).max(1);
-        (before < to).then_some(before + 1)
+    fn next_from(&self, to: i64, compacted: i64) -> Option<i64> {
+        // Each revision has at least one change, so no more than `HISTORY_CHANGES_MAX` revisions can be compared.
+        let excess_to = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
+        // Revision 1 is the empty store, and is skipped too.
+        let last_skipped = self.compared_to.max(compacted).max(excess_to).max(1);
+        (last_skipped < to).then_some(last_skipped + 1)
     }
 }
 
@@ -111,6 +113,7 @@ mod tests {
     #[tokio::test]
     async fn the_size_of_a_reply_with_the_hash_of_changes_is_limited() {
         let other = MockMember::start(|path, _| match path {
+            // `json_of` pads the body to 30 bytes.
             "/quorate/history/2-9" => (200, json_of(30, r#"{"hash":7,"to":9}"#)),
             _ => (404, Vec::new()),
         });
@@ -126,17 +129,21 @@ mod tests {
     #[test]
     fn a_comparison_skips_compared_compacted_and_excess_revisions() {
         let mut history = History::default();
-        assert_eq!(history.next(1, -1), None);
-        assert_eq!(history.next(9, -1), Some(2));
-        history.compared = 9;
-        assert_eq!(history.next(9, -1), None);
-        assert_eq!(history.next(12, -1), Some(10));
-        assert_eq!(history.next(12, 11), Some(12), "compacted changes can differ between members");
-        assert_eq!(history.next(12, 12), None);
+        assert_eq!(history.next_from(1, -1), None);
+        assert_eq!(history.next_from(9, -1), Some(2));
+        history.compared_to = 9;
+        assert_eq!(history.next_from(9, -1), None);
+        assert_eq!(history.next_from(12, -1), Some(10));
+        assert_eq!(
+            history.next_from(12, 11),
+            Some(12),
+            "compacted changes can differ between members"
+        );
+        assert_eq!(history.next_from(12, 12), None);
         let _limit = HISTORY_CHANGES_MAX.set(3);
-        assert_eq!(history.next(12, -1), Some(10), "the new changes are within the limit");
-        assert_eq!(history.next(13, -1), Some(11), "only the latest changes are compared");
-        assert_eq!(history.next(i64::MAX, -1), Some(i64::MAX - 2));
+        assert_eq!(history.next_from(12, -1), Some(10), "the new changes are within the limit");
+        assert_eq!(history.next_from(13, -1), Some(11), "only the latest changes are compared");
+        assert_eq!(history.next_from(i64::MAX, -1), Some(i64::MAX - 2));
     }
 
     #[tokio::test]
@@ -146,6 +153,7 @@ mod tests {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, server) = other.start_follower().await;
         tokio::time::pause();
+        // `assert_waits` checks the duration of a task's first wait.
         assert_waits(period, compare_history(server.clone())).await;
         assert_waits(delay, compare_latest(&server, &mut History::default())).await;
         tokio::time::resume();

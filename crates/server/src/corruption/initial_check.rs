@@ -15,7 +15,7 @@ use peer::identity::format_id;
 use peer::{PeerRequest, PeerResponse, PeerUrl};
 use std::time::Duration;
 
-/// The comparison, and the state of the member that it needs.
+/// A comparison of a restarted member's keys with those of the other members.
 pub(crate) struct InitialCheck {
     id: u64,
     cluster_id: u64,
@@ -100,9 +100,11 @@ mod tests {
     #[tokio::test]
     async fn a_member_does_not_start_if_its_hash_differs_from_a_peers() {
         let reply = Arc::<Mutex<Vec<u8>>>::default();
-        let present = Arc::clone(&reply);
+        let mock_reply = Arc::clone(&reply);
         let other = MockMember::start(move |path, _| match path {
-            "/members/hashkv" => (200, present.lock().expect("the lock is not poisoned").clone()),
+            "/members/hashkv" => {
+                (200, mock_reply.lock().expect("the lock is not poisoned").clone())
+            }
             _ => (404, Vec::new()),
         });
         let (dir, server) = other.start_leader().await;

@@ -72,6 +72,7 @@ async fn check_compactions(server: &Server, hashes: &mut CompactionHashes) {
     for own in hashes.unchecked(server.shared.views.compaction_hashes()) {
         checked += 1;
         let others = request_hashes(server, own.hash_revision).await;
+        // Without other members, the compaction stays unchecked, so that it is compared once a member is added.
         if others.is_empty() {
             continue;
         }

@@ -8,6 +8,7 @@ use tracing::Level;
 /// The member that compares the hashes: the leader, or a member that checks its data at startup.
 const LOCAL_ID: u64 = 1;
 
+/// Returns the hash of the keys at `hash_revision`, on a member whose last compaction was at `compact_revision`.
 fn hash(hash: u32, compact_revision: i64, hash_revision: i64) -> KeyHash {
     KeyHash { hash, compact_revision, hash_revision }
 }
@@ -48,6 +49,7 @@ fn a_member_serves_clients_unless_another_has_different_keys() {
 #[test]
 fn the_first_member_with_different_keys_is_corrupt() {
     let own = hash(7, 3, 10);
+    // A follower with the leader's hash, whose current revision is `revision`.
     let ahead = |id, revision| {
         let reply = MemberHash { keys: own, revision };
         PeerHash { id, urls: Vec::new(), reply: Ok(reply) }
@@ -126,8 +128,8 @@ fn members_whose_hash_differs_from_the_quorums_are_corrupt() {
         let own = hash(7, 3, 10);
         assert_eq!(compactions.compare(LOCAL_ID, own, &others), corrupt, "{others:?}");
         // The hash is compared again, unless all members have the same.
-        let settled = corrupt.is_some_and(|corrupt| corrupt.is_empty());
-        assert_eq!(compactions.unchecked(vec![own]).is_empty(), settled, "{others:?}");
+        let all_agree = corrupt.is_some_and(|corrupt| corrupt.is_empty());
+        assert_eq!(compactions.unchecked(vec![own]).is_empty(), all_agree, "{others:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Check of a store that may contain writes which other members rejected.
+//! Check of an "unchecked" store: one that may contain writes which other members rejected.
 //!
 //! The first version of Quorate did not support users. In a cluster with authentication, a member with that version
 //! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
@@ -59,7 +59,7 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
         sleep(UNCHECKED_RETRY_PERIOD.get()).await;
     }
     let (reply, recorded) = oneshot::channel();
-    // Errors are ignored: without this record in the store, the member only compares again at its next start.
+    // Mark the store as checked. Errors are ignored: without the mark, the member compares again at its next start.
     let _ = server.send_to_apply(ApplyRequest::Checked { reply });
     let _ = recorded.await;
     tracing::info!("the keys are those of the other members");
@@ -72,16 +72,17 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
 async fn compare(server: &Server) -> Result<Option<bool>, Error> {
     // Revision 0 means the current revision.
     let own = own_hash(server, 0).await?;
-    let (cluster, mut same) = (server.cluster(), 1);
+    // The count starts with this member.
+    let (cluster, mut same_count) = (server.cluster(), 1);
     for peer_hash in request_hashes(server, own.hash_revision).await {
         match has_same_hash(own, &peer_hash) {
-            Some(true) => same += 1,
+            Some(true) => same_count += 1,
             Some(false) => return Ok(Some(false)),
             None if peer_hash.reply == Err(HashError::FutureRev) => {
-                // The other member lags behind, or this one has applied more writes. Up to the last revision of the
-                // other member, the keys must be the same. A request for revision 0 returns the hash at that revision.
-                // An equal hash does not count for the majority, because it does not cover this member's later
-                // revisions.
+                // The other member lags behind, or this one has applied writes that the other rejected. Up to the other
+                // member's current revision, the keys must be the same, so compare the hashes at that revision (0 in
+                // the request). An equal hash does not count for the majority, because it does not cover this member's
+                // later revisions.
                 let Some(member) = cluster.member(peer_hash.id) else { continue };
                 let peer_hash = request_hash(server, member, 0).await;
                 let Ok(peer) = peer_hash.reply else { continue };
@@ -93,7 +94,7 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
             None => {}
         }
     }
-    Ok((same > cluster.members().len() / 2).then_some(true))
+    Ok((same_count > cluster.members().len() / 2).then_some(true))
 }
 
 /// Returns whether another member has the same keys at the revision of `own`. Returns `None` if that member sent no
@@ -120,7 +121,7 @@ mod tests {
     /// The HTTP status and the body of a reply.
     type Reply = (u16, Vec<u8>);
 
-    fn hash(hash: KeyHash) -> Reply {
+    fn hash_reply(hash: KeyHash) -> Reply {
         (200, HashKvResponse { hash, revision: hash.hash_revision }.to_json().into_bytes())
     }
 
@@ -152,19 +153,20 @@ mod tests {
         let (_dir, server, replies) = start().await;
         let own = own_hash(&server, 0).await.expect("the store works");
         let earlier = own_hash(&server, 2).await.expect("the revision exists");
-        let other = |own: KeyHash| KeyHash { hash: own.hash ^ 1, ..own };
-        let compacted = KeyHash { compact_revision: own.compact_revision + 1, ..other(own) };
+        let different = |own: KeyHash| KeyHash { hash: own.hash ^ 1, ..own };
+        let compacted = KeyHash { compact_revision: own.compact_revision + 1, ..different(own) };
+        // Each case has the mock's replies to consecutive requests, and the result. This member has no revision 99.
         let cases = [
-            (vec![hash(own)], Ok(Some(true))),
-            (vec![hash(other(own))], Ok(Some(false))),
-            (vec![hash(compacted)], Ok(None)),
+            (vec![hash_reply(own)], Ok(Some(true))),
+            (vec![hash_reply(different(own))], Ok(Some(false))),
+            (vec![hash_reply(compacted)], Ok(None)),
             (vec![(500, Vec::new())], Ok(None)),
             // A member that lags behind does not confirm the later keys.
-            (vec![future_revision(), hash(earlier)], Ok(None)),
-            (vec![future_revision(), hash(other(earlier))], Ok(Some(false))),
+            (vec![future_revision(), hash_reply(earlier)], Ok(None)),
+            (vec![future_revision(), hash_reply(different(earlier))], Ok(Some(false))),
             (vec![future_revision(), (500, Vec::new())], Ok(None)),
             (
-                vec![future_revision(), hash(KeyHash { hash_revision: 99, ..own })],
+                vec![future_revision(), hash_reply(KeyHash { hash_revision: 99, ..own })],
                 Err(Error::Other(mvcc::Error::FutureRev.to_string())),
             ),
         ];
@@ -181,13 +183,14 @@ mod tests {
         let _limit = UNCHECKED_RETRY_PERIOD.set(Duration::from_millis(1));
         let (_dir, server, replies) = start().await;
         let own = own_hash(&server, 0).await.expect("the store works");
-        let other = KeyHash { hash: own.hash ^ 1, ..own };
-        let future = hash(KeyHash { hash_revision: 99, ..own });
-        for (last, is_same) in [(own, true), (other, false)] {
+        let different = KeyHash { hash: own.hash ^ 1, ..own };
+        let at_revision_99 = hash_reply(KeyHash { hash_revision: 99, ..own });
+        for (last, is_same) in [(own, true), (different, false)] {
             server.shared.unchecked.send_replace(true);
             // The first comparison gets no hash. The second fails, because this member has no revision 99. The third
             // has a result.
-            let list = [(500, Vec::new()), future_revision(), future.clone(), hash(last)];
+            let list =
+                [(500, Vec::new()), future_revision(), at_revision_99.clone(), hash_reply(last)];
             *replies.lock().expect("the lock is not poisoned") = list.into();
             let compared = compare_unchecked(server.clone()).await;
             let differs = matches!(compared, Err(Fatal::Lost { .. }));
@@ -202,20 +205,21 @@ mod tests {
         let _limit = APPLY_REQUESTS_MAX.set(1);
         let (_dir, server, replies) = start().await;
         let own = own_hash(&server, 0).await.expect("the store works");
-        *replies.lock().expect("the lock is not poisoned") = [hash(own)].into();
+        *replies.lock().expect("the lock is not poisoned") = [hash_reply(own)].into();
         server.shared.unchecked.send_replace(true);
         // The member's background tasks would block on the lock of the lease expiry, which the thread below holds.
         lock(&server.running).as_mut().expect("the member runs").tasks.abort_all();
         tokio::task::yield_now().await;
-        let (shared, (locked, is_locked)) = (Arc::clone(&server.shared), sync_channel(1));
-        let (unlock, is_unlocked) = sync_channel::<()>(1);
+        let (shared, (locked, locked_rx)) = (Arc::clone(&server.shared), sync_channel(1));
+        let (unlock, unlock_rx) = sync_channel::<()>(1);
         let thread = std::thread::spawn(move || {
             let _expiry = shared.expiry();
             locked.send(()).expect("the test waits");
-            is_unlocked.recv().expect("the test continues");
+            unlock_rx.recv().expect("the test continues");
         });
-        is_locked.recv().expect("the thread runs");
+        locked_rx.recv().expect("the thread runs");
         // The apply stage waits for the lock when it replies to the first request, and the second one fills its queue.
+        // `None` means that a request was queued. A request that finds the queue full fails at once, and is repeated.
         let requests = std::iter::repeat_with(|| server.leases().now_or_never());
         assert_eq!(requests.filter(Option::is_none).take(2).count(), 2);
         compare_unchecked(server.clone()).await.expect("the keys are the same");
@@ -231,7 +235,7 @@ mod tests {
         let _limit = UNCHECKED_RETRY_PERIOD.set(period);
         let (_dir, server, _) = start().await;
         server.shared.unchecked.send_replace(true);
-        // Without its threads, the member cannot read its own keys.
+        // After the stop, the linearizable read before the comparison fails.
         server.stop().await;
         tokio::time::pause();
         assert_waits(period, compare_unchecked(server)).await;

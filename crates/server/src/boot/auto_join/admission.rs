@@ -1,6 +1,9 @@
-//! Admission: the request with which a member without data gets an entry in the list of members. The leader decides,
-//! because it has the newest list, and knows which members have acknowledged log entries. A member "has been active" if
-//! it may have voted or acknowledged log entries. Such a member must not reuse its id after it has lost its data.
+//! Admission: the request with which a member without data gets an entry in the list of members. This file has both the
+//! sender (`request`) and the handler (`Server::admit_member`). The leader decides, because it has the newest list,
+//! and knows which members have acknowledged log entries.
+//!
+//! A member "has been active" if it may have voted or acknowledged log entries. Such a member must not reuse its id
+//! after it has lost its data.
 //!
 //! ```text
 //! POST /quorate/join {"id":0,"peerURLs":[...],"clientURLs":[...]}
@@ -32,37 +35,40 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(40);
 pub(super) enum Refusal {
     /// No request has failed, but none has reached a leader that could admit this member.
     NoLeader,
+    /// The error of the last failed request.
     Other(String),
 }
 
 /// The reply to a request for admission.
 enum Reply {
+    /// The leader has admitted this member. Contains all members.
     Members(Vec<Member>),
-    /// The member does not lead. Contains the id of the leader, if the member knows one.
-    Leader(Option<u64>),
-    /// The member runs etcd, which has no such request.
+    /// The receiver is not the leader. Contains the id of the leader, if the receiver knows one.
+    NotLeader(Option<u64>),
+    /// The receiver runs etcd, which has no such request.
     Unsupported,
 }
 
 /// Requests the admission from the leader. `clusters` contains the reports of several members about the same cluster,
 /// and must not be empty. The first requests go to these members. A member that does not lead replies with the id of
-/// the leader, which is tried next. `never_started` is true if this member is an initial member that has never started.
+/// the leader, which is tried next. `never_started` is true if this member is one of the cluster's initial members
+/// (those that the cluster was created with), and has never started.
 pub(super) async fn request(
     search: &Search<'_>,
     clusters: &[&KnownCluster],
     never_started: bool,
 ) -> Result<JoinedCluster, Refusal> {
     let mut urls: VecDeque<&str> = clusters.iter().map(|cluster| &*cluster.url).collect();
-    let (mut requested, mut refusal) = (BTreeSet::new(), Refusal::NoLeader);
+    let (mut tried_urls, mut refusal) = (BTreeSet::new(), Refusal::NoLeader);
     while let Some(url) = urls.pop_front() {
-        if !requested.insert(url) {
+        if !tried_urls.insert(url) {
             continue;
         }
         match request_at(search, url, clusters[0].id).await {
             Ok(Reply::Members(members)) => {
-                return joined(search, clusters, members).map_err(Refusal::Other);
+                return own_identity(search, clusters, members).map_err(Refusal::Other);
             }
-            Ok(Reply::Leader(leader_id)) => {
+            Ok(Reply::NotLeader(leader_id)) => {
                 let members = clusters.iter().flat_map(|cluster| &cluster.members);
                 let leader = members.filter(|member| Some(member.id) == leader_id);
                 leader.flat_map(|leader| &leader.peer_urls).for_each(|url| urls.push_front(url));
@@ -71,7 +77,9 @@ pub(super) async fn request(
             // starts this member with the initial configuration.
             Ok(Reply::Unsupported) if never_started => {}
             Ok(Reply::Unsupported) => match client_api::admission(search, clusters).await {
-                Ok(members) => return joined(search, clusters, members).map_err(Refusal::Other),
+                Ok(members) => {
+                    return own_identity(search, clusters, members).map_err(Refusal::Other);
+                }
                 Err(reason) => refusal = Refusal::Other(reason),
             },
             Err(reason) => refusal = Refusal::Other(format!("{url}: {reason}")),
@@ -80,8 +88,9 @@ pub(super) async fn request(
     Err(refusal)
 }
 
-/// Finds this member in the list of members that the leader has returned.
-fn joined(
+/// Returns this member's identity from the list of members after the admission. Fails if the list lacks this member, or
+/// if the cluster's version is too new.
+fn own_identity(
     search: &Search<'_>,
     clusters: &[&KnownCluster],
     members: Vec<Member>,
@@ -99,6 +108,7 @@ async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<R
         client_urls: config.advertise_client_urls.clone(),
         ..Member::default()
     };
+    // The body is JSON, so replace the content type that `post_protobuf` sets.
     let request = PeerRequest {
         content_type: Some("application/json"),
         ..PeerRequest::post_protobuf(
@@ -117,7 +127,7 @@ async fn request_at(search: &Search<'_>, url: &str, cluster_id: u64) -> Result<R
             members.map(Reply::Members).map_err(|error| error.to_string())
         }
         404 => Ok(Reply::Unsupported),
-        421 => Ok(Reply::Leader(member::parse_id(text.trim()))),
+        421 => Ok(Reply::NotLeader(member::parse_id(text.trim()))),
         status => Err(format!("{status} {}", text.trim())),
     }
 }
@@ -135,6 +145,7 @@ impl Server {
         if !self.leads() {
             return Err(api::Error::NotLeader.into());
         }
+        // Wait until this member has applied all committed membership changes.
         self.linearizable().await?;
         let cluster = self.cluster();
         let old = cluster.members().find(|member| shares_url(member, &new.peer_urls));
@@ -143,6 +154,7 @@ impl Server {
                 return Ok(cluster);
             }
             let id = member::format_id(old.id);
+            // The old member still runs if it is this leader, or if this leader has a working connection to it.
             if old.id == self.id() || self.transport.active_since(old.id).is_some() {
                 return Err(Error::Other(format!(
                     "member {id} has one of these peer URLs, and still runs: use another URL, or stop that member"
@@ -160,6 +172,8 @@ impl Server {
             self.remove_member(old.id).await?;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        // The id is derived from the URLs and the time, so it differs from the old id. The member publishes its name
+        // at its first start.
         let learner = Member::new("", new.peer_urls.clone(), "", Some(now.as_secs()));
         self.add_member(&Member { is_learner: true, ..learner }).await
     }
@@ -171,9 +185,8 @@ impl Server {
         cluster: &Cluster,
         new: &Member,
     ) -> Result<bool, Error> {
-        // A member with client URLs publishes them at its first start, so `old` shows whether it has started. Only for
-        // a member without client URLs does `was_active` need the cluster's version, as a sign that all initial members
-        // have started.
+        // If `new` has client URLs, an earlier start would have published them in `old`, so `was_active` needs no other
+        // sign. Otherwise, it also needs the cluster's version, which shows whether all initial members have started.
         let version = cluster.version().filter(|_| new.client_urls.is_empty());
         if was_active(old, version) {
             return Ok(true);

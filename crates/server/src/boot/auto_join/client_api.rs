@@ -20,19 +20,21 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Makes one attempt to be admitted. `clusters` has the list of members that each responding member has reported.
 ///
 /// Returns the list of members if all reports contain this member with the same id, and none shows that it has run
-/// before. Otherwise, returns an error so that the caller tries again. Before that, it removes the entry of this member
-/// if the member has run before and lost its data, or adds the member as a learner if no report contains it.
+/// before. Otherwise, makes at most one membership change, and returns an error even if that change succeeds, so that
+/// the caller tries again with new reports:
+/// - if a report shows that this member has run before, removes its old entry;
+/// - if no report contains this member, adds it as a learner.
 pub(super) async fn admission(
     search: &Search<'_>,
     clusters: &[&KnownCluster],
 ) -> Result<Vec<Member>, String> {
-    let entry = |cluster: &&KnownCluster| {
+    let own_entry = |cluster: &&KnownCluster| {
         let own = cluster.members.iter().find(|member| search.is_own(member));
         own.map(|own| (own.id, search.was_active(own, cluster.version)))
     };
     // Each element is the (id, was active) of this member in a report, or `None` if a report lacks this member. So the
     // set has a single element if all reports agree.
-    let entries: BTreeSet<Option<(u64, bool)>> = clusters.iter().map(entry).collect();
+    let entries: BTreeSet<Option<(u64, bool)>> = clusters.iter().map(own_entry).collect();
     if let Some((id, _)) = entries.iter().flatten().find(|(_, was_active)| *was_active) {
         change(search, clusters, "remove", &json!({ "ID": id.to_string() })).await?;
         return Err("its old entry was removed".to_owned());

@@ -1,8 +1,8 @@
 //! Serves the peer port of a member without data until the member starts (`--initial-cluster-state auto`).
 //!
-//! The only request is `GET /quorate/new-cluster`. From the response, the other members learn that this member has no
-//! data. The body is the id of the cluster that this member would create, or empty if `--initial-cluster` does not list
-//! this member.
+//! The only supported request is `GET /quorate/new-cluster`. From the response, the other members learn that this
+//! member has no data. The body is the id of the cluster that this member would create, or empty if `--initial-cluster`
+//! does not list this member.
 
 use crate::boot::bootstrap::is_empty;
 use crate::boot::dirs::Dirs;
@@ -35,7 +35,7 @@ const CONNECTIONS_MAX: usize = 256;
 pub struct EmptyMember {
     /// The id of the cluster that the member would create, if `--initial-cluster` lists the member.
     new_cluster_id: Option<u64>,
-    /// A permit for each connection that can be served.
+    /// Limits the number of concurrent connections to `CONNECTIONS_MAX`.
     pub(super) connections: Arc<Semaphore>,
 }
 

@@ -26,8 +26,8 @@ pub(super) enum Reply {
     Empty(Option<u64>),
     /// The member runs, and belongs to this cluster.
     Cluster(KnownCluster),
-    /// No URL of the member has replied. Contains the errors.
-    None(String),
+    /// No URL of the member has sent a valid reply. Contains the errors.
+    Failed(String),
 }
 
 /// The reason why a member without data has to wait.
@@ -51,7 +51,7 @@ impl Search<'_> {
     /// Returns the joined cluster, or `None` if this member must start as a member of a new cluster, from its flags.
     pub(super) async fn run(&self) -> Result<Option<JoinedCluster>, Obstacle> {
         let others = self.config.initial_cluster.urls.iter().filter(|(name, urls)| {
-            // Names from DNS can differ from those that the members have, so also compare the URLs.
+            // Skip this member. DNS discovery can list it under another name, so also compare the URLs.
             **name != self.config.name
                 && !urls.iter().any(|url| self.config.advertise_peer_urls.contains(url))
         });
@@ -59,7 +59,7 @@ impl Search<'_> {
             others.map(|(name, urls)| async move { (&**name, self.request_state(urls).await) });
         let replies = join_few(requests).await;
         let clusters: Vec<&KnownCluster> =
-            replies.iter().filter_map(|(_, reply)| cluster(reply)).collect();
+            replies.iter().filter_map(|(_, reply)| reported_cluster(reply)).collect();
         let Some(first) = clusters.first() else {
             return self.check_all_empty(&replies).map(|()| None);
         };
@@ -83,7 +83,7 @@ impl Search<'_> {
         }
     }
 
-    /// Tries the URLs of a member in order, and returns the first reply.
+    /// Tries the URLs of a member in order, and returns the first valid reply.
     async fn request_state(&self, urls: &[String]) -> Reply {
         let mut failures = Vec::new();
         for url in urls {
@@ -92,7 +92,7 @@ impl Search<'_> {
                 Err(reason) => failures.push(format!("{url}: {reason}")),
             }
         }
-        Reply::None(failures.join("; "))
+        Reply::Failed(failures.join("; "))
     }
 
     async fn request_state_at(&self, url: &str) -> Result<Reply, String> {
@@ -113,10 +113,11 @@ impl Search<'_> {
         }
     }
 
-    /// Checks that all other members have no data, and would create the same cluster.
+    /// Checks that this member may create a cluster: `--initial-cluster` lists it, and all other members have no data
+    /// and would create the same cluster.
     fn check_all_empty(&self, replies: &[(&str, Reply)]) -> Result<(), Obstacle> {
         let without_reply = replies.iter().filter_map(|(name, reply)| match reply {
-            Reply::None(reason) => Some((*name, &**reason)),
+            Reply::Failed(reason) => Some((*name, &**reason)),
             _ => None,
         });
         let (names, details): (Vec<_>, Vec<_>) = without_reply.unzip();
@@ -155,12 +156,12 @@ impl Search<'_> {
                     && cluster.members.len() == self.config.initial_cluster.urls.len()
                     && own.is_some_and(|own| !self.was_active(own, cluster.version))
             }
-            Reply::None(_) => false,
+            Reply::Failed(_) => false,
         })
     }
 }
 
-fn cluster(reply: &Reply) -> Option<&KnownCluster> {
+fn reported_cluster(reply: &Reply) -> Option<&KnownCluster> {
     match reply {
         Reply::Cluster(cluster) => Some(cluster),
         _ => None,

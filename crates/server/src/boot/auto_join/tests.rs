@@ -35,19 +35,19 @@ fn config(others: &str) -> Config {
     }
 }
 
-/// Returns a member that replies to each path with the body that `bodies` has for it, or with 404.
-fn other(bodies: &[(&str, String)]) -> MockMember {
+/// Starts a mock that replies to each path with the body that `bodies` has for it, or with 404.
+fn mock_with_bodies(bodies: &[(&str, String)]) -> MockMember {
     let bodies: Vec<_> =
         bodies.iter().map(|(path, body)| ((*path).to_owned(), body.clone())).collect();
     MockMember::start(move |path, _| {
-        let body = bodies.iter().find(|(its, _)| its == path);
+        let body = bodies.iter().find(|(served_path, _)| served_path == path);
         body.map_or((404, Vec::new()), |(_, body)| (200, body.clone().into_bytes()))
     })
 }
 
 /// Returns a member without data that would create the cluster `id`.
 fn empty(id: u64) -> MockMember {
-    other(&[("/quorate/new-cluster", member::format_id(id))])
+    mock_with_bodies(&[("/quorate/new-cluster", member::format_id(id))])
 }
 
 /// Runs one round of the search, as a member that would create the cluster `new_cluster_id`. Returns the cluster that
@@ -69,7 +69,7 @@ async fn search(others: &str) -> Result<Option<JoinedCluster>, String> {
 }
 
 /// Like [`search`], but returns the details of the failure.
-async fn details(others: &str) -> String {
+async fn failure_details(others: &str) -> String {
     match search_as(Some(7), others).await {
         Err(Obstacle::Other { details, .. }) => details,
         other => panic!("unexpected result: {other:?}"),
@@ -98,7 +98,7 @@ async fn a_cluster_is_created_if_all_members_would_create_the_same() {
     let unlisted = search_as(None, &format!("b={}", same.url)).await;
     let Err(Obstacle::Other { reason, .. }) = unlisted else { panic!("{unlisted:?}") };
     assert!(reason.contains("--initial-cluster does not list a, so it cannot create"), "{reason}");
-    let unusable = details("b=http://user@h:1").await;
+    let unusable = failure_details("b=http://user@h:1").await;
     assert!(unusable.contains("must not contain a user name"), "{unusable}");
     // The member recognizes itself by its URL under another name (`0`), as with names from DNS discovery.
     assert_eq!(search(&format!("0={OWN_URL},b={}", same.url)).await, Ok(None));
@@ -163,7 +163,7 @@ async fn the_details_of_a_failed_admission_contain_its_reason() {
             "/quorate/join" => (status, reply.clone().into_bytes()),
             _ => (404, Vec::new()),
         });
-        let details = details(&format!("b={}", other.url)).await;
+        let details = failure_details(&format!("b={}", other.url)).await;
         assert!(details.contains(expected), "{details}");
     }
 }
@@ -174,7 +174,7 @@ async fn the_details_of_a_failed_admission_contain_its_reason() {
 async fn an_initial_member_starts_together_with_members_of_etcd() {
     let members =
         format!(r#"[{{"id":5,"peerURLs":["{OWN_URL}"]}},{{"id":6,"peerURLs":["http://h:3"]}}]"#);
-    let urls = format!("b={}", other(&[("/members", members)]).url);
+    let urls = format!("b={}", mock_with_bodies(&[("/members", members)]).url);
     assert_eq!(search_as(Some(0xc1), &urls).await, Ok(None));
 }
 
@@ -185,15 +185,17 @@ async fn a_member_waits_until_a_cluster_of_etcd_has_an_entry_for_it() {
     let broken = MockMember::start(|_, _| (0, Vec::new()));
     let client_urls = format!(r#""http://user@h:2","{}","{}""#, denied.url, broken.url);
     let etcd = format!(r#"[{{"id":1,"peerURLs":["http://h:3"],"clientURLs":[{client_urls}]}}]"#);
-    let failed = details(&format!("b={}", other(&[("/members", etcd)]).url)).await;
+    let failed =
+        failure_details(&format!("b={}", mock_with_bodies(&[("/members", etcd)]).url)).await;
     let denied = format!("{}: 403 permission denied", denied.url);
     for text in ["`etcdctl member add` is necessary", "http://user@h:2: ", &denied, &broken.url] {
         assert!(failed.contains(text), "{failed}");
     }
     // `lagging` does not know the entry with `OWN_URL` yet.
-    let [newest, lagging] = [OWN_URL, "http://h:3"]
-        .map(|url| other(&[("/members", format!(r#"[{{"id":5,"peerURLs":["{url}"]}}]"#))]));
-    let differ = details(&format!("b={},c={}", newest.url, lagging.url)).await;
+    let [newest, lagging] = [OWN_URL, "http://h:3"].map(|url| {
+        mock_with_bodies(&[("/members", format!(r#"[{{"id":5,"peerURLs":["{url}"]}}]"#))])
+    });
+    let differ = failure_details(&format!("b={},c={}", newest.url, lagging.url)).await;
     assert_eq!(differ, "some members do not know the newest list of members yet");
 }
 
@@ -202,14 +204,15 @@ async fn a_member_waits_until_a_cluster_of_etcd_has_an_entry_for_it() {
 #[tokio::test]
 async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
     // The id and name of the entry with `OWN_URL`, and the bodies of the requests that have changed the members.
-    let members = Arc::new(Mutex::new((Some((5, "a")), Vec::<String>::new())));
-    let state = Arc::clone(&members);
-    let url = Arc::new(Mutex::new(String::new()));
-    let own_url = Arc::clone(&url);
+    let mock_state = Arc::new(Mutex::new((Some((5, "a")), Vec::<String>::new())));
+    let state = Arc::clone(&mock_state);
+    // The mock lists its own URL, which is known only after its start.
+    let etcd_url = Arc::new(Mutex::new(String::new()));
+    let url_in_mock = Arc::clone(&etcd_url);
     let etcd = MockMember::start(move |path, body| {
         let mut state = state.lock().expect("the lock is not poisoned");
         let (entry, changes) = &mut *state;
-        let url = own_url.lock().expect("the lock is not poisoned").clone();
+        let url = url_in_mock.lock().expect("the lock is not poisoned").clone();
         let change = |entry: &mut Option<(u64, &str)>, new| {
             *entry = new;
             (200, b"{}".to_vec())
@@ -238,14 +241,14 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
             _ => (404, Vec::new()),
         }
     });
-    url.lock().expect("the lock is not poisoned").clone_from(&etcd.url);
+    etcd_url.lock().expect("the lock is not poisoned").clone_from(&etcd.url);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = Config { data_dir: dir.path().to_owned(), ..config(&format!("b={}", etcd.url)) };
     let joined = find_cluster(&config, &Dialer::plain()).await.expect("the flags are valid");
     let joined = joined.expect("the cluster exists");
     assert_eq!((joined.id, joined.cluster_id), (9, 0xc1));
     let add = format!(r#"{{"isLearner":true,"peerURLs":["{OWN_URL}"]}}"#);
-    let changes = members.lock().expect("the lock is not poisoned").1.clone();
+    let changes = mock_state.lock().expect("the lock is not poisoned").1.clone();
     assert_eq!(changes, [r#"{"ID":"5"}"#, &*add]);
 }
 
@@ -288,12 +291,14 @@ async fn a_learner_repeats_the_request_for_its_promotion() {
         }
     });
     let (_dir, server) = leader.start_follower().await;
+    // `promote_itself` first waits until the member has published its name and URLs.
     server.shared.published.send_replace(true);
     let as_learner = |member: &Member| Member { is_learner: true, ..member.clone() };
     set_members(&server, server.cluster().members().map(as_learner).collect());
     promote_itself(server.clone()).await;
     assert_eq!(requests.load(Ordering::Relaxed), 2);
-    // `promote_itself` returns, instead of retrying, if the member is the leader and is stopping.
+    // `promote_itself` returns, instead of retrying, if the member is stopping. As a leader, the member handles the
+    // promotion itself, and the closed `waiters` make that fail with `Stopped`.
     server.shared.raft.leads.store(true, Ordering::Release);
     server.shared.waiters.close(server.shared.now());
     promote_itself(server.clone()).await;
@@ -312,6 +317,7 @@ async fn a_member_with_data_does_not_look_for_its_cluster() {
     assert!(EmptyMember::of(&alone).await.expect("the flags are valid").is_none());
     let dialer = Dialer::plain();
     assert_eq!(find_cluster(&alone, &dialer).await.expect("the flags are valid"), None);
+    // Without data, the member validates its flags before it sends a request.
     let same_url = config(&format!("b={OWN_URL}"));
     let same_url = Config { data_dir: dir.path().join("new"), ..same_url };
     let error = find_cluster(&same_url, &dialer).await.expect_err("two members have one URL");
@@ -345,7 +351,7 @@ async fn an_empty_member_serves_only_the_id_of_its_new_cluster() {
     assert_eq!(reply.body, member::format_id(id));
     let closed = get("/members").await;
     assert!(matches!(closed, Err(peer::GetError::Failed(_))), "{closed:?}");
-    // There is no permit for another connection.
+    // A closed semaphore has no permits, as if the limit of connections were reached.
     connections.close();
     let closed = get("/quorate/new-cluster").await;
     assert!(matches!(closed, Err(peer::GetError::Failed(_))), "{closed:?}");
@@ -356,6 +362,7 @@ async fn the_reason_for_waiting_is_logged_on_change_and_periodically() {
     let (logs, mut log) = (Logs::record("quorate_server"), WaitingLog::default());
     let other =
         |reason: &str| Obstacle::Other { reason: reason.to_owned(), details: String::new() };
+    // Records the obstacle once per second.
     let mut record = async |obstacle: Obstacle, seconds: u64| {
         for _ in 0..seconds {
             log.record(&obstacle);
@@ -364,6 +371,7 @@ async fn the_reason_for_waiting_is_logged_on_change_and_periodically() {
     };
     record(other("one"), 31).await;
     record(other("two"), 1).await;
+    // "one" is logged at once and after 30 seconds, and "two" at once.
     assert_eq!(logs.take(Level::INFO).len(), 3);
     record(Obstacle::NoLeader { cluster: 7 }, 5).await;
     assert_eq!(logs.take(Level::ERROR), [""; 0], "no error is logged during a normal election");

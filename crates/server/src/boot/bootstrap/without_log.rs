@@ -1,8 +1,8 @@
 //! Start of a member whose data directory has no log.
 //!
 //! A new member starts with an empty directory. If the directory contains any data, the log of this data is missing:
-//! the log was lost, was not copied, or is in a directory that `--wal-dir` does not specify. An empty cluster must
-//! never start in a directory with this data:
+//! the log was lost, was not copied, or is in a directory that `--wal-dir` does not specify. The member must
+//! never start an empty cluster in such a directory. Instead:
 //! - the only member of a cluster continues from its store, or from etcd's database, because no other
 //!   copy has more entries;
 //! - a member of a larger cluster does not start (`recover.rs`), but `--force-new-cluster` continues
@@ -20,7 +20,7 @@ use member::Cluster;
 use std::path::{Path, PathBuf};
 
 /// Checks the directories of a member whose log was not found. Call this before any directory is created. Rejects:
-/// - a `--wal-dir`, if the default directory has a log;
+/// - a `--wal-dir`, if the default directory `member/wal` has a log;
 /// - a `--data-dir` that has the files of an unfinished restore or export, and no folder `member`;
 /// - a `--data-dir` that is the folder `member` of a data directory.
 pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
@@ -47,10 +47,10 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
         return Err(Fatal::Config { field: "data-dir", reason });
     }
     // These files belong in `<data-dir>/member`. If they are directly in `--data-dir`, the flag is one level too deep.
-    let has_parts = wal::exists(&*dirs.fs, &data_dir.join("wal"))?
+    let has_member_files = wal::exists(&*dirs.fs, &data_dir.join("wal"))?
         || exists(dirs, &data_dir.join("snap").join("db"))?
         || exists(dirs, &data_dir.join("store").join("lock"))?;
-    if !has_parts {
+    if !has_member_files {
         return Ok(());
     }
     let data_dir_text = data_dir.display();
@@ -83,9 +83,9 @@ pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> 
     drop(opened);
     // Import into a separate directory first. The imported member list decides whether this member may continue without
     // a log, and the existing store must stay unchanged if it may not.
-    let new = etcd_directory::fill_new_store(dirs, &database)?;
-    let cluster = Cluster::load(new.store.buckets()).map_err(Fatal::lost(&database.path))?;
-    drop(new);
+    let imported = etcd_directory::fill_new_store(dirs, &database)?;
+    let cluster = Cluster::load(imported.store.buckets()).map_err(Fatal::lost(&database.path))?;
+    drop(imported);
     if database.index == 0 || recover::member_to_continue(config, &cluster).is_none() {
         install::remove_dir(&*dirs.fs, &dirs.new_store)?;
         let error = recover::other_member_error(config, dirs, &database.path, &cluster);
@@ -115,7 +115,8 @@ fn missing_log_error(
     Fatal::Config { field: "wal-dir", reason }
 }
 
-/// Rejects a directory with files of an earlier member, after its store was found empty.
+/// Rejects a directory with files of an earlier member. Call this only if the member will not continue from these
+/// files: it joins a cluster, or its store is empty.
 pub(super) fn check_no_data(config: &Config, dirs: &Dirs) -> Result<(), Fatal> {
     let Some(path) = leftover_file(dirs)? else { return Ok(()) };
     let member = config.data_dir.join("member");

@@ -15,16 +15,16 @@ fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
     let directory = Directory::filled(Config::default());
     let database = database_of_removed_member(&directory, "b");
     ["wal", "store"].into_iter().for_each(|part| directory.remove(part));
-    // The same data in two formats: etcd's database in `of_etcd`, and Quorate's store in `directory`.
-    let of_etcd = directory.copy();
-    of_etcd.write(DATABASE, &database);
+    // The same data in two formats: etcd's database in `etcd_directory`, and Quorate's store in `directory`.
+    let etcd_directory = directory.copy();
+    etcd_directory.write(DATABASE, &database);
     let fs = Arc::new(directory.fs.clone());
     let store = backend::open(fs, &Path::new(MEMBER).join("store"), backend::Options::default());
     let reader = bolt::Reader::open(&database[..]).expect("the database is valid");
     // With `(0, 0)`, the store keeps the index and the term of the database.
     apply::import(&reader, &mut store.expect("the store is new"), (0, 0))
         .expect("the import succeeds");
-    for directory in [directory, of_etcd] {
+    for directory in [directory, etcd_directory] {
         for force_new_cluster in [false, true] {
             let config = Config { force_new_cluster, ..directory.config.clone() };
             let error =
@@ -43,6 +43,8 @@ fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
     let directory = Directory::filled(Config::default());
     let databases = ["b", ""].map(|name| database_of_removed_member(&directory.copy(), name));
     ["wal", "store"].into_iter().for_each(|part| directory.remove(part));
+    // `name` and `url` are those in the flags. The databases list the URL `http://localhost:1`, and the first one also
+    // lists the name "b".
     for (database, name, url, force_new_cluster) in [
         (&databases[0], "b", "http://localhost:2", false),
         (&databases[0], "c", "http://localhost:1", false),
