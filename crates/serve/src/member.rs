@@ -71,7 +71,7 @@ struct ApiSettings {
 }
 
 impl Opened {
-    /// Listens on all URLs, and opens the audit log. If a new cluster uses discovery, this also finds the other members.
+    /// Listens on all URLs, and opens the audit log. If a new cluster uses discovery, also finds the other members.
     /// `checked` is the result of [`config::check`].
     ///
     /// # Errors
@@ -88,7 +88,8 @@ impl Opened {
         let needs_discovery =
             checked.discovery.is_some() && !Server::is_initialized(&checked.config)?;
         let ports = Ports::open(&checked).await?;
-        // The audit log is opened after the ports: a second process with the same flags fails before it writes to the log.
+        // The audit log is opened after the ports, so that a second process with the same flags fails on the ports
+        // before it writes to the log.
         let audit = checked.audit.clone();
         let audit = audit.map(|audit| AuditLog::open(audit, &checked.config.name)).transpose()?;
         let mut config = Config { peer_tls: ports.peer_tls.clone(), ..checked.config };
@@ -131,17 +132,20 @@ impl Opened {
         let Opened { config, ports, settings, audit } = self;
         // An invalid collector address must be reported before the member starts. Otherwise, the
         // member would have to be stopped again.
-        let spans =
+        let tracer_and_exporter =
             settings.tracing.map(Exporter::start).transpose().map_err(StartError::Tracing)?;
+        // With `auto_join`, a member without data reports this state to its peers while it starts. Otherwise this is
+        // `None`.
         let empty_member = EmptyMember::of(&config).await?;
         let start = Server::start(config);
         let server = reject_peers_until_started(&ports.peers, empty_member.as_ref(), start).await?;
         let metrics = Arc::new(Metrics::new(settings.extensive_metrics));
         if let Some(audit) = &audit {
             metrics.add_audit_log(Arc::clone(audit));
+            // From now on, the audit log also records expired leases.
             audit.observe(&server);
         }
-        let spans = spans.map(|(tracer, exporter)| {
+        let span_exporter = tracer_and_exporter.map(|(tracer, exporter)| {
             metrics.requests.trace(tracer);
             exporter
         });
@@ -176,7 +180,7 @@ impl Opened {
             in_process: Arc::new(in_process),
             stop,
             tasks: JoinSet::new(),
-            spans,
+            span_exporter,
             audit,
         })
     }
@@ -200,7 +204,7 @@ pub struct Member {
     in_process: Arc<InProcessListener>,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
-    spans: Option<Exporter>,
+    span_exporter: Option<Exporter>,
     audit: Option<Arc<AuditLog>>,
 }
 
@@ -219,8 +223,8 @@ impl Member {
 
     /// Starts the tasks that serve the ports until the member stops, and returns at once. Further calls have no effect.
     pub fn serve(&mut self) {
-        let metrics_ports = self.ports.as_ref().map_or(0, |ports| ports.metrics.len());
-        self.serve_with_permits(&ConnectionPermits::for_open_files_limit(metrics_ports));
+        let metrics_port_count = self.ports.as_ref().map_or(0, |ports| ports.metrics.len());
+        self.serve_with_permits(&ConnectionPermits::for_open_files_limit(metrics_port_count));
     }
 
     /// Serves the ports. `permits` limits the connections of clients.
@@ -234,15 +238,17 @@ impl Member {
         }
         let Apis { grpc, http, metrics, http2, .. } = &self.apis;
         // With separate HTTP ports, the client ports serve only gRPC.
-        let api = if http_ports.is_empty() { grpc.with_http(http.clone()) } else { grpc.clone() };
-        let http = Api::http(http.clone(), *http2).with_audit_log(self.audit.clone());
-        let client_ports = clients.into_iter().map(|port| (port, &api));
-        for (port, api) in client_ports.chain(http_ports.into_iter().map(|port| (port, &http))) {
+        let client_api =
+            if http_ports.is_empty() { grpc.with_http(http.clone()) } else { grpc.clone() };
+        let http_api = Api::http(http.clone(), *http2).with_audit_log(self.audit.clone());
+        let client_ports = clients.into_iter().map(|port| (port, &client_api));
+        for (port, api) in client_ports.chain(http_ports.into_iter().map(|port| (port, &http_api)))
+        {
             let (server, permits) = (self.server.clone(), permits.clone());
             let (api, stopping) = (api.clone(), self.stop.subscribe());
             self.tasks.spawn(boxed(async move {
-                // Compat: the port accepts no connections until the member has received the data of its cluster.
-                // Clients that connect earlier wait in the listen queue.
+                // `has_data` waits until the member has the data of its cluster, and returns false if the member stops
+                // first. Compat: clients that connect earlier wait in the listen queue.
                 if server.has_data().await {
                     port.announce(api.traffic());
                     accept::run(port.listener, permits, api, stopping).await;
@@ -313,8 +319,8 @@ impl Member {
         while self.tasks.join_next().await.is_some() {}
         let connections = std::mem::take(&mut *self.in_process.connections());
         connections.join_all().await;
-        if let Some(spans) = self.spans {
-            spans.end().await;
+        if let Some(span_exporter) = self.span_exporter {
+            span_exporter.end().await;
         }
         if let Some(audit) = self.audit {
             // The only possible error is that the runtime is shutting down.
@@ -384,10 +390,10 @@ mod tests {
     #[test]
     fn a_write_to_a_full_in_process_pipe_waits() {
         let _limit = IN_PROCESS_BYTES_MAX.set(10);
-        let (mut near, _far) = pipe();
-        let written = near.write(&[0; 20]).now_or_never();
+        let (mut client_side, _server_side) = pipe();
+        let written = client_side.write(&[0; 20]).now_or_never();
         assert!(matches!(written, Some(Ok(10))), "{written:?}");
-        assert!(near.write(&[0; 20]).now_or_never().is_none());
+        assert!(client_side.write(&[0; 20]).now_or_never().is_none());
     }
 
     /// Starts the only member of a new cluster, with its data in `folder` and with the additional `flags`.
@@ -407,7 +413,7 @@ mod tests {
         opened.expect("free ports").start().await.expect("the member starts")
     }
 
-    /// Sends a valid request, and returns the open connection after the start of the response.
+    /// Sends a request, checks that the response has the status 200, and returns the open connection.
     async fn send(address: &str, request: &str) -> TcpStream {
         let request = async {
             let mut stream = TcpStream::connect(address).await?;

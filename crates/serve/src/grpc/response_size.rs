@@ -1,8 +1,8 @@
-//! Estimates the size of responses to deletions and transactions. `resources.rs` reserves this much of the memory
-//! budget for large responses before the request is executed.
+//! Estimates the size of responses to deletions and transactions. If a response is large, `resources.rs` reserves this
+//! many bytes of the memory budget before the request is executed.
 //!
-//! A request can contain many ranges, and adding up the sizes of their records takes long. Invariant: nothing is
-//! counted for a user who may not read these records. Such a request is rejected later, when it is executed.
+//! A request can contain many ranges, and adding up the sizes of their records takes long. Invariant: the sizes
+//! are not added up for a user who may not read these records. Such a request is rejected later, when it is executed.
 
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
 use apply::Permissions;
@@ -16,7 +16,7 @@ pub(super) trait ResponseSize: Sync {
 }
 
 impl ResponseSize for PutRequest {
-    /// A response with one previous value needs no memory from the budget.
+    /// The response contains at most one previous value, so it counts as small.
     fn response_bytes(&self, _: &Server, _: &Identity) -> u64 {
         0
     }
@@ -66,7 +66,8 @@ mod tests {
         let txn = TxnRequest { failure: ops, ..TxnRequest::default() };
         let delete = DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: true };
         let without_values = DeleteRangeRequest { prev_kv: false, ..delete.clone() };
-        let sizes = async |caller: &Caller| {
+        // Returns for each request whether its estimate includes the stored value.
+        let includes_value = async |caller: &Caller| {
             let identity = member
                 .server
                 .identify(&caller.credentials)
@@ -75,10 +76,10 @@ mod tests {
             let requests: [&dyn ResponseSize; 3] = [&txn, &delete, &without_values];
             requests.map(|request| request.response_bytes(&member.server, &identity) >= 1000)
         };
-        assert_eq!(sizes(&Caller::default()).await, [true, true, false]);
+        assert_eq!(includes_value(&Caller::default()).await, [true, true, false]);
         let root = member.enable_auth().await;
-        assert_eq!(sizes(&Caller::default()).await, [false; 3]);
-        assert_eq!(sizes(&root).await, [true, true, false]);
+        assert_eq!(includes_value(&Caller::default()).await, [false; 3]);
+        assert_eq!(includes_value(&root).await, [true, true, false]);
         member.server.stop().await;
     }
 }

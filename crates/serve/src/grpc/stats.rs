@@ -1,6 +1,6 @@
 //! Builds the details that the server logs for a slow range, put, deletion or transaction: counts, sizes in bytes and a
 //! description of the request, but no values of keys. In all functions, `response` or `extent` is `None` if the request
-//! has failed.
+//! has returned an error.
 //!
 //! Compat: as in etcd, the request count of ranges and deletions is 0, and so is the response count of puts and
 //! transactions.
@@ -21,11 +21,11 @@ pub(super) struct Extent {
     pub records: usize,
     /// The number of keys in the range. It exceeds `records` if `limit` truncates the result, or with `count_only`.
     pub count: i64,
-    /// The encoded size of the response.
+    /// The encoded size of the response in bytes.
     pub bytes: usize,
 }
 
-/// Returns the details of a put from its raft entry.
+/// Returns the details of a put from `data`, its encoded raft entry.
 pub(super) fn put(data: &Bytes, response: Option<&PutResponse>) -> RequestDetails {
     let Some(put) = decode_entry(data).put else { return RequestDetails::default() };
     RequestDetails {
@@ -37,7 +37,7 @@ pub(super) fn put(data: &Bytes, response: Option<&PutResponse>) -> RequestDetail
     }
 }
 
-/// Returns the details of a deletion from its raft entry.
+/// Returns the details of a deletion from `data`, its encoded raft entry.
 pub(super) fn delete_range(data: &Bytes, response: Option<&DeleteRangeResponse>) -> RequestDetails {
     let Some(delete) = decode_entry(data).delete_range else { return RequestDetails::default() };
     RequestDetails {
@@ -55,23 +55,23 @@ pub(super) fn range(request: &RangeRequest, extent: Option<Extent>) -> RequestDe
         request_count: 0,
         request_size: size(request),
         response_count: extent.as_ref().map_or(0, |extent| extent.count),
-        response_size: extent.map_or(0, |extent| number(extent.bytes)),
+        response_size: extent.map_or(0, |extent| saturating_i64(extent.bytes)),
         content: describe::range(request),
     }
 }
 
-/// Returns the details of a transaction from its raft entry.
+/// Returns the details of a transaction from `data`, its encoded raft entry.
 pub(super) fn logged_txn(data: &Bytes, response: Option<&TxnResponse>) -> RequestDetails {
     txn(&decode_entry(data).txn.unwrap_or_default(), response)
 }
 
 /// Returns the details of a transaction. The request count and size cover only the operations of the executed branch.
-/// A failed transaction has no such branch, so its details are empty.
+/// If the transaction has returned an error, its details are empty.
 pub(super) fn txn(txn: &TxnRequest, response: Option<&TxnResponse>) -> RequestDetails {
     let Some(response) = response else { return RequestDetails::default() };
     let executed = if response.succeeded { &txn.success } else { &txn.failure };
     RequestDetails {
-        request_count: number(executed.len()),
+        request_count: saturating_i64(executed.len()),
         request_size: executed.iter().map(size).sum(),
         response_count: 0,
         response_size: size(response),
@@ -85,10 +85,10 @@ fn decode_entry(data: &Bytes) -> InternalRaftRequest {
 }
 
 fn size(message: &impl Message) -> i64 {
-    number(message.encoded_len())
+    saturating_i64(message.encoded_len())
 }
 
-fn number(count: usize) -> i64 {
+fn saturating_i64(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use api::etcdserverpb::request_op::Request;
     use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp};
 
-    /// Returns the counts and sizes of the request and the response.
+    /// Returns the request count, the request size, the response count and the response size.
     fn numbers(details: &RequestDetails) -> [i64; 4] {
         let RequestDetails { request_count, request_size, response_count, response_size, .. } =
             details;
@@ -119,7 +119,8 @@ mod tests {
             .into();
         for (succeeded, ops) in [(true, &txn.success), (false, &txn.failure)] {
             let response = TxnResponse { succeeded, ..TxnResponse::default() };
-            let expected = [number(ops.len()), ops.iter().map(size).sum(), 0, size(&response)];
+            let expected =
+                [saturating_i64(ops.len()), ops.iter().map(size).sum(), 0, size(&response)];
             assert_eq!(numbers(&logged_txn(&data, Some(&response))), expected);
         }
         assert_eq!(

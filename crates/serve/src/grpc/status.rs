@@ -16,7 +16,7 @@ pub(crate) fn status(error: Error) -> Status {
 }
 
 /// Converts an error of a read. Any error other than a compacted or future revision, such as damaged data or a disk
-/// error, is logged and has the code `DataLoss`.
+/// error, is a fault of this member and not of the request. So it is logged, and has the code `DataLoss`.
 pub(crate) fn read_status(error: &mvcc::Error) -> Status {
     match error {
         mvcc::Error::Compacted => api::Error::Compacted.into(),

@@ -1,8 +1,8 @@
 //! Serves gRPC calls that arrive as HTTP requests.
 //!
 //! The client port (`connection.rs`) passes all calls to this module, except for the frequent ones that `fast_calls`
-//! handles without a task for each call. Another HTTP server can use [`GrpcService`] as a `tower` service, and then
-//! passes all calls.
+//! handles without a task for each call. Another HTTP server can use [`GrpcService`] as a `tower` service. In that
+//! case, this module serves all calls, including the frequent ones.
 
 use super::framing;
 use crate::body::{Body, BoxError};
@@ -23,8 +23,8 @@ use std::task::{Context, Poll};
 use tower_service::Service;
 
 impl GrpcService {
-    /// Responds to a call. `client` contains the connection and its credentials.
-    pub(crate) async fn handle<B>(&self, request: Request<B>, client: &Caller) -> Response<Body>
+    /// Responds to a call. `caller` contains the connection of the client, and its credentials.
+    pub(crate) async fn handle<B>(&self, request: Request<B>, caller: &Caller) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
@@ -33,14 +33,14 @@ impl GrpcService {
             return rejection;
         }
         let content_type = ContentType::of(&request);
-        let response = self.respond(request.map(Body::new), client).await;
+        let response = self.respond(request.map(Body::new), caller).await;
         content_type.apply(response.unwrap_or_else(|status| framing::status_response(&status)))
     }
 
     async fn respond(
         &self,
         request: Request<Body>,
-        client: &Caller,
+        caller: &Caller,
     ) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
@@ -52,7 +52,7 @@ impl GrpcService {
         let limit = self.resources.server().config().max_request_bytes + OVERHEAD_BYTES;
         let requests = framing::messages(body, is_compressed, limit, method.is_unary());
         // A large response has a share of the memory budget (`budget.rs`), which must be kept until it is sent.
-        let (replies, share) = match self.call(method, &head.headers, client, requests).await? {
+        let (replies, share) = match self.call(method, &head.headers, caller, requests).await? {
             CallReplies::One(mut reply) => {
                 let share = reply.share.take();
                 (stream::once(ready(Ok(reply))).boxed(), share)

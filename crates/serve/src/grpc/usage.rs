@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 limits::limit! {
-    /// The longest measurement period that a client may request. Concurrent requests share a period, so the statistics
-    /// that other clients receive can cover this much time too.
+    /// The longest measurement period that a client may request. Concurrent requests share a period, so a client
+    /// that requests a short period can receive the statistics of another client's long one.
     const ACTIVITY_PERIOD_MAX: Duration = Duration::from_secs(600), random_min Duration::from_millis(1);
 
     /// Maximum number of rows in a response. More would need too much memory.
@@ -27,9 +27,10 @@ limits::limit! {
 }
 
 /// The maximum number of rows in a response if the `limit` of the request is 0.
-const ROWS: usize = 100;
+const DEFAULT_ROWS: usize = 100;
 
-/// Returns the rows with the highest load.
+/// Returns the clients, prefixes or users with the highest load, one in each row. If the request has a `period`, waits
+/// until the load has been measured for at least that long.
 pub(crate) async fn activity(
     call: Call<'_>,
     request: ActivityRequest,
@@ -37,14 +38,14 @@ pub(crate) async fn activity(
     let Ok(group) = Group::try_from(request.group) else {
         return Err(invalid("group: choose CLIENT, PREFIX or USER"));
     };
-    let (limit, time) = (rows_max(request.limit)?, time(request.period)?);
-    let (usage, requests) = (&call.resources().usage, &call.resources().usage_requests);
+    let (limit, duration) = (rows_max(request.limit)?, period_duration(request.period)?);
+    let (usage, state) = (&call.resources().usage, &call.resources().usage_requests);
     // Without a period, the response has the statistics since the start of the member (`only_recent` is false).
-    let (response, period) = if time.is_zero() {
-        (block_in_place(|| usage.activity(group, false, limit)), requests.start.elapsed())
+    let (response, period) = if duration.is_zero() {
+        (block_in_place(|| usage.activity(group, false, limit)), state.start.elapsed())
     } else {
         let read = |period| (usage.activity(group, true, limit), period);
-        requests.periods.wait(usage, time, read).await
+        state.periods.wait(usage, duration, read).await
     };
     let header = Some(call.server().headers().at(call.server().revision()));
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
@@ -72,18 +73,19 @@ pub(crate) async fn storage(
     let query =
         SizeQuery { prefix: request.prefix, depth: depth.max(1), rows: rows_max(request.limit)? };
     let resources = call.resources();
-    let visit = Arc::clone(&resources.usage_requests.visit).lock_owned().await;
+    // Only one scan of the keys runs at a time, because several would slow down the member.
+    let scan_guard = Arc::clone(&resources.usage_requests.visit).lock_owned().await;
     let view = resources.server().view();
     let header = Some(resources.server().headers().at(view.revision()));
-    // If the client disconnects, this future is dropped.
-    let cancelled = CancelOnDrop::default();
-    let is_cancelled = Arc::clone(&cancelled.0);
-    let sizes = resources.runtime.spawn_blocking(move || {
+    // If the client disconnects, this future is dropped, which cancels the scan.
+    let cancel_on_drop = CancelOnDrop::default();
+    let is_cancelled = Arc::clone(&cancel_on_drop.0);
+    let scan = resources.runtime.spawn_blocking(move || {
         let sizes = view.key_sizes(&query, || is_cancelled.load(Ordering::Relaxed));
-        drop(visit);
+        drop(scan_guard);
         sizes
     });
-    let sizes = sizes.await.ok().flatten();
+    let sizes = scan.await.ok().flatten();
     let (rows, total) = sizes.ok_or(api::Error::Stopped)?;
     let rows = rows.into_iter().map(storage_message).collect();
     Ok(StorageResponse { header, rows, total: Some(storage_message(total)) })
@@ -113,14 +115,14 @@ fn storage_message(sizes: KeySizes) -> Storage {
 /// Returns the maximum number of rows for the `limit` of a request.
 fn rows_max(limit: i64) -> Result<usize, Status> {
     match usize::try_from(limit) {
-        Ok(0) => Ok(ROWS),
+        Ok(0) => Ok(DEFAULT_ROWS),
         Ok(limit) => Ok(limit.min(USAGE_ROWS_MAX.get())),
         Err(_) => Err(invalid("limit: choose at least 1, or 0 for 100 rows")),
     }
 }
 
 /// Converts the `period` of a request to a duration. Rejects a negative one, and one above `ACTIVITY_PERIOD_MAX`.
-fn time(milliseconds: i64) -> Result<Duration, Status> {
+fn period_duration(milliseconds: i64) -> Result<Duration, Status> {
     let time = u64::try_from(milliseconds).ok().map(Duration::from_millis);
     let max = ACTIVITY_PERIOD_MAX.get();
     time.filter(|time| *time <= max)

@@ -1,6 +1,6 @@
 //! The service Watch. [`RequestHandler`] checks requests and passes them to the member. The member produces *items*
-//! ([`WatchItem`]), which [`response`] converts to responses. The gRPC implementation that needs no task for each call
-//! (`fast_calls/watch.rs`) uses these two directly. All other transports use [`watch`].
+//! ([`WatchItem`]), which [`response`] converts to responses. The fast path for gRPC (`fast_calls/watch.rs`), which
+//! needs no task for each call, uses `RequestHandler` and `response` directly. All other transports use [`watch`].
 
 use crate::caller::Caller;
 use crate::grpc::OVERHEAD_BYTES;
@@ -56,12 +56,12 @@ pub(crate) struct WatchSession {
     requests: Option<Requests>,
     items: WatchStream,
     /// Responses that are sent before the next item is read. One item can become several fragments.
-    ready: VecDeque<WatchResponse>,
-    /// The timer for periodic progress notifications.
+    queued_responses: VecDeque<WatchResponse>,
+    /// At each tick, the member sends a progress notification to the idle watchers that have set `progress_notify`.
     progress_ticks: Interval,
     /// Completes if the call requires a leader, and there has been none for three election timeouts.
     leader_lost: BoxFuture<'static, ()>,
-    /// Completes if a user has lost the permission for a watched range; never if permissions are checked only once.
+    /// Completes if a user has lost the permission for a watched range; never completes without `recheck_watches`.
     permission_revoked: BoxFuture<'static, ()>,
 }
 
@@ -90,7 +90,7 @@ impl WatchSession {
             handler,
             requests: Some(requests),
             items,
-            ready: VecDeque::new(),
+            queued_responses: VecDeque::new(),
             progress_ticks,
             leader_lost: caller.leader_lost(server),
             permission_revoked,
@@ -100,7 +100,7 @@ impl WatchSession {
     /// Returns the next response.
     pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
         loop {
-            if let Some(response) = self.ready.pop_front() {
+            if let Some(response) = self.queued_responses.pop_front() {
                 return Ok(response);
             }
             let requests = &mut self.requests;
@@ -142,9 +142,9 @@ impl WatchSession {
         let response = response(&self.server.headers(), item);
         if matches!(item, WatchItem::Events { fragment: true, .. }) {
             let limit = self.server.config().max_request_bytes + OVERHEAD_BYTES;
-            self.ready.extend(fragments(response, limit));
+            self.queued_responses.extend(fragments(response, limit));
         } else {
-            self.ready.push_back(response);
+            self.queued_responses.push_back(response);
         }
     }
 }
@@ -183,6 +183,7 @@ impl RequestHandler {
                 }
                 match checked {
                     Ok(_) => self.commands.create(options),
+                    // The member sends the rejection, so that the responses keep the order of the requests.
                     Err(error) => self.commands.refuse(rejection_reason(&error)),
                 }
             }
@@ -197,11 +198,11 @@ impl RequestHandler {
     /// start revision is negative, because the member then rejects the request.
     async fn check(&self, options: &WatchOptions) -> Result<Option<WatchedRange>, Error> {
         if options.start_revision < 0 {
-            // Compat: the member rejects an invalid revision, also for a caller without permission.
+            // Compat: the error for an invalid revision takes precedence over the error for a missing permission.
             return Ok(None);
         }
         let identity = self.server.identify(&self.caller.credentials).await?;
-        // Compat: an empty key means the first key.
+        // Compat: an empty key means the lowest possible key, `\0`.
         let key =
             if options.key.is_empty() { Bytes::from_static(&[0]) } else { options.key.clone() };
         self.server.auth().check_read(identity.info(), &key, &options.range_end)?;
@@ -299,8 +300,8 @@ fn event(event: &WatchEvent) -> Event {
     }
 }
 
-/// Splits a response into fragments that are smaller than `limit` bytes or have one event (etcd
-/// `sendFragments`).
+/// Splits a response into fragments that are smaller than `limit` bytes (etcd `sendFragments`). An event is never
+/// split, so a fragment with only one event can exceed the limit.
 pub(crate) fn fragments(mut response: WatchResponse, limit: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < limit || response.events.len() < 2 {
         return vec![response];
@@ -368,8 +369,8 @@ mod tests {
         let changed = session.next().await.expect("a response");
         assert_eq!((changed.watch_id, changed.events.len()), (created.watch_id, 1));
         let lines = log.lines();
-        let rejected = r#""Watch","keys":[{"op":"read","key":"a"}],"result":"rejected","#;
-        assert!(lines.len() == 1 && lines[0].starts_with(rejected), "{lines:?}");
+        let audit_line = r#""Watch","keys":[{"op":"read","key":"a"}],"result":"rejected","#;
+        assert!(lines.len() == 1 && lines[0].starts_with(audit_line), "{lines:?}");
         member.server.stop().await;
     }
 
@@ -410,6 +411,7 @@ mod tests {
         let interval = Duration::from_secs(1000);
         let config = Config { watch_progress_interval: interval, ..Config::default() };
         let member = Member::start_with(config).await;
+        // There are only 100 different periods, so some of these streams share one.
         let streams = [(); 150].map(|()| member.server.watch_stream());
         let periods =
             streams.each_ref().map(|stream| progress_period(&member.server, stream.handle()));
@@ -423,14 +425,18 @@ mod tests {
         let (member, caller) = (Member::start().await, Caller::default());
         let mut session = WatchSession::new(member.resources(), &caller, stream::pending().boxed());
         let limit = member.server.config().max_request_bytes + OVERHEAD_BYTES;
-        for (bytes, count) in [(limit / 2 - 200, 1), (limit / 2, 2)] {
-            let kv = KeyValue { value: vec![0; bytes].into(), ..KeyValue::default() };
+        for (value_bytes, fragment_count) in [(limit / 2 - 200, 1), (limit / 2, 2)] {
+            let kv = KeyValue { value: vec![0; value_bytes].into(), ..KeyValue::default() };
             let record = kv.encode_to_vec().into();
             let event = WatchEvent { tombstone: false, record, previous: None };
             let events = WatchEvents::new(vec![event.clone(), event]);
             let item = WatchItem::Events { watch_id: 1, revision: 1, events, fragment: true };
             session.queue_response(&item);
-            assert_eq!(session.ready.drain(..).count(), count, "{bytes} bytes");
+            assert_eq!(
+                session.queued_responses.drain(..).count(),
+                fragment_count,
+                "{value_bytes} bytes"
+            );
         }
         member.server.stop().await;
     }
@@ -450,6 +456,7 @@ mod tests {
             kv: Some(KeyValue { value: vec![0; size].into(), ..KeyValue::default() }),
             ..Event::default()
         };
+        // `sizes` has the value size of each event, and `want` the number of events in each fragment.
         let check = |sizes: &[usize], want: &[usize]| {
             let events = sizes.iter().map(|size| event(*size)).collect();
             let split = fragments(WatchResponse { events, ..WatchResponse::default() }, 1000);
@@ -468,7 +475,7 @@ mod tests {
     }
 
     /// Such a response results from a deletion of many small keys. With `fast_calls`, the thread that serves all
-    /// watches divides it, so a slow division would delay every watch.
+    /// watches splits it into fragments. If that were slow, it would delay every watch.
     #[test]
     fn a_response_with_many_events_is_fragmented_quickly() {
         let kv = Some(KeyValue { key: "key".into(), mod_revision: 9, ..KeyValue::default() });

@@ -37,12 +37,12 @@ impl WatchCounter {
         let WatchItem::Events { events, .. } = item else { return };
         let identity = self.identity.get_or_init(Identity::default);
         let sender = sender(&self.connection, identity);
-        // Successive events usually have the same prefix.
+        // Successive events usually have the same prefix, so they are counted together.
         for group in events.list().chunk_by(|a, b| event_prefix(a) == event_prefix(b)) {
-            let bytes = |event: &WatchEvent| {
+            let event_bytes = |event: &WatchEvent| {
                 event.record.len() + event.previous.as_ref().map_or(0, |previous| previous.len())
             };
-            let bytes: usize = group.iter().map(bytes).sum();
+            let bytes: usize = group.iter().map(event_bytes).sum();
             self.usage.events(sender, event_prefix(&group[0]), group.len() as u64, bytes as u64);
         }
     }
@@ -82,6 +82,7 @@ mod tests {
             let record = KeyValue { key, version: 1, ..KeyValue::default() }.encode_to_vec();
             WatchEvent { tombstone: false, record: record.into(), previous: None }
         };
+        // The encoded length of this key needs two bytes.
         let long = format!("/c/{}", "x".repeat(300));
         let events = ["/a/1", "/a/2", "/b/1", "/a/3", &long, ""].map(event);
         let events = WatchEvents::new(events.into());

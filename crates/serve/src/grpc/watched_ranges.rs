@@ -53,7 +53,7 @@ impl RecheckedRanges {
         self.lock().requested.push_back(range);
     }
 
-    /// Records a response to the client, which can start or end a watcher.
+    /// Updates the ranges for a response that confirms, rejects or cancels a watcher. Ignores other responses.
     pub(crate) fn record_response(&self, item: &WatchItem) {
         match item {
             WatchItem::Created { watch_id, .. } => {
@@ -103,7 +103,8 @@ mod tests {
         [range(), None, range()].into_iter().for_each(|range| ranges.record_request(range));
         assert_eq!(count(), 2);
         ranges.record_response(&WatchItem::Created { watch_id: 7, revision: 1 });
-        // One request has no permission, and the other has a duplicate id.
+        // The member rejects the other two requests: the one without a range, and one with a range (as it would for a
+        // duplicate watch id).
         for _ in 0..2 {
             ranges.record_response(&WatchItem::Refused { revision: 1, reason: "" });
         }
@@ -125,8 +126,8 @@ mod tests {
         tokio::time::pause();
         let revoked = ranges.wait_until_revoked(member.server.clone());
         // Long enough for four checks.
-        let checks = WATCH_PERMISSION_INTERVAL.get() * 9 / 2;
-        assert!(tokio::time::timeout(checks, revoked).await.is_err());
+        let duration = WATCH_PERMISSION_INTERVAL.get() * 9 / 2;
+        assert!(tokio::time::timeout(duration, revoked).await.is_err());
         tokio::time::resume();
         member.server.stop().await;
     }
@@ -142,12 +143,12 @@ mod tests {
         // The watcher has no user, so it loses its permission when authentication is enabled.
         member.enable_auth().await;
         tokio::time::pause();
-        let began = tokio::time::Instant::now();
+        let start = tokio::time::Instant::now();
         ranges.wait_until_revoked(member.server.clone()).await;
-        let revoked = tokio::time::Instant::now();
+        let revoked_at = tokio::time::Instant::now();
         // Tokio rounds a timer up to a full millisecond, so compare with a `sleep`, and not with `interval` itself.
         tokio::time::sleep(interval).await;
-        assert_eq!(revoked - began, revoked.elapsed());
+        assert_eq!(revoked_at - start, revoked_at.elapsed());
         tokio::time::resume();
         member.server.stop().await;
     }

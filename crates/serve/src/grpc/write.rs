@@ -53,15 +53,16 @@ pub(super) trait Write:
 /// A request in progress, with everything that is recorded when it is completed.
 struct PendingWrite {
     connection: Arc<Connection>,
-    /// The server's request statistics (crate `usage`). `None` if they are reachable through `connection.usage`, which
-    /// saves cloning the shared handle for each request.
+    /// The server's request statistics (crate `usage`). `None` if `connection.usage` already refers to them, so that
+    /// most requests need not clone the shared handle.
     usage: Option<Usage>,
     slow_log: SlowRequestLog,
 }
 
 impl PendingWrite {
     /// Records a completed request in the request statistics, the log of slow requests and the audit log. `entry` is
-    /// its encoded `InternalRaftRequest`, whose header names the user.
+    /// its encoded `InternalRaftRequest`, whose header names the user. `took` is the duration of the request, and
+    /// `stages` has the time in each stage if the request was applied and was slow.
     fn completed<W: Write>(
         &self,
         (took, stages): (Duration, Option<&StageTimes>),
@@ -83,9 +84,9 @@ impl PendingWrite {
     }
 
     /// Adds to the request statistics what was unknown when the request was proposed: whether it was slow, and that it
-    /// has deleted `deleted` keys in addition to the first one.
+    /// has deleted `more_deleted` keys in addition to the first one.
     #[cold]
-    fn count_more<W: Write>(&self, entry: &Bytes, is_slow: bool, deleted: u64) {
+    fn count_more<W: Write>(&self, entry: &Bytes, is_slow: bool, more_deleted: u64) {
         let mut entry = InternalRaftRequest::decode(entry.clone()).unwrap_or_default();
         let user = entry.header.take().unwrap_or_default().username;
         let Some(request) = W::of_entry(entry) else { return };
@@ -93,7 +94,7 @@ impl PendingWrite {
         let usage = client.map(Client::usage).or_else(|| self.usage.clone());
         let prefix = request.changes().prefix.unwrap_or_default();
         if let Some(usage) = usage {
-            usage.completed(Sender { client, user: &user }, prefix, is_slow, deleted);
+            usage.completed(Sender { client, user: &user }, prefix, is_slow, more_deleted);
         }
     }
 }
@@ -107,6 +108,7 @@ impl Resources {
         caller: &Caller,
         done: impl FnOnce(Result<BudgetedResponse<W::Response>, Status>) + Send + 'static,
     ) {
+        // Depending on its settings, the audit log rejects changes while its file cannot be written.
         if let Some(Err(error)) = caller.connection.audit.as_ref().map(|audit| audit.check()) {
             return done(Err(error));
         }
@@ -116,7 +118,8 @@ impl Resources {
             usage: caller.connection.usage.is_none().then(|| self.usage.clone()),
             slow_log,
         };
-        // `prepare` rarely has to wait, so try it without a task first.
+        // `prepare` identifies the caller and reserves the memory. It rarely has to wait, so try it without a task
+        // first.
         if let Some(prepared) = self.prepare(&request, caller).now_or_never() {
             return self.propose(request, prepared, pending, done);
         }
@@ -130,6 +133,7 @@ impl Resources {
         }));
     }
 
+    /// Proposes the request to raft. If `prepared` is an error, writes it to the audit log and passes it to `done`.
     fn propose<W: Write>(
         &self,
         request: W,

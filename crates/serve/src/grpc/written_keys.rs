@@ -17,11 +17,11 @@ pub(super) fn check(ops: &[RequestOp]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Rejects two puts of the same key, and a put of a deleted key, unless only one of the two
-/// operations can be executed. Returns the keys that the operations may write.
+/// Rejects two puts of the same key, and a put of a deleted key, unless the two operations are in
+/// different branches of the same transaction. Returns the keys that the operations may write.
 ///
-/// Compat: like etcd, accepts a put in a nested transaction whose key a later nested transaction
-/// deletes. Also like etcd, ignores deletions with the range end `\0` (see `Deletions::insert`).
+/// Compat: like etcd, accepts that one nested transaction puts a key and a later nested transaction
+/// deletes it. Also like etcd, ignores deletions with the range end `\0` (see `Deletions::insert`).
 fn written_keys(ops: &[RequestOp]) -> Result<Writes, Error> {
     let mut writes = Writes::default();
     for op in ops {
@@ -48,9 +48,9 @@ fn written_keys(ops: &[RequestOp]) -> Result<Writes, Error> {
     Ok(writes)
 }
 
-/// Rejects a put with `ignore_value` or `ignore_lease` if an earlier operation may have deleted its key
-/// with all following keys (range end `\0`). [`written_keys`] accepts this combination, and etcd's
-/// members panic when they apply it.
+/// Rejects a put with `ignore_value` or `ignore_lease` if an earlier deletion with the range end `\0`
+/// (all keys from a first key on) may have deleted its key. Such a put needs an existing key. [`written_keys`] accepts
+/// this combination, and etcd's members panic when they apply it.
 ///
 /// `deleted_from` is the lowest first key of such deletions in the operations before `ops`, or `None` if there is no
 /// such deletion. Returns the same value, updated with the deletions in `ops`.
@@ -102,7 +102,7 @@ impl Writes {
     }
 }
 
-/// Adds the smaller set to the larger one.
+/// Replaces `set` with the union of both sets. Iterates only over the smaller one.
 fn merge(set: &mut BTreeSet<Bytes>, mut other: BTreeSet<Bytes>) {
     if set.len() < other.len() {
         std::mem::swap(set, &mut other);
@@ -131,6 +131,7 @@ impl Deletions {
         if end <= start {
             return;
         }
+        // Absorb the existing ranges that overlap the new one or are adjacent to it.
         while let Some((other_start, other_end)) = self.last_range_up_to(&end)
             && *other_end >= start
         {

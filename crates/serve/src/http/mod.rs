@@ -77,7 +77,7 @@ impl Http {
         Self { profiles, ..self }
     }
 
-    /// Creates a handler with only metrics and health, for separate ports.
+    /// Creates a handler with only metrics and health checks, for the ports of `--listen-metrics-urls`.
     #[must_use]
     pub fn only_metrics(server: Server, metrics: Arc<Metrics>) -> Self {
         Self { server, metrics, access: None, grpc: None, console: None, profiles: false }
@@ -109,6 +109,7 @@ impl Http {
             return console.handle(request, caller).await;
         }
         let (head, body) = request.into_parts();
+        // A metrics port has no access rules and no gateway.
         let Some(access) = &self.access else { return self.route(&head).await };
         if !secure && let Some(rejection) = access::reject_unknown_host(access, &head) {
             return rejection;
@@ -116,6 +117,7 @@ impl Http {
         let allowed_origin = access::allowed_origin(access, &head);
         let gateway = self.grpc.as_ref().zip(gateway::path(head.uri.path()));
         let mut response = match (gateway, &head.method) {
+            // A CORS preflight request needs only the headers that are added below.
             (_, &Method::OPTIONS) => Response::default(),
             // A path that is not canonical, such as one with `//` or `..`, goes to `route`, which redirects it.
             (Some((grpc, path)), _) if path::clean(&path) == path => {
@@ -152,8 +154,9 @@ impl Http {
             }
             ["livez" | "readyz", name] => {
                 let (kind, metrics) = (segments[0], &self.metrics);
-                let one = health::run_one(&self.server, metrics, kind, name, is_get, query).await;
-                one.unwrap_or_else(not_found)
+                let response =
+                    health::run_one(&self.server, metrics, kind, name, is_get, query).await;
+                response.unwrap_or_else(not_found)
             }
             ["version"] if is_client_port => {
                 if is_get {
@@ -206,8 +209,8 @@ mod tests {
         };
         let (status, text) = get("/health").await;
         assert_eq!((status, &*text), (StatusCode::OK, r#"{"health":"true","reason":""}"#));
-        // Add a second voter. A leader that is the only voter could serve the read of the health check without its
-        // stopped threads.
+        // Without a second voter, the health check could succeed after the stop: a leader that is the only voter needs
+        // none of its threads to serve a read.
         let _port = member.add_silent_voter().await;
         member.server.stop().await;
         let (status, text) = get("/health").await;

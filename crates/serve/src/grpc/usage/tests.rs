@@ -1,4 +1,4 @@
-//! Tests the figures of a running member.
+//! Tests the usage statistics of a running member.
 
 use super::*;
 use crate::budget::Connection;
@@ -15,7 +15,7 @@ use futures_util::FutureExt as _;
 use server::Config;
 use std::pin::pin;
 
-/// Returns a client with its own figures.
+/// Returns a client at `10.0.0.1:port`, which has its own row in the statistics.
 fn client(member: &Member, port: u16) -> Caller {
     let address = Some(([10, 0, 0, 1], port).into());
     let client = member.resources().usage.connect(address);
@@ -55,21 +55,26 @@ async fn requests_count_for_their_clients_and_prefixes() {
     kv::delete_range_async(call, delete).await.map(drop).expect("a valid request");
 
     let clients = rows(&member, &writer, Group::Client).await;
-    let [first, second] = &clients[..] else { panic!("there are two clients: {clients:?}") };
-    assert_eq!((&*first.client, &first.prefix[..]), ("10.0.0.1:1", &b"/a/"[..]));
-    assert_eq!((first.writes, first.written_bytes, first.reads), (4, 400, 0));
-    assert_eq!((&*second.client, second.reads, second.deletes), ("10.0.0.1:2", 2, 1));
-    assert!((400..500).contains(&second.read_bytes), "{second:?}");
+    let [writer_row, reader_row] = &clients[..] else {
+        panic!("there are two clients: {clients:?}")
+    };
+    assert_eq!((&*writer_row.client, &writer_row.prefix[..]), ("10.0.0.1:1", &b"/a/"[..]));
+    // Each put has a key of 4 bytes and a value of 96.
+    assert_eq!((writer_row.writes, writer_row.written_bytes, writer_row.reads), (4, 400, 0));
+    assert_eq!((&*reader_row.client, reader_row.reads, reader_row.deletes), ("10.0.0.1:2", 2, 1));
+    assert!((400..500).contains(&reader_row.read_bytes), "{reader_row:?}");
     let prefixes = rows(&member, &writer, Group::Prefix).await;
     assert_eq!(prefixes.len(), 1, "{prefixes:?}");
     assert_eq!((prefixes[0].writes, prefixes[0].reads, prefixes[0].deletes), (4, 2, 1));
-    // Two small reads, the deletion, and the second deleted key.
-    assert!((2.25..2.35).contains(&second.load), "{second:?}");
+    // The load is 0.5 for each of the two reads, 1 for the deletion, 0.25 for its second deleted key, and a little for
+    // the keys and bytes that were read.
+    assert!((2.25..2.35).contains(&reader_row.load), "{reader_row:?}");
     member.server.stop().await;
 }
 
 #[tokio::test]
 async fn slow_requests_are_counted() {
+    // With this threshold, every request is slow.
     let config = Config { warning_request: Duration::ZERO, ..Config::default() };
     let member = Member::start_with(config).await;
     let callers = [client(&member, 1), Caller::default()];
@@ -85,7 +90,7 @@ async fn slow_requests_are_counted() {
 }
 
 #[tokio::test]
-async fn only_root_sees_the_figures_of_users() {
+async fn root_sees_the_statistics_of_users_and_anonymous_callers_are_rejected() {
     let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
     let member = Member::start_with(config).await;
     let root = member.enable_auth().await;
@@ -95,6 +100,7 @@ async fn only_root_sees_the_figures_of_users() {
     assert_eq!((rows.len(), &*rows[0].user, rows[0].writes), (1, "root", 1));
     for method in [Method::UsageActivity, Method::UsageStorage, Method::UsageLeaseClients] {
         let anonymous = Caller::default();
+        // `false`: the request is not a serializable range.
         let call = Call::admit(member.resources(), &anonymous, method, false).await;
         assert!(call.is_err(), "{method:?}");
     }
@@ -111,7 +117,7 @@ async fn grants_and_renewals_record_their_clients() {
     let request = LeaseGrantRequest { ttl: 600, id: 0 };
     let call = member.call(&granting, Method::LeaseGrant).await;
     let id = lease::grant(call, request).await.expect("a new lease").id;
-    // The second lease does not exist.
+    // Lease 7 does not exist, so it gets no row.
     let leases = vec![id, 7];
     for id in &leases {
         lease::renew(&member.server, &renewing, *id).await.expect("root may renew");
@@ -185,6 +191,6 @@ fn a_response_has_a_maximum_number_of_rows() {
 #[test]
 fn a_period_has_a_maximum_length() {
     let _limit = ACTIVITY_PERIOD_MAX.set(Duration::from_millis(700));
-    assert_eq!(time(700), Ok(Duration::from_millis(700)));
-    assert_eq!(time(701), Err(invalid("period: choose 0 to 700 milliseconds")));
+    assert_eq!(period_duration(700), Ok(Duration::from_millis(700)));
+    assert_eq!(period_duration(701), Err(invalid("period: choose 0 to 700 milliseconds")));
 }

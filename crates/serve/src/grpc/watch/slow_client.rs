@@ -94,14 +94,15 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
         member.put("large", 700_000).await;
     }
     let (requests, mut responses) = open(&slow, create("large", 2)).await;
+    // `behind` is the number of watchers that have not received all events yet.
     wait_until(|| metrics.watchers.get() == 2 && metrics.behind.get() == 0).await;
     for _ in 1..WATCHERS {
         requests.send(create("small", 0)).await.expect("the stream is open");
     }
-    let watchers = i64::try_from(WATCHERS).expect("a small number");
-    wait_until(|| metrics.watchers.get() == watchers + 1).await;
-    let sent = metrics.control_sends.read().count;
-    assert_eq!(sent, 2, "only the first watcher of each client was confirmed");
+    let slow_watchers = i64::try_from(WATCHERS).expect("a small number");
+    wait_until(|| metrics.watchers.get() == slow_watchers + 1).await;
+    let confirmations = metrics.control_sends.read().count;
+    assert_eq!(confirmations, 2, "only the first watcher of each client was confirmed");
 
     // The other client receives each change at once. These puts have the revisions 4 to 23.
     let changes = 4..24;
@@ -111,9 +112,11 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
         assert_eq!(response.events.len(), 1);
         assert_eq!(response.events[0].kv.as_ref().map(|kv| kv.mod_revision), Some(revision));
     }
-    // The events of the slow client are not in memory: its watchers read them from the store later.
-    wait_until(|| metrics.behind.get() == watchers - 1).await;
+    // The member does not queue these events for the slow client: its watchers of "small" read them from the store
+    // later.
+    wait_until(|| metrics.behind.get() == slow_watchers - 1).await;
 
+    // The revisions of the received events, by watch id.
     let mut received = BTreeMap::<i64, Vec<i64>>::new();
     // The first watcher has the two large events, and each other watcher has all small ones.
     let expected = 2 + (WATCHERS - 1) * changes.clone().count();

@@ -6,7 +6,8 @@
 //! - Only the console's own pages can send calls (`console::Rules`).
 //! - Only a token identifies the user. Cookies and client certificates are ignored, because a browser also adds them to
 //!   requests that another site sends to this port.
-//! - A call can name another member of the cluster (`remote.rs`), because browsers only reach this port.
+//! - A call can name another member of the cluster. This member then forwards the call (`remote.rs`), because the
+//!   browser only connects to this port.
 //! - A call cannot use a WebSocket: the header `Upgrade` is ignored.
 
 mod remote;
@@ -28,7 +29,7 @@ use std::net::SocketAddr;
 pub(crate) struct ConsolePort {
     /// The gRPC service of this member.
     grpc: GrpcService,
-    /// The checks of host names, and that a call comes from the console's own pages.
+    /// Checks the host name of each request, and that each call comes from the console's own pages.
     rules: Rules,
     /// Whether all requests are rejected while authentication is disabled. True if other machines can reach the port,
     /// unless `--console-allow-without-auth` is set.
@@ -55,7 +56,7 @@ impl ConsolePort {
         Self { grpc, rules, requires_auth: !is_local && !settings.allows_without_auth, tls }
     }
 
-    /// Logs that the port is served.
+    /// Logs that the port is served, with a warning if it rejects all requests because authentication is disabled.
     pub(crate) fn announce(&self, url: &str) {
         tracing::info!(url, "serving the console");
         if self.requires_auth && !self.grpc.resources.server().is_auth_enabled() {
@@ -86,6 +87,7 @@ impl ConsolePort {
             return Err(Rejection::NoAuthentication);
         }
         let Some(path) = gateway::path(head.uri.path()) else {
+            // The request is not an API call, so it can only be for a static file.
             return Ok(console::respond(&head).map(whole));
         };
         self.rules.check_call(&head)?;

@@ -36,7 +36,8 @@ async fn send(port: &ConsolePort, request: &str, fields: &str) -> (u16, String) 
 const CALL: &str = "POST /v3/kv/range";
 
 /// The header fields that the console's own script sends with each call.
-const CONSOLE: &str = "host: localhost:1\norigin: http://localhost:1\nsec-fetch-site: same-origin\nx-quorate-console: 1";
+const CONSOLE_HEADERS: &str = "host: localhost:1\norigin: http://localhost:1\n\
+                               sec-fetch-site: same-origin\nx-quorate-console: 1";
 
 /// A page of another site must not be able to call the API through the user's browser. With DNS rebinding, such a site
 /// lets its own name resolve to this server, so the port rejects unknown host names with 421 (Misdirected Request).
@@ -46,7 +47,7 @@ async fn the_port_accepts_api_calls_only_from_the_console_page() {
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
     for (case, request, fields, expected) in [
         ("the page", "GET /", "host: localhost:1", 200),
-        ("a call of the console", CALL, CONSOLE, 200),
+        ("a call of the console", CALL, CONSOLE_HEADERS, 200),
         ("a page after DNS rebinding", "GET /", "host: evil.example", 421),
         (
             "a call after DNS rebinding",
@@ -77,7 +78,7 @@ async fn the_port_accepts_api_calls_only_from_the_console_page() {
         ),
         ("another path of the client port", "GET /metrics", "host: localhost:1", 404),
         ("another path of the client port", "GET /health", "host: localhost:1", 404),
-        ("the description of the API", "GET /v3/openapi.json", CONSOLE, 405),
+        ("the description of the API", "GET /v3/openapi.json", CONSOLE_HEADERS, 405),
     ] {
         let (status, text) = send(&port, request, fields).await;
         assert_eq!(status, expected, "{case}: {text}");
@@ -96,7 +97,7 @@ async fn a_token_in_a_cookie_does_not_authenticate_a_user() {
     for path in ["kv/range", "maintenance/snapshot", "cluster/member/list", "maintenance/status"] {
         for cookie in ["", "\ncookie: token=a.1"] {
             let request = format!("POST /v3/{path}");
-            let (status, text) = send(&port, &request, &format!("{CONSOLE}{cookie}")).await;
+            let (status, text) = send(&port, &request, &format!("{CONSOLE_HEADERS}{cookie}")).await;
             assert!(text.contains("user name is empty"), "{path}: {status} {text}");
         }
     }
@@ -110,15 +111,15 @@ async fn a_non_loopback_port_is_closed_until_authentication_is_enabled() {
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
     let member = Member::start_with(config).await;
     let allowed = ConsoleSettings { allows_without_auth: true, ..ConsoleSettings::default() };
-    let status = async |url: &str, settings: &ConsoleSettings| {
+    let get_page = async |url: &str, settings: &ConsoleSettings| {
         send(&port(&member, url, settings), "GET /", "host: 192.0.2.1:1").await
     };
-    let (code, text) = status("http://0.0.0.0:1", &ConsoleSettings::default()).await;
-    assert_eq!(code, 403);
+    let (status, text) = get_page("http://0.0.0.0:1", &ConsoleSettings::default()).await;
+    assert_eq!(status, 403);
     assert!(text.contains("etcdctl auth enable") && text.contains("--console-allow-without-auth"));
-    assert_eq!(status("http://0.0.0.0:1", &allowed).await.0, 200);
-    assert_eq!(status("http://127.0.0.1:1", &ConsoleSettings::default()).await.0, 200);
-    assert_eq!(status("unix:///run/console.sock", &ConsoleSettings::default()).await.0, 200);
+    assert_eq!(get_page("http://0.0.0.0:1", &allowed).await.0, 200);
+    assert_eq!(get_page("http://127.0.0.1:1", &ConsoleSettings::default()).await.0, 200);
+    assert_eq!(get_page("unix:///run/console.sock", &ConsoleSettings::default()).await.0, 200);
     let logs = Logs::record("quorate_serve");
     let has_warning = |url: &str| {
         port(&member, url, &ConsoleSettings::default()).announce(url);
@@ -127,7 +128,7 @@ async fn a_non_loopback_port_is_closed_until_authentication_is_enabled() {
     assert!(has_warning("http://0.0.0.0:1") && !has_warning("http://127.0.0.1:1"));
     member.enable_auth().await;
     assert!(!has_warning("http://0.0.0.0:1"));
-    assert_eq!(status("http://0.0.0.0:1", &ConsoleSettings::default()).await.0, 200);
+    assert_eq!(get_page("http://0.0.0.0:1", &ConsoleSettings::default()).await.0, 200);
     member.server.stop().await;
 }
 
@@ -148,14 +149,14 @@ fn forwarded_calls_use_the_client_certificate_or_else_the_server_certificate() {
         ..server.clone()
     };
     let generated = TlsOptions { insecure_skip_verify: true, ..server.clone() };
-    let with = |name: &str| {
+    let client_tls = |name: &str| {
         let tls = Tls::default().ca_file("ca.crt");
         tls.certificate(format!("{name}.crt"), format!("{name}.key"))
     };
     for (tls, expected) in [
-        (server, with("server")),
-        (separate, with("client")),
-        (generated, with("server").insecure_skip_verify()),
+        (server, client_tls("server")),
+        (separate, client_tls("client")),
+        (generated, client_tls("server").insecure_skip_verify()),
         (TlsOptions::default(), Tls::default()),
     ] {
         let certificates = Remote { id: 1, tls }.certificates();
@@ -198,7 +199,7 @@ async fn the_member_header_accepts_only_ids_of_cluster_members() {
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
     let own = member.server.id().to_string();
     for (id, expected) in [(&*own, 200), ("1", 404), ("http://evil.example", 404), ("-1", 404)] {
-        let fields = format!("{CONSOLE}\nx-quorate-member: {id}");
+        let fields = format!("{CONSOLE_HEADERS}\nx-quorate-member: {id}");
         let (status, text) = send(&port, "POST /v3/maintenance/status", &fields).await;
         assert_eq!(status, expected, "{id}: {text}");
     }
@@ -206,7 +207,7 @@ async fn the_member_header_accepts_only_ids_of_cluster_members() {
 }
 
 #[test]
-fn the_response_of_another_member_than_the_selected_one_is_an_error() {
+fn a_response_from_the_wrong_member_is_an_error() {
     let header = |member_id| api::etcdserverpb::ResponseHeader { member_id, ..Default::default() };
     let check = remote::check_responder;
     assert!(check(7, Some(&header(7))).is_ok());

@@ -18,9 +18,9 @@ pub(super) fn description() -> String {
             "details": {"type": "array", "items": {"type": "object"}},
         }}),
     );
-    let about = "Keys and values are in base64. Numbers of 64 bits are strings. A response with several messages has a line \
-                 for each. If authentication is enabled, send the token from /v3/auth/authenticate in the header \
-                 Authorization.";
+    let about = "Keys and values are in base64. Numbers of 64 bits are strings. A response with several messages has \
+                 a line for each. If authentication is enabled, send the token from /v3/auth/authenticate in the \
+                 header Authorization.";
     let description = json!({
         "openapi": "3.0.3",
         "info": {"title": "etcd v3", "version": api::version::VERSION, "description": about},
@@ -33,14 +33,14 @@ pub(super) fn description() -> String {
 /// Returns the full path of a route and its OpenAPI path item, or `None` if there is no gRPC method `name`.
 fn route(path: &str, name: &str) -> Option<(String, Value)> {
     let method = METHODS.iter().find(|method| method.name == name)?;
-    let (service, call) = name.rsplit_once('/')?;
+    let (service, method_name) = name.rsplit_once('/')?;
     let service = service.rsplit('.').next().unwrap_or(service);
     let content =
         |index: usize| json!({"application/json": {"schema": reference(MESSAGES[index].name)}});
     let post = json!({
         // The id must be unique. It is derived from the path, because some methods have two paths.
         "operationId": path.replace(['/', '-'], "_"),
-        "summary": call,
+        "summary": method_name,
         "tags": [service],
         "requestBody": {"required": true, "content": content(method.request)},
         "responses": {
@@ -67,7 +67,7 @@ fn object(fields: Vec<(String, Value)>) -> Map<String, Value> {
 }
 
 fn property(field: &Field) -> Value {
-    let one = match field.kind {
+    let element = match field.kind {
         Kind::Bool => json!({"type": "boolean"}),
         Kind::Int32 => json!({"type": "integer", "format": "int32"}),
         Kind::Uint32 => json!({"type": "integer", "format": "int64"}),
@@ -81,7 +81,7 @@ fn property(field: &Field) -> Value {
         }
         Kind::Message(index) => reference(MESSAGES[index].name),
     };
-    if field.repeated { json!({"type": "array", "items": one}) } else { one }
+    if field.repeated { json!({"type": "array", "items": element}) } else { element }
 }
 
 #[cfg(test)]
@@ -117,11 +117,11 @@ mod tests {
 
     #[test]
     fn numbers_have_the_formats_of_openapi() {
-        let check = |kind, kind_name: &str, format: &str| {
+        let check = |kind, json_type: &str, format: &str| {
             let name = "n";
             let field =
                 Field { number: 1, name, json_name: name, kind, repeated: false, oneof: None };
-            assert_eq!(property(&field), json!({"type": kind_name, "format": format}));
+            assert_eq!(property(&field), json!({"type": json_type, "format": format}));
         };
         check(Kind::Int32, "integer", "int32");
         // OpenAPI has no type for unsigned numbers of 32 bits.

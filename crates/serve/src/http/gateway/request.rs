@@ -35,28 +35,28 @@ limits::limit! {
     const JSON_EXTRA_BYTES: usize = 1 << 20, random_min 1;
 }
 
-/// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, a message may have `max` bytes plus
-/// `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false for methods whose client
-/// sends a stream of messages.
+/// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, the size limit of a message is
+/// `max_request_bytes` plus `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false
+/// for methods whose client sends a stream of messages.
 ///
 /// # Errors
 /// The JSON of the first message is invalid, incomplete or too long.
 pub(super) async fn messages(
     method: &'static Method,
     has_one_message: bool,
-    max: usize,
+    max_request_bytes: usize,
     body: Body,
 ) -> Result<Messages, Status> {
-    let [message, _] = message_types(method);
-    let mut reader = JsonReader::new(body, json_max(max));
-    let first = match reader.next(message, has_one_message).await? {
+    let [request_type, _] = message_types(method);
+    let mut reader = JsonReader::new(body, json_max(max_request_bytes));
+    let first = match reader.next(request_type, has_one_message).await? {
         // Compat: an empty body means an empty message.
         None if has_one_message => Some(Vec::new()),
         first => first,
     };
     let rest = stream::unfold(Some(reader), move |reader| async move {
         let mut reader = reader?;
-        match reader.next(message, false).await {
+        match reader.next(request_type, false).await {
             Ok(message) => Some((Ok(message?), Some(reader))),
             // The client has disconnected. Without this error, an idle watch would continue forever.
             Err(_) if reader.is_interrupted => {
@@ -66,7 +66,7 @@ pub(super) async fn messages(
             Err(_) => None,
         }
     });
-    let max = max + OVERHEAD_BYTES;
+    let max = max_request_bytes + OVERHEAD_BYTES;
     let messages = stream::iter(first.map(Ok)).chain(rest).map(move |message| match message? {
         message if message.len() > max => Err(grpc::message_too_large(message.len(), max)),
         message => Ok(message.into()),
@@ -141,11 +141,12 @@ impl ValueScanner {
 /// Reads a sequence of JSON values as messages.
 struct JsonReader {
     body: Body,
-    /// The search for a byte-order mark at the start of the body is not complete.
+    /// True until it is known whether the body starts with a byte-order mark.
     is_at_start: bool,
     buffer: BytesMut,
     /// Maximum number of bytes in `buffer` while the end of the next value is missing.
     limit: usize,
+    /// The whole body has been received.
     has_ended: bool,
     /// The client disconnected before the end of the body.
     is_interrupted: bool,
@@ -184,11 +185,11 @@ impl JsonReader {
         true
     }
 
-    /// Converts the next JSON value, and returns it as an encoded message of the type `message`. Returns `None` at the
+    /// Converts the next JSON value, and returns it as an encoded message of `message_type`. Returns `None` at the
     /// end of the body. `has_one_message` only selects the text of errors.
     async fn next(
         &mut self,
-        message: &'static Message,
+        message_type: &'static Message,
         has_one_message: bool,
     ) -> Result<Option<Vec<u8>>, Status> {
         let invalid = |error: String| {
@@ -203,7 +204,7 @@ impl JsonReader {
                 if self.buffer.trim_ascii_start().is_empty() {
                     return Ok(None);
                 }
-                let (bytes, end) = transcode::from_json(message, &self.buffer)
+                let (bytes, end) = transcode::from_json(message_type, &self.buffer)
                     .map_err(|error| invalid(format!("{error}{}", encoding_hint(&self.buffer))))?;
                 self.buffer.advance(end);
                 self.scanner = ValueScanner::default();
@@ -319,6 +320,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_size_limit_applies_to_each_message_of_a_stream_separately() {
+        // The JSON of one message may have 2 * 10 + 30 bytes, and the body has 100 messages of 23 bytes.
         let _limit = JSON_EXTRA_BYTES.set(30);
         let messages = stream_messages(r#"{"progress_request":{}}"#.repeat(100), 10).await;
         assert_eq!(messages.len(), 100);
@@ -344,8 +346,8 @@ mod tests {
     #[tokio::test]
     async fn a_utf8_byte_order_mark_is_skipped_and_other_encodings_are_explained() {
         let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");
-        let read = async |body: &[u8], len: usize| {
-            let parts: Vec<_> = body.chunks(len).map(Bytes::copy_from_slice).collect();
+        let read = async |body: &[u8], chunk_len: usize| {
+            let parts: Vec<_> = body.chunks(chunk_len).map(Bytes::copy_from_slice).collect();
             let body = in_parts(stream::iter(parts.into_iter().map(Ok::<_, Status>)));
             JsonReader::new(body, 1000).next(message, true).await
         };
@@ -381,7 +383,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_size_of_a_request_is_limited() {
+    async fn an_incomplete_value_above_the_json_limit_is_rejected() {
         let body = whole(format!("{{\"key\":\"{}", "a".repeat(2000)));
         let mut reader = JsonReader::new(body, 1000);
         let message = Message::by_name("etcdserverpb.PutRequest").expect("the message type exists");

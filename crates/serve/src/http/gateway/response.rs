@@ -13,8 +13,8 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use std::convert::Infallible;
 use std::future::ready;
 
-/// Compat: etcd's gateway passes on the content type of its gRPC call as this header. Successful responses contain it
-/// here too, because scripts may print the headers.
+/// Compat: etcd's gateway passes on the content type of its gRPC call as this header. Quorate also adds it to each
+/// response with a message, because scripts may print the headers.
 const CONTENT_TYPE: (HeaderName, HeaderValue) = (
     HeaderName::from_static("grpc-metadata-content-type"),
     HeaderValue::from_static("application/grpc"),
@@ -49,9 +49,10 @@ pub(super) fn status_json(status: &Status) -> String {
 fn write_json(method: &Method, reply: &Reply, out: &mut Vec<u8>) -> Result<(), Status> {
     let len = reply.encoded_len();
     let mut convert = || {
-        let mut message = Vec::with_capacity(len);
-        reply.put(&mut message);
-        transcode::to_json(message_types(method)[1], &message, out)
+        let mut protobuf = Vec::with_capacity(len);
+        reply.put(&mut protobuf);
+        // Index 1 is the response type.
+        transcode::to_json(message_types(method)[1], &protobuf, out)
     };
     // The conversion of a large message takes long, and must not delay the other tasks of this thread.
     let is_large = len as u64 > SMALL_RESPONSE_BYTES.get();
@@ -94,6 +95,7 @@ pub(super) async fn stream_response(
     }
 }
 
+/// Returns a response with status 200 for a body with at least one message.
 fn message_response(body: Body) -> Response {
     let mut response = json(StatusCode::OK, body);
     response.headers_mut().insert(CONTENT_TYPE.0, CONTENT_TYPE.1);

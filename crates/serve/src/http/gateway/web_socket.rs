@@ -62,11 +62,12 @@ pub(super) fn accept_upgrade(
     tokio::spawn(boxed(async move {
         match upgraded.await {
             Ok(stream) => {
-                let max = Some(json_max(grpc.resources.server().config().max_request_bytes));
-                // Compat: a line is sent as one frame of any length.
+                let payload_max =
+                    Some(json_max(grpc.resources.server().config().max_request_bytes));
+                // Compat: each line of the response is sent as one frame of any length.
                 let socket = ServerBuilder::new()
                     .config(Config::default().frame_size(usize::MAX))
-                    .limits(Limits::default().max_payload_len(max))
+                    .limits(Limits::default().max_payload_len(payload_max))
                     .serve(TokioIo::new(stream));
                 serve(&grpc, &caller, &path, head, socket).await;
             }
@@ -101,7 +102,8 @@ fn protocol(headers: &HeaderMap) -> Option<&str> {
     headers.get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok())
 }
 
-/// Returns the token of the cookie, or else that of the protocol `Bearer, TOKEN`.
+/// Returns the value `Bearer TOKEN` for the header `Authorization`. The token comes from the cookie, or else from the
+/// header `Sec-WebSocket-Protocol: Bearer, TOKEN`.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookies = headers.get_all(header::COOKIE).into_iter();
     let mut cookies =
@@ -116,8 +118,10 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     format!("Bearer {}", cookie.or(protocol_token)?).parse().ok()
 }
 
-/// Runs the single gRPC call of a WebSocket, until the call ends, the client disconnects, or the memory budget closes
-/// the connection (`budget.rs`). `head` is a request without a body, whose only header is the token, if there is one.
+/// Runs the single gRPC call of a WebSocket, until the call ends or the client disconnects. Also returns if the client
+/// reads nothing while other responses wait for memory (`budget.rs`).
+///
+/// `head` is a request without a body. Its only header is `Authorization`, if the client has sent a token.
 async fn serve<S>(
     grpc: &GrpcService,
     caller: &Caller,
@@ -258,10 +262,10 @@ mod tests {
     fn a_web_socket_stays_open_until_the_client_closes_it() {
         let text = || Message::text("{}");
         let close = || Message::close(None, "");
-        let check = |messages: Vec<Message>, reads_body: bool, is_closed: bool| {
+        let check = |messages: Vec<Message>, keeps_body: bool, is_closed: bool| {
             let messages = stream::iter(messages.into_iter().map(Ok::<_, Infallible>));
             let (body, read_messages) = message_body(messages.chain(stream::pending()));
-            let _body = Some(body).filter(|_| reads_body);
+            let _body = Some(body).filter(|_| keeps_body);
             let ended = Box::pin(read_messages).now_or_never();
             assert_eq!(ended.is_some(), is_closed);
         };
@@ -332,8 +336,9 @@ mod tests {
     #[tokio::test]
     async fn a_call_ends_if_writing_to_its_socket_fails() {
         let member = Member::start().await;
-        let ((_client, reader), (closed, writer)) = (duplex(100), duplex(100));
-        drop(closed);
+        // Reading from the socket waits forever, and writing to it fails.
+        let ((_client_writer, reader), (client_reader, writer)) = (duplex(100), duplex(100));
+        drop(client_reader);
         let socket = ServerBuilder::new().serve(tokio::io::join(reader, writer));
         // The response is an error, because there is no such method.
         let caller = Caller::default();

@@ -46,6 +46,7 @@ struct Sample {
     /// The call stack, with the innermost function first.
     #[prost(uint64, repeated, tag = "1")]
     location_id: Vec<u64>,
+    /// One value for each entry of `Profile::sample_type`: the number of samples, and their CPU time in nanoseconds.
     #[prost(int64, repeated, tag = "2")]
     value: Vec<i64>,
     #[prost(message, repeated, tag = "3")]
@@ -132,13 +133,13 @@ pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
     let thread = strings.index_of("thread");
     // `Ids` starts at 0, but the format requires ids above 0. So 1 is added to each id below.
     let (mut location_ids, mut function_ids) = (Ids(HashMap::new()), Ids(HashMap::new()));
-    let (mut location, mut function, mut sample) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut locations, mut functions, mut samples) = (Vec::new(), Vec::new(), Vec::new());
     // Samples without a known function also used CPU time, so they are included. For example, a
     // thread has no known function during its first instructions.
     let unknown_frame = [vec![Symbol { name: None, addr: None, lineno: None, filename: None }]];
     for (stack, hits) in &report.data {
         let frames = if stack.frames.is_empty() { &unknown_frame[..] } else { &stack.frames };
-        let mut location_id = Vec::with_capacity(frames.len());
+        let mut call_stack = Vec::with_capacity(frames.len());
         for frame in frames {
             // A frame has several symbols if functions were inlined.
             let lines: Vec<Line> = frame
@@ -153,7 +154,7 @@ pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
                     let (id, is_new) =
                         function_ids.id_of(&(new_function.name, new_function.filename));
                     if is_new {
-                        function.push(Function { id: id + 1, ..new_function });
+                        functions.push(Function { id: id + 1, ..new_function });
                     }
                     Line { function_id: id + 1, line: i64::from(symbol.lineno()) }
                 })
@@ -162,21 +163,21 @@ pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
                 lines.iter().map(|line| (line.function_id, line.line)).collect();
             let (id, is_new) = location_ids.id_of(&key);
             if is_new {
-                location.push(Location { id: id + 1, line: lines });
+                locations.push(Location { id: id + 1, line: lines });
             }
-            location_id.push(id + 1);
+            call_stack.push(id + 1);
         }
         let hits = i64::try_from(*hits).unwrap_or_default();
         let label = vec![Label { key: thread, text: strings.index_of(&stack.thread_name_or_id()) }];
-        sample.push(Sample { location_id, value: vec![hits, hits * period], label });
+        samples.push(Sample { location_id: call_stack, value: vec![hits, hits * period], label });
     }
     let start_time = report.timing.start_time.duration_since(UNIX_EPOCH).unwrap_or_default();
     let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     let profile = Profile {
         sample_type: vec![count, cpu.clone()],
-        sample,
-        location,
-        function,
+        sample: samples,
+        location: locations,
+        function: functions,
         string_table: strings.all,
         time_nanos: nanos(start_time),
         duration_nanos: nanos(time),

@@ -2,7 +2,7 @@
 //!
 //! `go tool pprof http://127.0.0.1:2379/debug/pprof/profile?seconds=10` reads a profile, and so do
 //! collectors for Go programs. Memory profiles make each allocation slower, so they require a build
-//! with the feature `heap-profiles`. The other profiles of Go's runtime, such as goroutines, do not exist.
+//! with the feature `heap-profiles`. Quorate does not offer Go's other profiles, such as that of goroutines.
 //!
 //! Source: Go's `net/http/pprof`.
 
@@ -19,10 +19,10 @@ use std::time::Duration;
 const FREQUENCY: i32 = 100;
 
 /// Default duration of a profile in seconds.
-const SECONDS: u64 = 30;
+const DEFAULT_SECONDS: u64 = 30;
 
-/// Libraries in which stacks are not unwound, because this could deadlock.
-const BLOCKED: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
+/// No sample is taken while a thread runs in one of these libraries, because unwinding its stack there could deadlock.
+const SKIPPED_LIBRARIES: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
 const INDEX: &str = "<html><head><title>/debug/pprof/</title></head><body>\
     <p><a href=\"profile?seconds=30\">profile</a>: the functions that use processor time, recorded for \
@@ -84,13 +84,13 @@ async fn heap() -> Result<Vec<u8>, String> {
 fn seconds(query: &str) -> Duration {
     let given = query.split('&').find_map(|pair| pair.strip_prefix("seconds="));
     let given = given.and_then(|text| text.parse().ok()).filter(|seconds| *seconds > 0);
-    Duration::from_secs(given.unwrap_or(SECONDS))
+    Duration::from_secs(given.unwrap_or(DEFAULT_SECONDS))
 }
 
 /// Whether a profile is being recorded. A process has only one profiling timer.
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 
-/// The exclusive permission to record a profile, until it is dropped.
+/// A guard that keeps `IS_RECORDING` set until it is dropped.
 struct Recording;
 
 impl Recording {
@@ -110,7 +110,8 @@ impl Drop for Recording {
 /// Records a profile of processor time.
 async fn profile(time: Duration) -> Result<Vec<u8>, String> {
     let recording = Recording::begin().ok_or("cpu profiling already in use")?;
-    let builder = ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&BLOCKED);
+    let builder =
+        ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&SKIPPED_LIBRARIES);
     let profiler = builder.build().map_err(|error| error.to_string())?;
     // If the client disconnects, this future is dropped, and the profiler stops.
     tokio::time::sleep(time).await;
