@@ -1,12 +1,12 @@
-//! The tables of prefixes and users.
+//! The tables with the figures (request counters) of each key prefix and each user.
 
 use crate::prefix;
 use crate::table::{ShardLimits, Table};
 use foldhash::fast::RandomState;
 
 limits::limit! {
-    /// Maximum number of prefixes with their own figures, in each of 16 shards. One more would double the size of the
-    /// hash tables, and all figures would need more than 16 MiB.
+    /// Maximum number of prefixes with their own figures, in each of 16 shards. This many fill a hash table of 2048
+    /// slots. One more would double its size, and the figures of a member would need more than 16 MiB in total.
     const PREFIXES_PER_SHARD_MAX: usize = 1792, random_min 2;
 
     /// Maximum size in bytes of the names of all prefixes in a shard. A prefix of Kubernetes has about 50 bytes.
@@ -39,12 +39,14 @@ impl Tables {
             rows: USERS_PER_SHARD_MAX.get(),
             name_bytes: USER_BYTES_PER_SHARD_MAX.get(),
         };
+        // A full shard merges rows into their parents. The parent of every user is the row without a name.
         Self {
             prefixes: Table::new(prefix_limits, prefix::parent, hasher.clone()),
             users: Table::new(user_limits, |_| b"", hasher.clone()),
         }
     }
 
+    /// Starts a new period: moves the recent figures of each row to its older figures.
     pub(crate) fn start_period(&self) {
         self.prefixes.start_period();
         self.users.start_period();

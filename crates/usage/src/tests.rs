@@ -17,7 +17,8 @@ fn sender(client: &Client) -> Sender<'_> {
     Sender { client: Some(client), user: "" }
 }
 
-/// Returns the rows as a client, a prefix, a user, and the numbers of reads and writes.
+/// Returns each row as (client, prefix, user, reads, writes). `only_recent` limits them to the requests since the last
+/// call of `start_period`.
 fn rows(usage: &Usage, group: Group, only_recent: bool) -> Vec<(String, String, String, i64, i64)> {
     let text = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
     let row = |row: Activity| (row.client, text(&row.prefix), row.user, row.reads, row.writes);
@@ -85,7 +86,7 @@ fn a_period_has_only_its_own_requests() {
 }
 
 #[test]
-fn the_rows_above_the_limit_are_in_the_total() {
+fn the_total_includes_the_rows_that_the_limit_omits() {
     let usage = Usage::default();
     for number in 0..1000_u64 {
         usage.write(Sender::default(), format!("/{number}/").as_bytes(), number);
@@ -104,7 +105,8 @@ fn the_rows_above_the_limit_are_in_the_total() {
 fn a_new_prefix_that_grows_is_among_the_most_written() {
     let usage = Usage::default();
     let write = |prefix: &[u8], size: u64| usage.write(Sender::default(), prefix, size << 20);
-    let names = || -> Vec<_> {
+    // The two prefixes with the most written bytes, followed by up to two fast-growing ones. The sizes are in MiB.
+    let most_written = || -> Vec<_> {
         let rows = usage.most_written_prefixes(2).into_iter();
         rows.map(|(name, bytes)| (String::from_utf8_lossy(&name).into_owned(), bytes >> 20))
             .collect()
@@ -114,21 +116,21 @@ fn a_new_prefix_that_grows_is_among_the_most_written() {
     write(b"/b/", 2000);
     write(b"/c/", 1000);
     let old = [row("/a/", 3000), row("/b/", 2000)];
-    // The growth from before the first call is forgotten after some calls.
-    (0..12).for_each(|_| drop(names()));
-    assert_eq!(names(), old);
+    // Each call halves the measured growth. After 12 calls, it is below the 1 MiB that count as fast-growing.
+    (0..12).for_each(|_| drop(most_written()));
+    assert_eq!(most_written(), old);
     write(b"/new/", 15);
     for _ in 0..3 {
         // One call does not hide the growth from the next calls, which can come from other callers.
-        assert_eq!(names(), [&old[..], &[row("/new/", 15)]].concat());
+        assert_eq!(most_written(), [&old[..], &[row("/new/", 15)]].concat());
     }
-    (0..12).for_each(|_| drop(names()));
-    assert_eq!(names(), old);
+    (0..12).for_each(|_| drop(most_written()));
+    assert_eq!(most_written(), old);
     assert_eq!(usage.written_bytes() >> 20, 6015);
 }
 
 #[test]
-fn a_full_table_joins_users_and_closed_clients() {
+fn a_full_table_merges_users_and_closed_clients() {
     let _limits = (USERS_PER_SHARD_MAX.set(2), CLOSED_CLIENTS_MAX.set(2));
     let usage = Usage::default();
     for host in 0..100 {
@@ -144,26 +146,28 @@ fn a_full_table_joins_users_and_closed_clients() {
 }
 
 #[test]
-fn closed_clients_are_joined_above_the_limit() {
+fn closed_clients_are_merged_above_the_limit() {
     let _limit = CLOSED_CLIENTS_MAX.set(3);
     let usage = Usage::default();
-    let are_joined = [1, 2, 3, 4].map(|host| {
+    let are_merged = [1, 2, 3, 4].map(|host| {
         usage.write(sender(&usage.connect(address(host, 1))), b"/a/", 1);
+        // `error` is the maximum load that a row can lack. It is 0 until rows are merged.
         usage.activity(Group::Client, false, 9).error > 0.0
     });
-    assert_eq!(are_joined, [false, false, false, true]);
+    assert_eq!(are_merged, [false, false, false, true]);
 }
 
-/// Returns the sum of a prefix with all prefixes below it.
+/// Returns the total load of all names that start with `prefix`.
 fn sum_below(counts: &BTreeMap<Vec<u8>, f64>, prefix: &[u8]) -> f64 {
     let below = counts.range(prefix.to_vec()..).take_while(|(name, _)| name.starts_with(prefix));
     below.map(|(_, load)| load).sum()
 }
 
-/// The load of each prefix is below a plain count by at most the reported error. The sum over all prefixes below a
-/// parent is exact for three parents that have too much load to be merged.
+/// The load of each prefix is less than an exact count by at most the reported error. The sum over all prefixes below a
+/// parent is exact for three parents that have too much load to be merged. Each request is a write of 0 bytes, which
+/// has the load 1.
 #[test]
-fn the_figures_equal_a_plain_count() {
+fn the_figures_differ_from_an_exact_count_by_at_most_the_reported_error() {
     const CLIENTS: usize = 10_000;
     const PREFIXES: usize = 100_000;
     const REQUESTS: usize = 1_000_000;
@@ -175,6 +179,7 @@ fn the_figures_equal_a_plain_count() {
     let prefixes: Vec<Vec<u8>> = (0..PREFIXES)
         .map(|number| format!("/registry/{}/namespace-{number:06}/", number % 40).into_bytes())
         .collect();
+    // The exact counts by prefix: of all requests, and of those since `start_period`.
     let mut counts = [BTreeMap::new(), BTreeMap::new()];
     let mut client_counts = vec![0; CLIENTS];
     for request in 0..REQUESTS {
@@ -209,7 +214,7 @@ fn the_figures_equal_a_plain_count() {
         for parent in [&b""[..], b"/registry/", b"/registry/7/"] {
             assert_eq!(sum_below(&rows, parent), sum_below(counts, parent));
         }
-        // The error is small compared with the load of one of the 1000 frequent prefixes.
+        // The error is small compared with the load of one of the 1000 frequent prefixes, about `total / 2000`.
         assert!(response.error < 0.3 * total / 2000.0, "{}", response.error);
     }
     let response = usage.activity(Group::Client, false, usize::MAX);
@@ -251,6 +256,7 @@ fn a_connection_remembers_four_leases() {
         rows.iter().map(|row| row.lease).collect::<Vec<_>>()
     };
     assert_eq!(known_after(&[1, 2, 2, 2, 2, 3, 4]), [1, 2, 3, 4], "renewals need no slot");
+    // The leases are listed in the order of their slots. A new lease takes the slot of the oldest one.
     assert_eq!(known_after(&[5]), [5, 2, 3, 4]);
     assert_eq!(known_after(&[1]), [5, 1, 3, 4], "a renewal adds a forgotten lease again");
 }

@@ -96,7 +96,7 @@ pub(crate) enum FileError {
 }
 
 impl FileError {
-    /// Returns the error with another message. `map` receives the present message.
+    /// Returns the error with another message. `map` receives the old message.
     pub(crate) fn map_text(self, map: impl FnOnce(&str) -> String) -> FileError {
         match self {
             Self::Damaged(exit) => Self::Damaged(exit.map_text(map)),
@@ -158,7 +158,7 @@ const RETRY_PERIOD: Duration = Duration::from_millis(50);
 /// Repeats an operation on a data directory of Quorate as long as it fails because a server uses the directory, at most
 /// for `timeout`; zero means no limit. Returns the result of the last attempt.
 ///
-/// `Fatal` is the error type of all operations in `server::offline`. A locked directory is fatal only for a server.
+/// `Fatal` is the error type of all operations in `server::offline`. Despite its name, the operation can be retried.
 pub(crate) fn wait_for_server<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, Fatal>,
@@ -186,20 +186,26 @@ fn is_locked(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// Opens and locks a file. Waits until no server uses it, at most for the time in `--timeout`; zero means no limit.
-/// `to_write` is true if the file will be replaced: the lock is then exclusive instead of shared.
-pub(crate) fn lock(call: &Call, path: &Path, to_write: bool) -> Result<File, Exit> {
+/// The lock is exclusive if the caller will replace the file, and shared otherwise.
+pub(crate) fn lock(call: &Call, path: &Path, will_replace: bool) -> Result<File, Exit> {
     let file = File::open(path).map_err(|error| system_call_error("open", path, &error))?;
-    lock_opened(file, path, call.duration("timeout"), to_write)
+    lock_opened(file, path, call.duration("timeout"), will_replace)
 }
 
 /// Locks a file that was opened at `path`, and fails if `path` then refers to another file. A server that defragments
-/// its database replaces the file and unlocks the old one, so that lock does not prove that the server has stopped.
-fn lock_opened(file: File, path: &Path, timeout: Duration, to_write: bool) -> Result<File, Exit> {
-    let file = wait_for_lock(file, path, timeout, to_write)?;
+/// its database replaces the file and unlocks the old one. A lock on the old file thus does not prove that the server
+/// has stopped.
+fn lock_opened(
+    file: File,
+    path: &Path,
+    timeout: Duration,
+    will_replace: bool,
+) -> Result<File, Exit> {
+    let file = wait_for_lock(file, path, timeout, will_replace)?;
     let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
     let opened = file.metadata().map(identity);
     match (opened, std::fs::metadata(path).map(identity)) {
-        (Ok(opened), Ok(present)) if opened == present => Ok(file),
+        (Ok(opened), Ok(at_path)) if opened == at_path => Ok(file),
         _ => Err(Exit::error(format!(
             "{}: another program has replaced it in the meantime: if no server uses it, try again",
             path.display()
@@ -207,15 +213,20 @@ fn lock_opened(file: File, path: &Path, timeout: Duration, to_write: bool) -> Re
     }
 }
 
-fn wait_for_lock(file: File, path: &Path, timeout: Duration, to_write: bool) -> Result<File, Exit> {
-    let at_once = if to_write { file.try_lock() } else { file.try_lock_shared() };
-    if at_once.is_ok() {
+fn wait_for_lock(
+    file: File,
+    path: &Path,
+    timeout: Duration,
+    will_replace: bool,
+) -> Result<File, Exit> {
+    let first_attempt = if will_replace { file.try_lock() } else { file.try_lock_shared() };
+    if first_attempt.is_ok() {
         return Ok(file);
     }
     // Waiting for a file lock has no timeout, so another thread does it.
     let (sender, receiver) = mpsc::sync_channel(1);
     thread::spawn(move || {
-        let locked = if to_write { file.lock() } else { file.lock_shared() }.map(|()| file);
+        let locked = if will_replace { file.lock() } else { file.lock_shared() }.map(|()| file);
         // The receiver may have stopped waiting.
         drop(sender.send(locked));
     });
@@ -228,12 +239,12 @@ fn wait_for_lock(file: File, path: &Path, timeout: Duration, to_write: bool) -> 
     Err(Exit::error(format!("timeout: {}: {why}", path.display())))
 }
 
-/// Opens a database file of etcd, and waits until no server uses it. `to_write` is true if the file will be replaced.
-/// Errors contain the name of the file, but no remedy.
+/// Opens a database file of etcd, and waits until no server uses it. With `will_replace`, the file is locked
+/// exclusively. Errors contain the name of the file, but no remedy.
 pub(crate) fn open_file(
     call: &Call,
     path: &Path,
-    to_write: bool,
+    will_replace: bool,
 ) -> Result<Reader<File>, FileError> {
     // `not_a_database` returns `Some` with a message if the file cannot be a database. Its I/O errors are ignored,
     // because opening the file below reports them.
@@ -243,10 +254,10 @@ pub(crate) fn open_file(
         Ok(Some(_)) if path.ends_with("member/snap/db") && is_empty(path) => {
             return Err(damage(&format!("{} is empty", path.display())));
         }
-        Ok(Some(wrong)) => return Err(Exit::error(wrong).into()),
+        Ok(Some(message)) => return Err(Exit::error(message).into()),
         Ok(None) | Err(_) => {}
     }
-    let reader = Reader::open(lock(call, path, to_write)?);
+    let reader = Reader::open(lock(call, path, will_replace)?);
     reader.map_err(|error| database_error(path, &error))
 }
 
@@ -271,6 +282,7 @@ impl Database {
     /// Like [`Self::open`], but errors contain no remedy.
     pub(crate) fn open_plain(call: &Call, path: &Path) -> Result<Database, FileError> {
         if is_quorate_dir(path) {
+            // `None` selects the default directory of the log, `member/wal`.
             let open = || StoppedMember::open(path, None);
             let stopped = wait_for_server(call.duration("timeout"), open);
             let stopped = stopped.map_err(|error| read_error(&error))?;
@@ -373,17 +385,18 @@ mod tests {
             store.put(Revision { main, sub: 0 }, false, &record.encode());
             store.commit(main.unsigned_abs(), 1);
         }
+        // The store may only write changes whose log entries are durable. `u64::MAX` declares that all of them are.
         flusher.step(Duration::ZERO, u64::MAX).unwrap();
         flusher.sync().unwrap();
     }
 
     fn keys_from(database: &mut Database, from: &[u8]) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
-        let mut take = |key: &[u8], _: &[u8]| {
+        let mut collect = |key: &[u8], _: &[u8]| {
             keys.push(key.to_vec());
             Ok(())
         };
-        database.visit_from(b"key", from, &mut take).unwrap();
+        database.visit_from(b"key", from, &mut collect).unwrap();
         keys
     }
 

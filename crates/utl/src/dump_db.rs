@@ -65,7 +65,8 @@ pub(crate) fn iterate(call: &mut Call) -> Result<(), Exit> {
     let decode = call.switch("decode");
     let mut printed = Ok(());
     let visited = visit_descending(&mut database, &name, |key, value| {
-        let line = if decode { decoded(&name, key, value) } else { Ok(plain(key, value)) };
+        let line =
+            if decode { format_decoded(&name, key, value) } else { Ok(format_raw(key, value)) };
         printed = line.and_then(|line| call.io.print(line + "\n"));
         remaining -= 1;
         if printed.is_err() || remaining == 0 {
@@ -84,11 +85,11 @@ limits::limit! {
     const DUMPED_PART_BYTES: usize = 128 << 20, random_min 1;
 }
 
-/// Passes the items of a bucket to `take` in descending order, until `take` returns [`ControlFlow::Break`].
+/// Passes the items of a bucket to `consume` in descending order, until it returns [`ControlFlow::Break`].
 fn visit_descending(
     source: &mut impl Source,
     bucket: &[u8],
-    mut take: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    mut consume: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
 ) -> bolt::Result<()> {
     type Item = (Vec<u8>, Vec<u8>);
     // A source can only be read in ascending order. So a first pass finds the first key of each part. Then the parts
@@ -102,23 +103,23 @@ fn visit_descending(
         part_bytes += size_of::<Item>() + key.len() + value.len();
         Ok(())
     })?;
-    // The first key of the part that was read last, and therefore the end of the next one to read.
+    // The exclusive end of the part to read: the first key of the part after it, or `None` for the last part.
     let mut end: Option<Vec<u8>> = None;
     while let Some(start) = starts.pop() {
-        let (mut part, mut is_complete) = (Vec::<Item>::new(), false);
+        let (mut part, mut has_reached_end) = (Vec::<Item>::new(), false);
         let visited = source.visit_from(bucket, &start, &mut |key, value| {
             if end.as_deref().is_some_and(|end| key >= end) {
-                is_complete = true;
+                has_reached_end = true;
                 // Only an error stops the visit.
                 return Err(bolt::Error::source("the next part was already read"));
             }
             part.push((key.to_vec(), value.to_vec()));
             Ok(())
         });
-        if !is_complete {
+        if !has_reached_end {
             visited?;
         }
-        if part.iter().rev().any(|(key, value)| take(key, value).is_break()) {
+        if part.iter().rev().any(|(key, value)| consume(key, value).is_break()) {
             return Ok(());
         }
         end = Some(start);
@@ -128,11 +129,11 @@ fn visit_descending(
 
 pub(crate) fn scan(call: &mut Call) -> Result<(), Exit> {
     let (_, mut database) = open(call, 2)?;
-    let from = go::parse_int(&call.args[1], 10).map_err(Exit::error)?;
+    let from_revision = go::parse_int(&call.args[1], 10).map_err(Exit::error)?;
     let mut printed = Ok(());
     let visited = database.visit(b"key", &mut |key, value| {
-        if revision(key)?.0.main >= from {
-            printed = record(key, value).and_then(|line| call.io.print(line + "\n"));
+        if revision(key)?.0.main >= from_revision {
+            printed = format_record(key, value).and_then(|line| call.io.print(line + "\n"));
         }
         if printed.is_err() {
             // Only an error stops the visit.
@@ -145,16 +146,16 @@ pub(crate) fn scan(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Formats an item without decoding it.
-fn plain(key: &[u8], value: &[u8]) -> String {
+fn format_raw(key: &[u8], value: &[u8]) -> String {
     format!("key={}, value={}", go::quote(key), go::quote(value))
 }
 
 /// Formats an item of the bucket `key`: a revision and its `KeyValue`.
-fn record(key: &[u8], value: &[u8]) -> Result<String, Exit> {
+fn format_record(key: &[u8], value: &[u8]) -> Result<String, Exit> {
     let (revision, is_deletion) = revision(key).map_err(|error| error_exit(&error))?;
     let record = KeyValue::parse(value);
     let record =
-        record.ok_or_else(|| Exit::error(format!("invalid record: {}", plain(key, value))))?;
+        record.ok_or_else(|| Exit::error(format!("invalid record: {}", format_raw(key, value))))?;
     Ok(format!(
         "rev={{Revision:{{Main:{} Sub:{}}} tombstone:{is_deletion}}}, value=[key {} | val {} | created {} | \
          mod {} | ver {}]",
@@ -168,48 +169,50 @@ fn record(key: &[u8], value: &[u8]) -> Result<String, Exit> {
     ))
 }
 
-/// Decodes an item if its format is known.
-fn decoded(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<String, Exit> {
+/// Formats an item in decoded form if its format is known, and otherwise like `format_raw`.
+fn format_decoded(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<String, Exit> {
     let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
-    let with = |value: String| format!("key={}, value={value}", go::quote(key));
+    let with_value = |value: String| format!("key={}, value={value}", go::quote(key));
     Ok(match (bucket, key) {
-        (b"key", _) => record(key, value)?,
+        (b"key", _) => format_record(key, value)?,
         (b"lease", _) => {
             let lease: api::leasepb::Lease = decode_message(value)?;
             let id = number(key).unwrap_or_default();
-            let (ttl, left) = (lease.ttl, lease.remaining_ttl);
-            format!("lease ID={id:016x}, TTL={ttl}s, remaining TTL={left}s")
+            let (ttl, remaining) = (lease.ttl, lease.remaining_ttl);
+            format!("lease ID={id:016x}, TTL={ttl}s, remaining TTL={remaining}s")
         }
-        (b"auth", b"authRevision") | (b"meta", b"consistent_index" | b"term") => {
-            number(value).map_or_else(|| plain(key, value), |number| with(number.to_string()))
-        }
+        (b"auth", b"authRevision") | (b"meta", b"consistent_index" | b"term") => number(value)
+            .map_or_else(|| format_raw(key, value), |number| with_value(number.to_string())),
         // Go prints bytes as numbers without commas, as in `[1 2]`.
-        (b"auth", _) => with(format!("{value:?}").replace(',', "")),
+        (b"auth", _) => with_value(format!("{value:?}").replace(',', "")),
         (b"authRoles", _) => {
             let role: api::authpb::Role = decode_message(value)?;
-            let permissions =
-                role.key_permission.iter().map(|permission| text("authpb.Permission", permission));
+            let permissions = role
+                .key_permission
+                .iter()
+                .map(|permission| format_message("authpb.Permission", permission));
             let permissions: Vec<_> = permissions.collect();
             format!("role={}, keyPermission=[{}]", go::quote(&role.name), permissions.join(" "))
         }
         (b"authUsers", _) => {
             let user: api::authpb::User = decode_message(value)?;
             let roles: Vec<_> = user.roles.iter().map(go::quote).collect();
-            let options = user.options.map(|options| text("authpb.UserAddOptions", &options));
+            let options =
+                user.options.map(|options| format_message("authpb.UserAddOptions", &options));
             let options = options.unwrap_or_else(|| "<nil>".to_owned());
             format!("user={}, roles=[{}], option={options}", go::quote(&user.name), roles.join(" "))
         }
         (b"meta", b"scheduledCompactRev" | b"finishedCompactRev") => {
             let revision = revision(value).map_err(|error| error_exit(&error))?.0;
-            with(format!("{{{} {}}}", revision.main, revision.sub))
+            with_value(format!("{{{} {}}}", revision.main, revision.sub))
         }
-        _ => plain(key, value),
+        _ => format_raw(key, value),
     })
 }
 
 /// Returns a protobuf message in Go's text format. `name` is the full name of its type.
-fn text(name: &str, message: &impl prost::Message) -> String {
-    let kind = api::schema::Message::by_name(name).expect("the message has a table");
+fn format_message(name: &str, message: &impl prost::Message) -> String {
+    let kind = api::schema::Message::by_name(name).expect("the schema contains this message type");
     transcode::to_text(kind, &message.encode_to_vec()).expect("an encoded message can be decoded")
 }
 
@@ -241,7 +244,7 @@ mod tests {
             let _limit = DUMPED_PART_BYTES.set(part_bytes);
             for count in 1..=11 {
                 let mut found = Vec::new();
-                let take = |key: &[u8], _: &[u8]| {
+                let consume = |key: &[u8], _: &[u8]| {
                     found.push(key[0]);
                     if found.len() == count {
                         ControlFlow::Break(())
@@ -249,7 +252,8 @@ mod tests {
                         ControlFlow::Continue(())
                     }
                 };
-                visit_descending(&mut Digits, b"bucket", take).expect("the source does not fail");
+                visit_descending(&mut Digits, b"bucket", consume)
+                    .expect("the source does not fail");
                 let expected: Vec<u8> = (0..10).rev().take(count).collect();
                 assert_eq!(found, expected, "{count} items in parts of {part_bytes} bytes");
             }
@@ -281,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_ends_when_it_has_exactly_the_limit() {
+    fn a_part_ends_as_soon_as_its_size_reaches_the_limit() {
         let item_bytes = size_of::<(Vec<u8>, Vec<u8>)>() + 1 + b"value".len();
         for (limit, parts) in [(2 * item_bytes, 5), (2 * item_bytes + 1, 4)] {
             let _limit = DUMPED_PART_BYTES.set(limit);

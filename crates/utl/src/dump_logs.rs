@@ -50,7 +50,7 @@ pub(crate) fn dump_logs(call: &mut Call) -> Result<(), Exit> {
         return Err(system_call_error("list", &data_dir, &error));
     }
     let types = call.text("entry-type").to_owned();
-    let filters = filters(&types)?;
+    let filters = parse_filters(&types)?;
     let contents = read_log(call, &data_dir)?;
     let metadata = Metadata::decode(contents.metadata).map_err(|error| error_exit(&error))?;
     let state = contents.hard_state;
@@ -64,8 +64,8 @@ pub(crate) fn dump_logs(call: &mut Call) -> Result<(), Exit> {
     ))?;
     let is_end_set = call.is_set("end-index");
     let end = u64::try_from(call.number("end-index")).ok().filter(|_| is_end_set);
-    let is_in = |entry: &&Entry| end.is_none_or(|end| entry.index() < end);
-    let entries: Vec<&Entry> = contents.entries.iter().filter(is_in).collect();
+    let is_before_end = |entry: &&Entry| end.is_none_or(|end| entry.index() < end);
+    let entries: Vec<&Entry> = contents.entries.iter().filter(is_before_end).collect();
     let count = print_entries(call, &entries, &filters)?;
     call.io.print(format!("\nEntry types ({types}) count is : {count}\n"))
 }
@@ -96,32 +96,32 @@ fn read_log(call: &mut Call, data_dir: &Path) -> Result<Contents, Exit> {
                 wal_dir.display()
             ))
         }
-        // In these two cases, the log is intact, but does not contain the requested entries.
+        // In this arm and the next, the log is intact, but does not contain the requested entries.
         wal::Error::NoSegment { index, .. } if by_snapshot || by_index => Exit::error(format!(
             "the log in {} starts after entry {index}: earlier entries were removed after a snapshot",
             wal_dir.display()
         )),
         wal::Error::Superseded { .. } if by_snapshot || by_index => error_exit(&error),
-        // `with_remedy` adds a hint for the user to the error.
+        // `with_remedy` adds advice for the user if the log is damaged.
         error => with_remedy(data_dir, log_read_error(&error)),
     })
 }
 
 /// Prints the entries to which one of the filters applies, and returns their number.
 fn print_entries(call: &mut Call, entries: &[&Entry], filters: &[Filter]) -> Result<usize, Exit> {
-    let last = entries.last().map(|entry| format!("lastIndex={}\n", entry.index()));
-    let decoder = call.text("stream-decoder").to_owned();
-    let decoder_columns = if decoder.is_empty() { "" } else { "\tdecoder_status\tdecoded_data" };
+    let last_index_line = entries.last().map(|entry| format!("lastIndex={}\n", entry.index()));
+    let command = call.text("stream-decoder").to_owned();
+    let decoder_columns = if command.is_empty() { "" } else { "\tdecoder_status\tdecoded_data" };
     call.io.print(format!(
         "WAL entries: {}\n{}term\t     index\ttype\tdata{decoder_columns}\n",
         entries.len(),
-        last.unwrap_or_default()
+        last_index_line.unwrap_or_default()
     ))?;
-    let mut decoder = if decoder.is_empty() { None } else { Some(Decoder::start(&decoder)?) };
+    let mut decoder = if command.is_empty() { None } else { Some(Decoder::start(&command)?) };
     let mut count = 0;
     for entry in entries {
         let request = request(entry);
-        if !filters.iter().any(|fits| fits(entry, request.as_ref())) {
+        if !filters.iter().any(|filter| filter(entry, request.as_ref())) {
             continue;
         }
         count += 1;
@@ -135,7 +135,8 @@ fn print_entries(call: &mut Call, entries: &[&Entry], filters: &[Filter]) -> Res
     Ok(count)
 }
 
-fn filters(types: &str) -> Result<Vec<Filter>, Exit> {
+/// Parses the value of `--entry-type`.
+fn parse_filters(types: &str) -> Result<Vec<Filter>, Exit> {
     let find = |name: &str| {
         let found = TYPES.iter().find(|(known, _)| *known == name).map(|(_, filter)| *filter);
         found.ok_or_else(|| {
@@ -182,22 +183,23 @@ fn request(entry: &Entry) -> Option<InternalRaftRequest> {
     InternalRaftRequest::decode(entry.data()).ok().filter(|_| is_normal)
 }
 
+/// Formats an entry as term, index, type and data, separated by tabs.
 fn line(entry: &Entry, request: Option<InternalRaftRequest>) -> Result<String, Exit> {
-    let what = match (entry.r#type(), request) {
+    let type_and_data = match (entry.r#type(), request) {
         (EntryType::EntryNormal, Some(mut request)) => {
             // Remove plain-text passwords, because the user may share the output. Password hashes are still printed.
-            let hidden = "<value removed>";
+            let placeholder = "<value removed>";
             if let Some(change) = request.auth_user_change_password.as_mut() {
-                hide(&mut change.password, hidden);
+                hide(&mut change.password, placeholder);
             }
             if let Some(user) = request.auth_user_add.as_mut() {
-                hide(&mut user.password, hidden);
+                hide(&mut user.password, placeholder);
             }
             if let Some(login) = request.authenticate.as_mut() {
-                hide(&mut login.password, hidden);
+                hide(&mut login.password, placeholder);
             }
             let kind = api::schema::Message::by_name("etcdserverpb.InternalRaftRequest");
-            let kind = kind.expect("the message has a table");
+            let kind = kind.expect("the schema contains this message type");
             let text = transcode::to_text(kind, &request.encode_to_vec());
             format!("norm\t{}", text.map_err(|error| error_exit(&error))?)
         }
@@ -218,13 +220,13 @@ fn line(entry: &Entry, request: Option<InternalRaftRequest>) -> Result<String, E
             Err(_) => "conf\t???".to_owned(),
         },
     };
-    Ok(format!("{:4}\t{:10}\t{what}", entry.term(), entry.index()))
+    Ok(format!("{:4}\t{:10}\t{type_and_data}", entry.term(), entry.index()))
 }
 
-/// Replaces `secret` with `shown`, unless `secret` is empty.
-fn hide(secret: &mut String, shown: &str) {
+/// Replaces `secret` with `placeholder`, unless `secret` is empty.
+fn hide(secret: &mut String, placeholder: &str) {
     if !secret.is_empty() {
-        shown.clone_into(secret);
+        placeholder.clone_into(secret);
     }
 }
 
@@ -237,16 +239,16 @@ struct Decoder {
 }
 
 impl Decoder {
-    /// Starts the program. `line` has its name and its arguments, separated by spaces.
-    fn start(line: &str) -> Result<Decoder, Exit> {
-        let mut words = line.split(' ');
+    /// Starts the program. `command` has its name and its arguments, separated by spaces.
+    fn start(command: &str) -> Result<Decoder, Exit> {
+        let mut words = command.split(' ');
         let program = Command::new(words.next().unwrap_or_default())
             .args(words)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn();
         let mut program = program.map_err(|error| {
-            Exit::error(format!("--stream-decoder {line} cannot be run: {error}"))
+            Exit::error(format!("--stream-decoder {command} cannot be run: {error}"))
         })?;
         let input = program.stdin.take().expect("it is a pipe");
         let output = BufReader::new(program.stdout.take().expect("it is a pipe"));
@@ -280,13 +282,14 @@ impl Decoder {
         })
     }
 
+    /// Closes the input of the program, and waits until it exits.
     fn end(mut self) -> Result<(), Exit> {
         drop(self.input);
-        let ended = self.program.wait().map_err(|error| error_exit(&error))?;
-        if ended.success() {
+        let status = self.program.wait().map_err(|error| error_exit(&error))?;
+        if status.success() {
             return Ok(());
         }
-        Err(Exit::error(format!("the stream decoder failed: {ended}")))
+        Err(Exit::error(format!("the stream decoder failed: {status}")))
     }
 }
 

@@ -1,7 +1,7 @@
 //! `hashkv`: computes, for a database file, the hash with which members detect that their data differs.
 //!
 //! `mvcc/src/hash.rs` computes the same hash for a running member, with the help of its index. A file has no index, so
-//! this module reads the history three times: for the last revision, for the live keys, and for the hash.
+//! this module reads the history three times: for the latest revision, for the live keys, and for the hash.
 //!
 //! Source: etcd `server/storage/mvcc/hash.go`.
 
@@ -31,8 +31,9 @@ pub(crate) fn hashkv(call: &mut Call) -> Result<(), Exit> {
     call.show(&hash)
 }
 
-/// Hashes the history up to the revision `wanted`; 0 means the latest revision.
-fn hash(database: &mut Database, wanted: i64) -> Result<KeyHash, Exit> {
+/// Hashes the history up to the revision `requested`; 0 means the latest revision.
+fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
+    // A compaction that is scheduled but not finished counts too.
     let mut compacted = -1;
     let visited = database.visit(b"meta", &mut |key, value| {
         if matches!(key, b"finishedCompactRev" | b"scheduledCompactRev") {
@@ -42,19 +43,19 @@ fn hash(database: &mut Database, wanted: i64) -> Result<KeyHash, Exit> {
     });
     visited.map_err(|error| database.error_exit(&error))?;
     // A new store has revision 1.
-    let mut present = compacted.max(1);
+    let mut latest = compacted.max(1);
     let visited = database.visit(b"key", &mut |key, _| {
-        present = present.max(revision(key)?.0.main);
+        latest = latest.max(revision(key)?.0.main);
         Ok(())
     });
     visited.map_err(|error| database.error_exit(&error))?;
-    if wanted > 0 && wanted < compacted {
+    if requested > 0 && requested < compacted {
         return Err(Exit::error("mvcc: required revision has been compacted"));
     }
-    if wanted > present {
+    if requested > latest {
         return Err(Exit::error("mvcc: required revision is a future revision"));
     }
-    let at = if wanted == 0 { present } else { wanted };
+    let at = if requested == 0 { latest } else { requested };
     let kept = kept(database, at).map_err(|error| database.error_exit(&error))?;
     let mut hash = crc32c_append(0, b"key");
     let visited = database.visit(b"key", &mut |key, value| {
@@ -74,7 +75,8 @@ fn hash(database: &mut Database, wanted: i64) -> Result<KeyHash, Exit> {
     Ok(KeyHash { hash, revision: at, compacted })
 }
 
-/// Returns the last revision of each key that exists at revision `at`. A compaction up to `at` keeps them.
+/// Returns, for each key that exists at revision `at`, the revision of its last put up to `at`. A compaction at `at`
+/// keeps these records.
 fn kept(database: &mut Database, at: i64) -> bolt::Result<HashSet<Revision>> {
     let mut last: HashMap<Vec<u8>, Revision> = HashMap::new();
     database.visit(b"key", &mut |key, value| {

@@ -19,13 +19,13 @@ use std::fs::File;
 use std::path::Path;
 use vfs::OsFs;
 
-const VERSION: &[u8] = b"storageVersion";
+const VERSION_KEY: &[u8] = b"storageVersion";
 const V3_5: Version = Version { major: 3, minor: 5, patch: 0 };
 const V3_6: Version = Version { major: 3, minor: 6, patch: 0 };
 const NEWEST: Version = member::SERVER_VERSION;
 
 pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
-    let target = target(call.text("target-version")).map_err(Exit::bad_args)?;
+    let target = parse_target(call.text("target-version")).map_err(Exit::bad_args)?;
     let data_dir = path(call.text("data-dir").as_bytes());
     if is_quorate_dir(&data_dir) {
         let text = "this is a data directory of quorate, which all versions of quorate can use. To create \
@@ -39,6 +39,7 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
     let current = stored_version(&mut reader);
     let current = current.map_err(|error| with_remedy(&db, database_error(&db, &error)))?;
     let Some(current) = current else {
+        // Compat: etcdutl's text. Despite "and older", this error means that the directory is older than 3.5.
         log(
             call,
             "error",
@@ -49,7 +50,7 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::error("missing term information"));
     };
     if current == target {
-        let version = text(short(target));
+        let version = text(major_minor_text(target));
         log(call, "info", "storage version up-to-date", &[("storage-version", version)]);
         return Ok(());
     }
@@ -57,35 +58,35 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
         Ok(()) => false,
         Err(exit) if !call.switch("force") => return Err(exit),
         Err(exit) => {
-            let why = [("error", text(exit.text))];
-            log(call, "info", "normal migrate failed, trying with force", &why);
+            let fields = [("error", text(exit.text))];
+            log(call, "info", "normal migrate failed, trying with force", &fields);
             true
         }
     };
     clean_up_on_signals().map_err(|error| error_exit(&error))?;
-    let used = reader.used_bytes();
+    let used_bytes = reader.used_bytes();
     let mut source = WithVersion { reader, version: (target >= V3_6).then_some(target) };
     let written =
-        server::offline::replace_database(&db, &mut source, used, &mut progress_logger(call));
+        server::offline::replace_database(&db, &mut source, used_bytes, &mut progress_logger(call));
     written.map_err(|error| error_exit(&error))?;
-    let version = [("storage-version", text(short(target)))];
+    let forced_fields = [("storage-version", text(major_minor_text(target)))];
     match is_forced {
         false => {
-            let version = [("new-storage-version", text(target.to_string()))];
-            log(call, "info", "updated storage version", &version);
+            let fields = [("new-storage-version", text(target.to_string()))];
+            log(call, "info", "updated storage version", &fields);
         }
         true if target < V3_6 => log(call, "warn", "forcefully cleared storage version", &[]),
-        true => log(call, "warn", "forcefully set storage version", &version),
+        true => log(call, "warn", "forcefully set storage version", &forced_fields),
     }
     Ok(())
 }
 
-fn short(version: Version) -> String {
+fn major_minor_text(version: Version) -> String {
     format!("{}.{}", version.major, version.minor)
 }
 
 /// Parses a version such as `3.6`.
-fn target(word: &str) -> Result<Version, String> {
+fn parse_target(word: &str) -> Result<Version, String> {
     let (major, minor) = match word.split_once('.') {
         Some((major, minor)) if !minor.contains('.') => (major, minor),
         _ => {
@@ -103,7 +104,7 @@ fn target(word: &str) -> Result<Version, String> {
     };
     let target = Version { major: number(major)?, minor: number(minor)?, patch: 0 };
     if target < V3_5 {
-        let target = short(target);
+        let target = major_minor_text(target);
         return Err(format!("target version \"{target}\" not supported. Minimal \"3.5\""));
     }
     Ok(target)
@@ -116,7 +117,7 @@ fn stored_version(reader: &mut Reader<File>) -> bolt::Result<Option<Version>> {
     let (mut version, mut has_term) = (None, false);
     reader.visit(b"meta", &mut |key, value| {
         has_term |= key == b"term" && value.iter().any(|byte| *byte != 0);
-        if key == VERSION {
+        if key == VERSION_KEY {
             version = Version::parse(&String::from_utf8_lossy(value)).ok();
         }
         Ok(())
@@ -128,10 +129,11 @@ fn stored_version(reader: &mut Reader<File>) -> bolt::Result<Option<Version>> {
 /// newer than `NEWEST`. For a downgrade, `target` must know all fields of the log entries after the last snapshot.
 fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit> {
     let wal_dir = data_dir.join("member").join("wal");
-    let log =
+    let wal_error =
         |error: wal::Error| error_exit(&error).map_text(|why| format!("failed to read wal: {why}"));
-    let start = wal::valid_snapshot_entries(&OsFs, &wal_dir).map_err(log)?.pop();
-    let contents = wal::read_all(&OsFs, &wal_dir, &start.unwrap_or_default()).map_err(log)?;
+    let last_snapshot = wal::valid_snapshot_entries(&OsFs, &wal_dir).map_err(wal_error)?.pop();
+    let contents =
+        wal::read_all(&OsFs, &wal_dir, &last_snapshot.unwrap_or_default()).map_err(wal_error)?;
     if current.major != target.major {
         let why = "changing major storage version is not supported";
         return Err(Exit::error(format!("cannot create migration plan: {why}")));
@@ -141,6 +143,7 @@ fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit>
         let why = format!("version \"{next}\" is not supported");
         return Err(Exit::error(format!("cannot create migration plan: {why}")));
     }
+    // `first_release` returns the oldest version of etcd that knows all fields of an entry.
     let needed = contents.entries.iter().filter_map(first_release).max();
     if let Some(needed) = needed.filter(|needed| target < current && target < *needed) {
         return Err(Exit::error(format!(
@@ -173,8 +176,8 @@ impl Source for WithVersion {
             Ok(())
         })?;
         match self.version {
-            Some(version) => items.insert(VERSION.to_vec(), version.to_string().into_bytes()),
-            None => items.remove(VERSION),
+            Some(version) => items.insert(VERSION_KEY.to_vec(), version.to_string().into_bytes()),
+            None => items.remove(VERSION_KEY),
         };
         items.iter().try_for_each(|(key, value)| emit(key, value))
     }
@@ -186,8 +189,8 @@ mod tests {
 
     #[test]
     fn versions_are_parsed_like_in_etcdutl() {
-        assert_eq!(target("3.6"), Ok(V3_6));
-        let error_of = |word| target(word).expect_err("the version is rejected");
+        assert_eq!(parse_target("3.6"), Ok(V3_6));
+        let error_of = |word| parse_target(word).expect_err("the version is rejected");
         assert_eq!(error_of("3"), r#"wrong target version format, expected "X.Y", got "3""#);
         assert_eq!(
             error_of("3.6.0"),

@@ -20,7 +20,7 @@ pub(crate) struct Status {
     pub(crate) revision: i64,
     /// Number of live keys at the last revision.
     pub(crate) keys: usize,
-    /// The size of the database as a file.
+    /// The used bytes of a database file. For a store of Quorate, the size of a database file with the same content.
     pub(crate) bytes: u64,
     /// The etcd release that can read the database (`storageVersion`). Empty before etcd 3.6, which introduced it.
     version: String,
@@ -87,7 +87,7 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
     Ok(status)
 }
 
-/// Returns the revision of a record, and true if it is a deletion.
+/// Parses a key of the bucket `key`. Returns the revision of the record, and true if it is a deletion.
 pub(crate) fn revision(key: &[u8]) -> bolt::Result<(backend::Revision, bool)> {
     RevisionKey::parse(key).ok_or_else(|| parse_error("revision key", key))
 }

@@ -1,14 +1,16 @@
 //! The table of all commands and flags of `quorateutl`, the equivalent of `etcdutl`.
 //!
 //! The arguments of `Command::leaf` are the function to run, the name, the synopsis of the arguments, and the summary
-//! for the help page. Those of `Flag::new` are the name, the kind, the default and the help text.
+//! for the help page. Those of `Flag::new` are the name, the kind, the default and the help text. A command marked
+//! `only_in_quorate` is not available if the program is started as `etcdutl`.
 
 use crate::{defrag, dump_db, dump_logs, hashkv, migrate, restore, status, verify};
 use api::version::{API_VERSION, QUORATE_VERSION, VERSION};
 use ctl::table::COMPLETION;
 use ctl::{Call, Command, Exit, Flag, Kind};
 
-/// The flags that all commands accept.
+/// The flags that all commands accept. `shared` passes a flag on to subcommands, and lets an environment variable
+/// set it.
 const GLOBAL: &[Flag] = &[
     Flag::new(
         "timeout",
@@ -192,7 +194,7 @@ static DUMP_LOGS: Command = Command::leaf(
         .default("Normal,ConfigChange"),
     Flag::text(
         "stream-decoder",
-        "program that decodes entries; input and output are lines of hex digits",
+        "program that decodes entries; reads lines of hex digits, writes lines status|data",
     ),
 ])
 .only_in_quorate();

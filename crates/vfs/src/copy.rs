@@ -1,6 +1,6 @@
-//! Helpers for the write-ahead log and the store. [`copy_remains`] saves the unreadable part of a damaged file before
-//! it is removed, and `unused_name` finds a name for such a copy. [`PeriodicSync`] limits the unsynced data of long
-//! copies.
+//! Helpers for the write-ahead log and the store. [`copy_remains`] saves a damaged file, or its end, before a repair
+//! truncates the file, and `unused_name` finds a name for such a copy. [`PeriodicSync`] limits the unsynced data of
+//! long copies.
 
 use crate::{File, Fs, OpenMode, Result, UNSYNCED_COPY_BYTES};
 use std::path::{Path, PathBuf};
@@ -98,12 +98,13 @@ mod tests {
         file.write_at(b"d", 2 << 20).unwrap();
         assert!(copy_remains(&fs, &*file, 1, to).unwrap());
         assert_eq!(fs.read(to).unwrap(), fs.read(Path::new("/f")).unwrap()[1..]);
+        // The first operation opens the copy, and the second one writes to it.
         fs.fail_nth(2);
         assert!(copy_remains(&fs, &*file, 0, to).is_err());
         assert!(!fs.exists(to).unwrap(), "the incomplete copy is removed");
     }
 
-    /// Returns offset and bytes of the writes to `path`.
+    /// Returns the offset and the length of each recorded write to `path`.
     fn writes(fs: &MemFs, path: &Path) -> Vec<(u64, usize)> {
         let mut accesses = fs.recorded();
         accesses.retain(|access| access.operation == Operation::Write && access.path == path);
@@ -129,6 +130,7 @@ mod tests {
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         let mut periodic_sync = PeriodicSync::default();
         fs.record();
+        // `recorded` returns the operations since its last call. Only a sync can be among them.
         let synced = [9, 1, 4, 5, 7, 10].map(|bytes| {
             periodic_sync.add(&*file, bytes).unwrap();
             !fs.recorded().is_empty()

@@ -26,8 +26,8 @@ pub use overlay::OverlayFs;
 
 use std::path::Path;
 
-/// Number of bytes that a long copy writes between two syncs. This is `UNSYNCED_COPY_BYTES` as in release builds, for
-/// callers that need a constant.
+/// Number of bytes that a long copy writes between two syncs. This is the value of `UNSYNCED_COPY_BYTES` in release
+/// builds, for callers that need a constant. Tests can change only `UNSYNCED_COPY_BYTES`.
 pub const COPY_SYNC_BYTES: usize = UNSYNCED_COPY_BYTES.in_release();
 
 limits::limit! {

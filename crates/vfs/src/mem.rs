@@ -66,7 +66,7 @@ impl MemFs {
         disk.fault = Fault::Once { at: disk.operations + n, kind };
     }
 
-    /// Starts to record operations on files, for [`MemFs::recorded`].
+    /// Starts to record the reads, writes, length changes and syncs of files, for [`MemFs::recorded`].
     pub fn record(&self) {
         self.lock().recording = Some(Vec::new());
     }
@@ -78,7 +78,8 @@ impl MemFs {
         self.lock().recording.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Makes the `n`-th sync of a file after this call fail once, without syncing anything.
+    /// Makes the `n`-th sync of any file after this call fail once, without syncing anything; 1 is the next one. Syncs
+    /// of directories do not count.
     pub fn fail_nth_sync(&self, n: u64) {
         self.lock().fault = Fault::Sync { nth: n };
     }
@@ -255,15 +256,17 @@ impl Fs for MemFs {
 }
 
 impl MemFs {
-    /// Removes the entry at `path`, which must be a directory if `directory` is true, and a file otherwise.
-    fn unlink(&self, path: &Path, directory: bool) -> Result<()> {
+    /// Removes the entry at `path`, which must be a directory if `expects_dir` is true, and a file otherwise.
+    fn unlink(&self, path: &Path, expects_dir: bool) -> Result<()> {
         let failed = |kind: io::ErrorKind| Error::new(Operation::Remove, path, kind.into());
         let mut disk = self.lock();
         let (dir, name) = disk.split(path).map_err(failed)?;
         let id = disk.dir(dir).live.get(&name).copied();
         match id.map(|id| matches!(disk.nodes[&id], Node::Dir(_))) {
             None => return Err(failed(io::ErrorKind::NotFound)),
-            Some(found) if found != directory => return Err(failed(io::ErrorKind::InvalidInput)),
+            Some(is_dir) if is_dir != expects_dir => {
+                return Err(failed(io::ErrorKind::InvalidInput));
+            }
             Some(_) => {}
         }
         disk.count(Operation::Remove, path)?;
@@ -291,21 +294,21 @@ impl MemFile {
         }
     }
 
-    /// Counts a change of this file and applies it. If the operation must fail, a part of the change can still be
-    /// applied, see [`MemFs::fail_nth`] and [`MemFs::fail_power_after`].
+    /// Counts a change of this file and applies it. If `Disk::count` returns a planned failure, the change can still be
+    /// applied in part or completely, see [`MemFs::fail_nth`] and [`MemFs::fail_power_after`].
     fn change(&self, operation: Operation, change: Change) -> Result<()> {
         if self.read_only {
             let kind = io::ErrorKind::PermissionDenied;
             return Err(Error::new(operation, &self.path, kind.into()));
         }
-        let range = match &change {
+        let offset_and_bytes = match &change {
             Change::Write(offset, bytes) => (*offset, bytes.len()),
             Change::SetLen(len) => (0, *len),
         };
-        self.record_access(operation, range);
+        self.record_access(operation, offset_and_bytes);
         let mut disk = self.fs.lock();
-        let counted = disk.count(operation, &self.path);
-        match (counted.is_ok(), change, &disk.fault) {
+        let result = disk.count(operation, &self.path);
+        match (result.is_ok(), change, &disk.fault) {
             (true, change, _) => disk.file(self.id).change(change),
             (false, Change::Write(offset, mut bytes), Fault::Once { .. }) => {
                 bytes.truncate(bytes.len() / 2);
@@ -317,7 +320,7 @@ impl MemFile {
             }
             (false, ..) => {}
         }
-        counted
+        result
     }
 
     fn sync(&self) -> Result<()> {
@@ -358,8 +361,8 @@ impl File for MemFile {
     }
 
     fn allocate(&self, len: u64) -> Result<()> {
-        let longer = self.len()?.max(len);
-        self.change(Operation::Allocate, Change::SetLen(index(longer)))
+        let new_len = self.len()?.max(len);
+        self.change(Operation::Allocate, Change::SetLen(index(new_len)))
     }
 
     fn sync_data(&self) -> Result<()> {
@@ -406,6 +409,7 @@ impl Drop for MemFile {
     }
 }
 
+/// Converts an offset or a length to a `usize`.
 fn index(offset: u64) -> usize {
     usize::try_from(offset).expect("a disk in memory is smaller than memory")
 }

@@ -159,7 +159,7 @@ impl OsFile {
         let zeros = vec![0; 1 << 20];
         let mut end = self.len()?;
         while end < len {
-            let step = usize::try_from(len - end).map_or(zeros.len(), |left| left.min(zeros.len()));
+            let step = usize::try_from(len - end).map_or(zeros.len(), |rest| rest.min(zeros.len()));
             self.write_at(&zeros[..step], end)?;
             end += step as u64;
         }
@@ -337,7 +337,8 @@ mod tests {
         fs::write(&path, b"abc").unwrap();
         let below_file = path.join("x");
         let open = |path: &Path, mode| OsFs.open(path, mode).unwrap();
-        let (folder, file) = (open(dir.path(), OpenMode::Read), open(&path, OpenMode::Read));
+        // Reading a directory fails, and so does changing or locking a read-only file.
+        let (directory, file) = (open(dir.path(), OpenMode::Read), open(&path, OpenMode::Read));
         // A device cannot be synced.
         let device = open(Path::new("/dev/null"), OpenMode::Write);
         for (result, operation) in [
@@ -349,7 +350,7 @@ mod tests {
             (OsFs.remove_dir_all(&missing), "remove"),
             (OsFs.sync_dir(&missing), "sync directory"),
             (OsFs.exists(&below_file).map(drop), "stat"),
-            (folder.read_at(&mut [0], 0).map(drop), "read"),
+            (directory.read_at(&mut [0], 0).map(drop), "read"),
             (file.write_at(b"x", 0), "write"),
             (file.write_parts_at(&[b"x"], 0), "write"),
             (file.set_len(1), "set the length of"),
@@ -419,6 +420,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let file = OsFs.open(&path, OpenMode::CreateNew).unwrap();
+        // More parts than `PARTS_MAX`, so that several system calls are needed.
         let numbers: Vec<Vec<u8>> = (0..3000_u32).map(|n| n.to_le_bytes().to_vec()).collect();
         let mut parts: Vec<&[u8]> = numbers.iter().map(Vec::as_slice).collect();
         parts.insert(7, b"");

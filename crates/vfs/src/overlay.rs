@@ -45,15 +45,15 @@ impl OverlayFs {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the node of `path`, or `None` if it is unchanged from the base.
+    /// Returns the node of `path`, or `None` if the view has none, so that the caller must look in the base.
     fn find(nodes: &BTreeMap<PathBuf, Node>, path: &Path) -> Option<Node> {
         if let Some(node) = nodes.get(path) {
             return Some(node.clone());
         }
         // If the view has an entry for a parent directory, that directory was removed from the base
         // or does not exist there. So entries of the base below it are not visible.
-        let parent = path.ancestors().skip(1).find_map(|dir| nodes.get(dir));
-        parent.map(|_| Node::Removed)
+        let ancestor = path.ancestors().skip(1).find_map(|dir| nodes.get(dir));
+        ancestor.map(|_| Node::Removed)
     }
 
     fn exists_in(&self, nodes: &BTreeMap<PathBuf, Node>, path: &Path) -> Result<bool> {
@@ -263,12 +263,12 @@ impl Content {
         self.read_base(state.base_len, buffer, offset)?;
         let end = offset + count as u64;
         for (number, page) in state.pages.range(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)) {
-            let at = number * PAGE_BYTES;
-            let (from, to) = (offset.max(at), end.min(at + PAGE_BYTES));
+            let page_start = number * PAGE_BYTES;
+            let (from, to) = (offset.max(page_start), end.min(page_start + PAGE_BYTES));
             // Converts the file offsets `from..to` to indexes in a slice that starts at the file offset `begin`.
-            let range_after =
+            let slice_range =
                 |begin: u64| clamp(from - begin, usize::MAX)..clamp(to - begin, usize::MAX);
-            buffer[range_after(offset)].copy_from_slice(&page[range_after(at)]);
+            buffer[slice_range(offset)].copy_from_slice(&page[slice_range(page_start)]);
         }
         Ok(count)
     }
@@ -281,19 +281,19 @@ impl Content {
         let mut state = self.state();
         let (base_len, end) = (state.base_len, offset + bytes.len() as u64);
         for number in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
-            let at = number * PAGE_BYTES;
+            let page_start = number * PAGE_BYTES;
             let page = match state.pages.entry(number) {
                 Entry::Occupied(page) => page.into_mut(),
                 Entry::Vacant(entry) => {
                     let mut page = vec![0; clamp(PAGE_BYTES, usize::MAX)];
-                    self.read_base(base_len, &mut page, at)?;
+                    self.read_base(base_len, &mut page, page_start)?;
                     entry.insert(page)
                 }
             };
-            let (from, to) = (offset.max(at), end.min(at + PAGE_BYTES));
-            let range_after =
+            let (from, to) = (offset.max(page_start), end.min(page_start + PAGE_BYTES));
+            let slice_range =
                 |begin: u64| clamp(from - begin, usize::MAX)..clamp(to - begin, usize::MAX);
-            page[range_after(at)].copy_from_slice(&bytes[range_after(offset)]);
+            page[slice_range(page_start)].copy_from_slice(&bytes[slice_range(offset)]);
         }
         state.len = state.len.max(end);
         Ok(())
@@ -365,7 +365,8 @@ mod tests {
     use crate::MemFs;
     use std::os::unix::ffi::OsStrExt;
 
-    fn base() -> (Arc<MemFs>, OverlayFs) {
+    /// Returns a base with the file `/d/f` (10,000 bytes with the value 7), and a view of it.
+    fn base_and_overlay() -> (Arc<MemFs>, OverlayFs) {
         let base = Arc::new(MemFs::new());
         base.create_dir_all(Path::new("/d")).unwrap();
         let file = base.open(Path::new("/d/f"), OpenMode::CreateNew).unwrap();
@@ -376,7 +377,7 @@ mod tests {
 
     #[test]
     fn written_data_does_not_affect_the_base() {
-        let (base, overlay) = base();
+        let (base, overlay) = base_and_overlay();
         let path = Path::new("/d/f");
         let file = overlay.open(path, OpenMode::Write).unwrap();
         file.write_at(&[1; 5000], 4000).unwrap();
@@ -396,7 +397,7 @@ mod tests {
 
     #[test]
     fn changed_names_do_not_affect_the_base() {
-        let (base, overlay) = base();
+        let (base, overlay) = base_and_overlay();
         let names = |fs: &dyn Fs, dir: &str| fs.read_dir(Path::new(dir)).unwrap();
         overlay.rename(Path::new("/d/f"), Path::new("/d/g")).unwrap();
         overlay.open(Path::new("/d/new"), OpenMode::CreateNew).unwrap();
@@ -416,7 +417,7 @@ mod tests {
 
     #[test]
     fn files_are_not_directories() {
-        let (_, overlay) = base();
+        let (_, overlay) = base_and_overlay();
         let dir = Path::new("/new");
         overlay.create_dir_all(dir).unwrap();
         overlay.open(&dir.join("f"), OpenMode::CreateNew).unwrap();
@@ -435,7 +436,7 @@ mod tests {
 
     #[test]
     fn locks_of_the_base_are_respected() {
-        let (base, overlay) = base();
+        let (base, overlay) = base_and_overlay();
         let path = Path::new("/d/f");
         let owner = base.open(path, OpenMode::Write).unwrap();
         owner.try_lock().unwrap();
@@ -445,9 +446,10 @@ mod tests {
         other.try_lock().unwrap();
         assert!(base.open(path, OpenMode::Write).unwrap().try_lock().unwrap_err().is_locked());
     }
+
     #[test]
     fn a_lock_is_released_with_its_handle() {
-        let (base, overlay) = base();
+        let (base, overlay) = base_and_overlay();
         let path = Path::new("/d/f");
         let file = overlay.open(path, OpenMode::Write).unwrap();
         file.write_at(b"x", 0).unwrap();
@@ -494,7 +496,7 @@ mod tests {
                 self.0.exists(path)
             }
         }
-        let (base, _) = base();
+        let (base, _) = base_and_overlay();
         let path = Path::new("/d/f");
         // Missing write permission must be an error: the file cannot be locked, so a running member would go unnoticed.
         let denied = ReadOnly(Arc::clone(&base), io::ErrorKind::PermissionDenied);

@@ -72,11 +72,11 @@ impl Disk {
         let fails = match &mut self.fault {
             Fault::None => false,
             Fault::Sync { nth } => {
-                let is_counted = operation == Operation::Sync && *nth > 0;
-                if is_counted {
+                let counts_down = operation == Operation::Sync && *nth > 0;
+                if counts_down {
                     *nth -= 1;
                 }
-                is_counted && *nth == 0
+                counts_down && *nth == 0
             }
             Fault::Once { at, kind: planned } => {
                 kind = *planned;
@@ -104,7 +104,7 @@ impl Disk {
         })
     }
 
-    /// Returns true if the file has a name in `dir` or below.
+    /// Returns true if the file has a live entry in `dir` or in a directory below it.
     pub(super) fn has_name(&self, dir: NodeId, file: NodeId) -> bool {
         match &self.nodes[&dir] {
             Node::Dir(dir) => dir.live.values().any(|id| *id == file || self.has_name(*id, file)),
@@ -213,25 +213,29 @@ impl FileNode {
     /// `odds` / 256. The whole sector is then stored as it was right after that write, so it includes earlier pending
     /// changes of the sector. A change of the length reaches the disk with the same probability.
     pub(super) fn after_crash(&self, odds: usize, random: &mut Random) -> Self {
-        let mut content = self.durable.clone();
-        let mut live = self.durable.clone();
+        let mut on_disk = self.durable.clone();
+        let mut in_memory = self.durable.clone();
         for change in &self.pending {
-            change.apply(&mut live);
+            change.apply(&mut in_memory);
             match change {
-                Change::SetLen(len) if random.happens(odds) => content.resize(*len, 0),
+                Change::SetLen(len) if random.happens(odds) => on_disk.resize(*len, 0),
                 Change::SetLen(_) => {}
                 Change::Write(offset, bytes) => {
                     let first = offset / SECTOR_BYTES;
                     let end = (offset + bytes.len()).div_ceil(SECTOR_BYTES);
                     for at in (first..end).map(|sector| sector * SECTOR_BYTES) {
                         if random.happens(odds) {
-                            write(&mut content, at, &live[at..live.len().min(at + SECTOR_BYTES)]);
+                            write(
+                                &mut on_disk,
+                                at,
+                                &in_memory[at..in_memory.len().min(at + SECTOR_BYTES)],
+                            );
                         }
                     }
                 }
             }
         }
-        Self::synced(content)
+        Self::synced(on_disk)
     }
 }
 
@@ -298,7 +302,7 @@ impl EntryChange {
             Self::Link(name, id) => _ = entries.insert(name.clone(), *id),
             Self::Unlink(name) => _ = entries.remove(name),
             Self::Rename(from, to) => {
-                // The entry also exists after a crash, because no change is applied without the earlier ones.
+                // `from` also exists when `after_crash` applies this change, because it has applied all earlier ones.
                 let id = entries.remove(from).expect("the entry was created by an earlier change");
                 entries.insert(to.clone(), id);
             }

@@ -35,18 +35,19 @@ fn queue() -> MutexGuard<'static, Option<Vec<File>>> {
 
 /// Frees a file in the background if it is removed and larger than one step (`FREED_BYTES`). Otherwise, does nothing.
 pub(super) fn free(file: &File) {
-    // Ignore errors, here and in the thread: the system frees the file when its last handle is
+    // Ignore errors, here and in the thread: the system then frees the whole file at once when its last handle is
     // closed.
     let Ok(Some(file)) = large_and_removed(file) else { return };
     let mut queue = queue();
     if let Some(files) = &mut *queue {
         files.push(file);
     } else {
-        let started = std::thread::Builder::new().name("free".to_owned()).spawn(free_all);
-        *queue = started.is_ok().then(|| vec![file]);
+        let spawned = std::thread::Builder::new().name("free".to_owned()).spawn(free_all);
+        *queue = spawned.is_ok().then(|| vec![file]);
     }
 }
 
+/// Frees the files in `QUEUE` until it is empty. This is the function of the thread.
 fn free_all() {
     loop {
         let mut queue = queue();
@@ -88,12 +89,12 @@ fn next_len(len: u64, free_bytes: u64) -> u64 {
 fn truncate_in_steps(file: &File) -> io::Result<()> {
     let mut len = file.metadata()?.len();
     while len > 0 {
-        let began = Instant::now();
+        let started = Instant::now();
         len = next_len(len, free_bytes(file)?);
         file.set_len(len)?;
         file.sync_data()?;
         // Pause for as long as the step took, so that other users of the disk get half of the time.
-        std::thread::park_timeout(began.elapsed());
+        std::thread::park_timeout(started.elapsed());
     }
     Ok(())
 }
@@ -117,10 +118,11 @@ mod tests {
         assert!(large_and_removed(&file).unwrap().is_none());
         fs::remove_file(&backup).unwrap();
         free(&file);
+        // This call must do nothing, because the directory still has a name.
         free(&File::open(dir.path()).unwrap());
-        let began = Instant::now();
+        let started = Instant::now();
         while file.metadata().unwrap().blocks() > 0 {
-            assert!(began.elapsed().as_secs() < 60, "the file was not freed in time");
+            assert!(started.elapsed().as_secs() < 60, "the file was not freed in time");
             std::thread::yield_now();
         }
     }
@@ -130,7 +132,7 @@ mod tests {
         let _limit = FREED_BYTES.set(10);
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
-        let removed = |_| {
+        let create_and_free = |_| {
             fs::write(&path, vec![1; 10_000]).unwrap();
             let file = File::open(&path).unwrap();
             fs::remove_file(&path).unwrap();
@@ -139,10 +141,10 @@ mod tests {
         };
         // The thread frees several files, exits, and is started again.
         for count in [3, 1, 2] {
-            let files: Vec<File> = (0..count).map(removed).collect();
-            let began = Instant::now();
+            let files: Vec<File> = (0..count).map(create_and_free).collect();
+            let started = Instant::now();
             while files.iter().any(|file| file.metadata().unwrap().len() > 0) || queue().is_some() {
-                assert!(began.elapsed().as_secs() < 60, "the files were not freed in time");
+                assert!(started.elapsed().as_secs() < 60, "the files were not freed in time");
                 std::thread::yield_now();
             }
         }
