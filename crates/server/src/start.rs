@@ -64,6 +64,7 @@ impl Server {
             (true, _) => None,
             (false, true) if config.auto_join => auto_join::find_cluster(&config, &dialer).await?,
             (false, true) => {
+                // Fails if other members report that this member has run before, which means that it has lost its data.
                 join::check_new(&config, &dialer).await?;
                 None
             }
@@ -76,6 +77,7 @@ impl Server {
         });
         let booted = booted.await.map_err(Fatal::ended("start"))??;
         if is_restart && config.check_at_start {
+            // Compares the hash of this member's keys with those of the other members, to detect corruption.
             InitialCheck::new(&config, &booted, &dialer).check().await?;
         }
         Ok(Self::run(config, booted, dialer, metrics, joined_version))
@@ -99,10 +101,10 @@ impl Server {
         joined_version: Option<Version>,
     ) -> Server {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
+        let unix_millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
         let clock = Clock::Since(Instant::now());
         let raft_thread = RaftThread::start();
-        let parts = assemble(config, booted, metrics, (clock, millis), |shared| {
+        let parts = assemble(config, booted, metrics, (clock, unix_millis), |shared| {
             let transport = network::transport(&raft_thread.runtime, shared, dialer);
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });
@@ -112,6 +114,7 @@ impl Server {
         let reporter = FailureReporter::new(Arc::clone(&shared), failure_tx);
         let store = parts.store.expect("`assemble` has created it");
         let driver = reporter.spawn_driver(&raft_thread.runtime, driver_loop, ports, &stages);
+        // The raft thread runs at least until this task has ended.
         raft_thread.driver.send(driver).expect("the thread runs until it has received the driver");
         let mut threads = vec![watches::spawn(parts.hub), raft_thread.thread];
         threads.extend(threads::start(
@@ -138,8 +141,8 @@ impl Server {
         let mut tasks = server.start_tasks(joined_version, task_ports.terms);
         tasks.spawn(boxed(snapshots.run()));
         tasks.spawn(boxed(renewals::forward_batches(server.clone_for_task(), renewal_queue)));
-        // A store of Quorate's first version is compared with the other members (`corruption/unchecked.rs`). If the
-        // keys differ, the comparison returns an error, which stops the member.
+        // A store of Quorate's first version can contain writes that the other members rejected, so its keys are
+        // compared with theirs (`corruption/unchecked.rs`). If they differ, the error stops the member.
         let comparison = corruption::compare_unchecked(server.clone_for_task());
         tasks.spawn(boxed(async move { reporter.report("keys", comparison.await) }));
         let running = Running {

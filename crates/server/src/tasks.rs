@@ -2,6 +2,8 @@
 //! the cluster, accelerate the first election, compact the store, revoke expired leases, end requests that have timed
 //! out, and stop the member after its removal from the cluster.
 //!
+//! A *checkpoint* is a record of a lease's remaining time in the log, from which the next leader continues.
+//!
 //! Simulations have no tasks, and call the functions for leases directly.
 
 pub(crate) mod cluster_version;
@@ -44,8 +46,9 @@ limits::limit! {
     const FIRST_PEERS_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_millis(1);
 }
 
-/// Time until the next batch of revocations after a full one. So at most 16,000 leases per second expire, and most of
-/// the log's capacity remains for clients. (etcd: 1,000 per second, so 100,000 leases take two minutes.)
+/// Time until the next batch of revocations after a full one. With batches of 500, about 16,000 leases per second are
+/// revoked at most, and most of the log's capacity remains for clients. (etcd revokes 1,000 per second, so 100,000
+/// leases take about two minutes.)
 const REVOKE_PAUSE: Duration = Duration::from_millis(31);
 
 /// Time for which a removed member continues to run.
@@ -98,7 +101,7 @@ pub(crate) async fn advance_ticks(server: Server) {
         (tokio::time::interval(PEERS_PERIOD), Instant::now() + FIRST_PEERS_TIMEOUT.get());
     while period.tick().await < deadline {
         let peers = server.transport.active_peers();
-        // Compat: etcd's condition, which is never true in a cluster of two members.
+        // Compat: etcd's condition. `peers` excludes this member, so this never holds in a cluster of two members.
         if peers > 1 {
             // Leave two ticks, in case the heartbeat of a leader arrives late.
             let ticks = election_ticks.saturating_sub(2);
@@ -120,7 +123,7 @@ fn initial_member_count(applied: &Cluster, config: &Config) -> usize {
 }
 
 /// Compacts the store at intervals if this member leads. A follower only records the current revision at intervals, so
-/// that it knows which revision to compact if it becomes the leader.
+/// that it knows which revision to compact if it becomes the leader. `keep` is the history that remains.
 pub(crate) async fn compact(server: Server, keep: AutoCompaction) {
     let shared = &server.shared;
     let revision_now = || mvcc::Read::revision(&server.view());
@@ -141,6 +144,7 @@ pub(crate) async fn compact(server: Server, keep: AutoCompaction) {
                 Some(revision)
             }
             Err(error) => {
+                // `record_period` is also the time until the next attempt.
                 log_failed_compaction(keep, revision, compactor.record_period(), &error);
                 None
             }
@@ -189,13 +193,13 @@ fn log_failed_compaction(keep: AutoCompaction, revision: i64, pause: Duration, e
     }
 }
 
-/// Revokes expired leases while this member leads, and records the remaining time of the other leases for the next
-/// leader.
-/// `terms` receives a notification when a leader's term starts.
+/// Revokes expired leases and proposes checkpoints while this member leads. `terms` receives a notification when a
+/// leader's term starts.
 pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>) {
     let shared = &server.shared;
     let mut next = Instant::now() + LEASE_EXPIRY_PERIOD.get();
-    // Only `start_term` makes a member measure the time of leases, so a follower needs no checks until the next term.
+    // False once a check finds that this member does not measure the time of leases (`is_primary`). Only `start_term`
+    // can change that, so no checks are needed until the next term.
     let mut may_lead = true;
     loop {
         tokio::select! {
@@ -226,14 +230,14 @@ pub(crate) fn start_term(shared: &Shared) {
     let extension = shared.config.election_timeout();
     let (leads, now, mut expiry) = (shared.leads(), shared.now(), shared.expiry());
     // The first entry of the present term must be applied: until then, checkpoints of earlier leaders can be missing.
-    // When the apply stage applies that entry, it updates `expiry.terms()`, and then sends the notification for this
-    // call.
+    // The apply stage sets `expiry.terms().current` when it applies that entry, and then notifies `expire_leases`,
+    // which calls this function. `is_primary` is true if this member already measures the time of leases.
     if leads && !expiry.is_primary() && expiry.terms().current == shared.term() {
         expiry.promote(extension, now);
     }
 }
 
-/// Returns the time from one check for expired leases, which found `due` of them, to the next.
+/// Returns the minimum time from one check for expired leases, which found `due` of them, to the next.
 fn expiry_pause(due: usize) -> Duration {
     if due < LEASE_REVOKE_BATCH.get() { LEASE_EXPIRY_PERIOD.get() } else { REVOKE_PAUSE }
 }
@@ -251,14 +255,15 @@ pub(crate) fn due_leases(shared: &Shared) -> Vec<i64> {
     loop {
         let (now, mut expiry) = (shared.now(), shared.expiry());
         let due = expiry.due(now, LEASE_REVOKE_BATCH.get());
-        // `Expiry::due` can return early, so that renewals get the lock before the next call.
+        // `Expiry::due` limits its work per call, and can return nothing although leases are due. Then call it again,
+        // but release the lock first, so that renewals need not wait.
         if !due.is_empty() || expiry.next_expiry().is_none_or(|next| next > now) {
             return due;
         }
     }
 }
 
-/// Records the remaining time of leases in the log, for the next leader.
+/// Proposes all checkpoints that are due, one entry at a time, and waits for the result of each entry.
 async fn checkpoint(server: &Server) {
     loop {
         let (waiter, result) = waiter();
@@ -280,7 +285,7 @@ pub(crate) fn submit_checkpoints(shared: &Shared, waiter: Waiter) -> Vec<i64> {
     // Keep the lock until the checkpoints are submitted. A renewal proposes an entry that clears the checkpoint of its
     // lease, and that entry must follow the checkpoint in the log.
     let (_expiry, due) = loop {
-        // `due_checkpoints` can return early, so that renewals get the lock before the next call.
+        // As in `due_leases`, an empty result can be incomplete. Renewals get the lock before the next call.
         let mut expiry = shared.expiry();
         let now = shared.now();
         let due = expiry.due_checkpoints(now, checkpoints_max(shared.config.max_request_bytes));
@@ -315,7 +320,7 @@ pub(crate) fn checkpoints_failed(shared: &Shared, leases: Vec<i64>, error: &Erro
     }
 }
 
-/// Returns the request that stores the `remaining_ttl` of leases.
+/// Returns the request that stores checkpoints. Each pair is the id of a lease, and its remaining time in seconds.
 pub(crate) fn checkpoints(leases: impl IntoIterator<Item = (i64, i64)>) -> InternalRaftRequest {
     let checkpoint = |(id, remaining_ttl)| LeaseCheckpoint { id, remaining_ttl };
     let checkpoints = leases.into_iter().map(checkpoint).collect();
@@ -332,13 +337,14 @@ pub(crate) fn revoke_request(id: i64) -> InternalRaftRequest {
 /// Revokes the leases `due` together, so that the requests are entries of one append.
 async fn revoke(server: &Server, due: Vec<i64>) {
     let revokes = due.into_iter().map(|id| async move {
-        let revocation = server.shared.lease_audit.expiring(id);
+        // `None` unless an audit log observes the revocations of leases.
+        let audit_record = server.shared.lease_audit.expiring(id);
         // Do not forward the request: a new leader may have extended the lease.
         let (request_id, revoked) = server.propose_as_leader(revoke_request(id)).await;
-        if let Some(revocation) = revocation {
+        if let Some(audit_record) = audit_record {
             let is_auth_enabled = server.is_auth_enabled();
             let request = ExpiryRequest { id: request_id, is_auth_enabled };
-            server.shared.lease_audit.completed(&revocation, request, &revoked);
+            server.shared.lease_audit.completed(&audit_record, request, &revoked);
         }
         revoked.map_err(|error| (id, error))
     });

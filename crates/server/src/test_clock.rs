@@ -18,15 +18,15 @@ pub(crate) async fn assert_takes(time: Duration, future: impl Future) {
     assert_eq!(took, time_of_sleep(time).await);
 }
 
-/// Checks that `task` is pending at its first poll, and is woken after `time`. It is not polled again, so it can be a
-/// loop that never finishes.
+/// Checks that `task` is pending at its first poll, and is woken after `time`. The task is not polled again, so it can
+/// be a loop that never finishes.
 pub(crate) async fn assert_waits(time: Duration, task: impl Future) {
-    let (mut task, mut waits) = (pin!(task), false);
+    let (mut task, mut was_polled) = (pin!(task), false);
     let first_wait = poll_fn(|context| {
-        if waits {
+        if was_polled {
             return Poll::Ready(());
         }
-        waits = true;
+        was_polled = true;
         assert!(task.as_mut().poll(context).is_pending(), "the task has ended");
         Poll::Pending
     });

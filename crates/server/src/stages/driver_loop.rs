@@ -1,6 +1,6 @@
 //! Runs the driver stage, as a task on the thread that also receives and sends the messages of the peer protocol. This
-//! thread also applies small batches of entries and sends their responses. If the member has no peers, it writes the
-//! log.
+//! thread also applies small batches of entries and sends their responses. If the member has no peers, the thread
+//! writes the log too.
 //!
 //! The driver is the stage that runs raft. It works in *turns*: it processes a batch of inputs, and passes the
 //! resulting work to the log stage (`appends`) and to the apply stage (`applies`).
@@ -62,13 +62,14 @@ pub(crate) async fn run<W: Stage, A: Stage>(
     let mut group_commit = GroupCommitDelay::default();
     let mut tick_timer = TickTimer::new(tick_period, Instant::now());
     let mut wake_timer = WakeTimer::new();
-    let count_requests = |input: &Input| usize::from(matches!(input, Input::Propose { .. }));
+    let count_proposals = |input: &Input| usize::from(matches!(input, Input::Propose { .. }));
     loop {
-        let requests = driver_loop.batch.iter().map(count_requests).sum();
+        let proposals = driver_loop.batch.iter().map(count_proposals).sum();
         let started = Instant::now();
         let turn = driver_loop.run_turn(ports, stages)?;
-        if requests > 0 && turn == Turn::RanStage {
-            group_commit.record_sync(started.into_std(), requests, ports.inputs.len());
+        // On a member without peers, such a turn has synced the log. Other members do not use the measurement.
+        if proposals > 0 && turn == Turn::RanStage {
+            group_commit.record_sync(started.into_std(), proposals, ports.inputs.len());
         }
         match turn {
             Turn::Stopped => return Ok(()),
@@ -82,6 +83,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
                     Instant::now() + delay
                 });
                 let RaftState { lead, leads, .. } = driver_loop.driver.raft_state();
+                // An idle driver needs no ticks. A follower can delay a tick until its next message (`tick_timer.rs`).
                 let next_tick = (!driver_loop.driver.is_idle())
                     .then(|| tick_timer.wake_at(lead != raft::NONE && !leads));
                 let deadline = next_tick.into_iter().chain(next_step).min();
@@ -89,7 +91,7 @@ pub(crate) async fn run<W: Stage, A: Stage>(
             }
         }
         if ports.stop.try_recv() == Err(TryRecvError::Closed) {
-            // The driver delays some appends, whose entries can already be applied. The log must still write them.
+            // The log must still write the appends that the driver has delayed: their entries may be applied already.
             // `send` fails only if the log stage has exited, and that stage has then already reported its error.
             for append in driver_loop.driver.take_last_appends() {
                 let _ = ports.appends.send(append);
@@ -103,7 +105,8 @@ pub(crate) async fn run<W: Stage, A: Stage>(
             tick_timer.message_received();
         }
         if driver_loop.driver.is_single_member() {
-            group_commit.gather(&mut driver_loop.batch, &ports.inputs, count_requests);
+            // If the disk is slow, wait briefly for more proposals, so that they share the next sync.
+            group_commit.gather(&mut driver_loop.batch, &ports.inputs, count_proposals);
         }
     }
 }
@@ -144,7 +147,7 @@ pub(crate) struct DriverLoop<O> {
 /// The result of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// All work was passed on: the next turn waits for an input.
+    /// No stage ran on this thread. The next turn waits for an input, a result or a deadline.
     Idle,
     /// A stage ran on this thread, and its results are available.
     RanStage,
@@ -206,7 +209,8 @@ impl<O: OutputHandler> DriverLoop<O> {
                 && entries().all(|entry| apply::is_quick(entry.data()))
         };
         let entry_count = entries().count();
-        // Without peers, this thread also syncs the log. If it sent the responses of concurrent requests one after the
+        // This thread can send the responses to clients itself, which saves waking the tasks of their connections. But
+        // without peers, it also syncs the log. If it then sent the responses of concurrent requests one after the
         // other, it would delay the later responses and the next sync.
         let sends_responses =
             !driver.is_single_member() || (entry_count == 1 && ports.inputs.is_empty());
@@ -218,6 +222,7 @@ impl<O: OutputHandler> DriverLoop<O> {
         {
             let mut run = || apply.run(std::mem::take(&mut applies));
             if sends_responses {
+                // The connections that get a response are not woken, but recorded for `connections.poll()` below.
                 let (result, woken) = collect_wakes(run);
                 result?;
                 connections = woken;
@@ -334,7 +339,8 @@ mod tests {
         let DriverLoop { driver, output_handler, .. } = driver_loop;
         let driver_loop = DriverLoop::new(driver, CountTurns(output_handler, Arc::clone(&turns)));
         let period = Duration::from_millis(100);
-        let test = async {
+        // Twice: submits a put, waits until the member is idle, and counts the turns in the next 100 tick periods.
+        let count_idle_turns = async {
             let mut counts = Vec::new();
             for _ in 0..2 {
                 shared.submit(put("key", "value"), Box::new(drop));
@@ -346,7 +352,7 @@ mod tests {
             drop(task_ports);
             counts
         };
-        // Before the member leads, the threads of the stages process the first entries.
+        // Simulates the threads of the stages, which the member needs until it leads.
         let run_threads = async {
             loop {
                 sleep(period / 10).await;
@@ -355,7 +361,7 @@ mod tests {
             }
         };
         let test = async {
-            select! { counts = test => counts, () = run_threads => Vec::new() }
+            select! { counts = count_idle_turns => counts, () = run_threads => Vec::new() }
         };
         let (result, counts) = tokio::join!(run(driver_loop, &mut ports, &stages, period), test);
         result.unwrap();
@@ -366,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn the_driver_takes_a_batch_of_its_queue_at_once() {
+    fn a_turn_takes_inputs_up_to_the_batch_limit() {
         let _limit = DRIVER_BATCH_MAX.set(2);
         let mut single = SingleMember::start(Config::default());
         let before = single.member.raft().last_index;
@@ -398,8 +404,8 @@ mod tests {
 
     #[test]
     fn a_single_member_sends_a_response_itself_only_without_concurrent_requests() {
-        // The number of concurrent requests, the size of a batch, and how many responses the driver's thread sends.
-        // With batches of one, only the last request has none waiting after it.
+        // The number of concurrent requests, the limit of a batch, and how many responses the driver's thread sends.
+        // With batches of one, only the last request finds the queue empty when it is applied.
         for (requests, batch_size, inline) in [(1, 2, 1), (2, 2, 0), (3, 1, 1)] {
             let _limit = DRIVER_BATCH_MAX.set(batch_size);
             let mut single = SingleMember::start(Config::default());
@@ -426,6 +432,7 @@ mod tests {
             while single.member.has_work(SimulatedStage::Driver) {
                 single.run(SimulatedStage::Driver);
             }
+            // Consumes the results, so the second call counts only the new ones.
             let applied = || results.iter().filter(|result| result.try_recv().is_ok()).count();
             assert_eq!(applied(), inline);
             single.settle();

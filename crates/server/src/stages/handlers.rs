@@ -71,6 +71,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         published.is_single_voter_leader.store(state.is_single_voter_leader, Ordering::Release);
         if let Some(soft_state) = out.soft_state.take() {
             if !state.leads && self.shared.leads() {
+                // Only the leader measures the time of leases.
                 self.shared.expiry().demote();
             }
             published.leads.store(state.leads, Ordering::Release);
@@ -80,6 +81,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             if previous != soft_state.lead && soft_state.lead != raft::NONE {
                 self.shared.metrics.leader_changes.inc();
             }
+            // The first heartbeat of a new leadership must not count as late.
             self.heartbeats.clear();
             log_leader(self.shared.id, previous, soft_state.lead, state.term);
         }
@@ -160,6 +162,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
 
     fn member_removed(&mut self, id: u64) {
         if id == self.shared.id {
+            // Rejects new requests. The member stops after a delay (`tasks::exit_after_removal`).
             self.shared.leave();
         } else {
             self.peers.remove(id);
@@ -169,6 +172,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
     fn no_space(&mut self, rejected: Vec<(u64, RequestResult)>) {
         let shared = Arc::clone(&self.shared);
         let respond = move || shared.waiters.complete(|| shared.now(), rejected);
+        // `no_space::raise_alarm` calls `respond` after it has tried to activate the NOSPACE alarm.
         self.shared.rejected_for_space.add(Box::new(respond));
     }
 

@@ -85,7 +85,8 @@ pub(crate) enum ApplyRequest {
     Checked { reply: oneshot::Sender<()> },
     /// Requests the present state for a snapshot of the log.
     Snapshot { reply: oneshot::Sender<SnapshotState> },
-    /// Requests the present state as an image, and the content of a raft snapshot for the same index.
+    /// Requests the present state as an image, from which a database file can be written, and the content of a raft
+    /// snapshot for the same index.
     Image { reply: oneshot::Sender<(Image, SnapshotState)> },
     /// Waits for the end of a compaction in progress, and then sends `StoreRequest::Defragment` to the store.
     Defragment { reply: oneshot::Sender<()> },
@@ -111,8 +112,8 @@ pub(crate) enum StoreRequest {
     /// Writes and syncs all records whose entries are durable in the log; the store must never be ahead of the log.
     /// The reply is the index up to which the store is durable.
     Sync(oneshot::Sender<u64>),
-    /// Rewrites the sealed segments of which at least `THOROUGH_PERCENT` percent is unused, to reclaim that space. The
-    /// reply is sent once no such segment remains.
+    /// Reclaims space: rewrites each segment file of the store that receives no more writes, and of which at least
+    /// `THOROUGH_PERCENT` percent (crate `backend`) is unused. The reply is sent once no such segment remains.
     Defragment(oneshot::Sender<()>),
     /// Closes the store and opens another one.
     Replace(Replacing),
@@ -123,8 +124,8 @@ pub(crate) enum StoreRequest {
 pub(crate) struct Replacing {
     /// Notifies the apply stage that the old store is closed. From then on, nothing is written to the old store.
     pub closed: Sender<()>,
-    /// Receives the new store. If the apply stage cannot open one, it drops the sender. The store's thread then exits,
-    /// and the member stops.
+    /// Receives the parts of the new store that the store's thread runs. If the apply stage cannot open the store, it
+    /// drops the sender. The store's thread then exits, and the member stops.
     pub next: Receiver<(Flusher, Compactor)>,
 }
 

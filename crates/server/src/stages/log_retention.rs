@@ -96,8 +96,7 @@ impl LogRetention {
         // Add the size of the entries since the previous compaction, or since the first entry that a follower needs.
         let from = self.retained.back().map_or(compactable, |(last, _)| *last);
         self.retained.push_back((index, bytes(from, index)));
-        // While the retained entries exceed the limit, give up the followers that need the oldest
-        // ones.
+        // While the retained entries exceed the limit, give up the followers that need the oldest ones.
         loop {
             self.retained.retain(|(last, _)| *last > compactable);
             let retained: u64 = self.retained.iter().map(|(_, bytes)| bytes).sum();
@@ -140,6 +139,8 @@ mod tests {
         to - from
     }
 
+    /// Follower 2 receives a snapshot at index 10. `compactable` takes the index of a compaction, the tick, and the
+    /// follower's last matching index.
     #[test]
     fn entries_are_retained_until_the_follower_has_them() {
         let mut retention = LogRetention::new(10);
@@ -172,15 +173,15 @@ mod tests {
         retention.transfer_started(2, 10, 0);
         assert_eq!(retention.compactable_index(50, 1_000_000, lacks_all, entries_of_a_byte), 10);
         retention.transfer_ended(2, 1_000_000);
-        let silent = 1_000_000 + SILENT_MAX;
-        assert_eq!(retention.compactable_index(60, silent, lacks_all, entries_of_a_byte), 10);
-        retention.message_received(2, silent);
+        let latest = 1_000_000 + SILENT_MAX;
+        assert_eq!(retention.compactable_index(60, latest, lacks_all, entries_of_a_byte), 10);
+        retention.message_received(2, latest);
         assert_eq!(
-            retention.compactable_index(70, silent + SILENT_MAX, lacks_all, entries_of_a_byte),
+            retention.compactable_index(70, latest + SILENT_MAX, lacks_all, entries_of_a_byte),
             10
         );
         assert_eq!(
-            retention.compactable_index(80, silent + SILENT_MAX + 1, lacks_all, entries_of_a_byte),
+            retention.compactable_index(80, latest + SILENT_MAX + 1, lacks_all, entries_of_a_byte),
             80
         );
         retention.transfer_started(2, 10, 0);
@@ -205,11 +206,11 @@ mod tests {
         let mut compactable =
             |index| retention.compactable_index(index, 1, |_| Some(0), entries_of_a_byte);
         assert_eq!([compactable(50), compactable(110)], [10, 10], "100 bytes are kept");
-        assert_eq!(compactable(111), 60, "the first follower needs another snapshot");
+        assert_eq!(compactable(111), 60, "follower 2 needs another snapshot");
         assert_eq!(
             [compactable(150), compactable(151)],
             [60, 151],
-            "the second follower exceeds the limit at index 151"
+            "follower 3 exceeds the limit at index 151"
         );
     }
 }

@@ -14,6 +14,9 @@
 //!                                         |  frames
 //!                                         +----------> store --> segment files
 //! ```
+//! `appends` are writes to the log, `applies` are batches of committed entries, and `frames` are groups of records in
+//! the format of the store's files.
+//!
 //! Invariants:
 //! - the driver of a member with peers never waits for another stage;
 //! - the log and the apply stage never wait for the driver, because the channel for their results has no limit;

@@ -24,12 +24,12 @@ use tokio::sync::watch;
 /// after the driver. The store's thread exits when all senders of requests to it are dropped.
 ///
 /// The store writes only entries that are durable in the log, so it must exit after the log to contain all applied
-/// entries. For this reason, the log's thread keeps the sender `store_requests` until it has closed the log.
+/// entries. For this reason, the log's thread keeps `store_sender` until it has closed the log.
 pub(crate) fn start(
     reporter: &FailureReporter,
     stages: Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
     store: StoreStage,
-    (receivers, store_requests): (StageReceivers, WakingSender<StoreRequest>),
+    (receivers, store_sender): (StageReceivers, WakingSender<StoreRequest>),
 ) -> [JoinHandle<()>; 3] {
     let Stages { log, apply } = stages;
     let StageReceivers { appends, wal_snapshots, log_nudges, log_parker, .. } = receivers;
@@ -37,9 +37,10 @@ pub(crate) fn start(
     let wal_thread = reporter.thread("wal", move || {
         log::run(&log, (&appends, &wal_snapshots, &log_nudges), &log_parker)?;
         if let Some(last_index) = close_log(log)? {
+            // Closing has synced the log, so the store may now write all entries.
             durable.store(last_index, Ordering::Release);
         }
-        drop(store_requests);
+        drop(store_sender);
         Ok(())
     });
     let StageReceivers { applies, apply_requests, apply_nudges, apply_parker, .. } = receivers;

@@ -2,7 +2,7 @@
 //!
 //! It is a kernel timer (`timerfd`), because a tokio timer would cause 50 % more context switches in an idle member,
 //! for two reasons. Tokio wakes the thread one extra time, up to 64 ms before the deadline. And the runtime wakes
-//! itself whenever a timer is set to an earlier time than all its other timers.
+//! its thread whenever a timer is set to an earlier time than all other timers of the runtime.
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
@@ -66,6 +66,7 @@ impl WakeTimer {
     }
 }
 
+/// Sets the kernel timer to expire once, at `deadline`. `None` stops the timer.
 fn set(timer: &AsyncFd<OwnedFd>, deadline: Option<Instant>) {
     // A time of zero stops the timer, so a deadline that has passed becomes a nanosecond.
     let remaining = deadline.map(|deadline| {

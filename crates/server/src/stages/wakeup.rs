@@ -1,8 +1,9 @@
 //! Channels of threads that sleep until there is work.
 //!
-//! A blocking receiver of `crossbeam_channel` first calls `sched_yield` several times, which is quicker if the next item
-//! arrives within microseconds. At everyday load, items arrive less often, and these system calls cost more than the
-//! work. So a thread that uses [`receive`] parks as soon as its channel is empty, and [`WakingSender`] unparks it.
+//! A blocking receiver of `crossbeam_channel` first calls `sched_yield` several times, which is quicker than sleeping
+//! if the next item arrives within microseconds. At everyday load, items arrive less often, and these system calls cost
+//! more than the work. So a thread that uses [`receive`] parks as soon as its channel is empty, and [`WakingSender`]
+//! unparks it.
 
 use crate::sync::{Parker, Receiver, Sender, Unparker, unbounded};
 use crossbeam_channel::{RecvTimeoutError, SendError, TryRecvError, TrySendError};
@@ -41,14 +42,14 @@ impl<T> WakingSender<T> {
         self.sender.as_ref().expect("only `drop` takes it")
     }
 
-    /// Sends an item. If the channel is full, this waits for space.
+    /// Sends an item. If the channel is bounded and full, this waits for space.
     pub(crate) fn send(&self, item: T) -> Result<(), SendError<T>> {
         self.sender().send(item)?;
         self.wake.unpark();
         Ok(())
     }
 
-    /// Sends an item, or returns it if the channel is full.
+    /// Sends an item, or returns it if the channel is full or has `items_max` items.
     pub(crate) fn try_send(&self, item: T) -> Result<(), TrySendError<T>> {
         if self.sender().len() >= self.items_max {
             return Err(TrySendError::Full(item));

@@ -1,7 +1,8 @@
 //! Tests of how long the background tasks sleep between two checks.
 //!
 //! Most tests run a task for a `SingleMember`, whose clock only the test advances. The task needs a `Server`, so
-//! `SingleMember::handle` borrows the threads and connections of an unrelated member, `running`.
+//! `SingleMember::handle` borrows the threads and connections of an unrelated member, `running`. The mock `other` is
+//! the leader of that member, and responds to every request with 404.
 
 use super::timeouts::TIMEOUT_CHECK_PERIOD;
 use super::*;
@@ -27,8 +28,8 @@ async fn requests_are_checked_when_one_may_have_timed_out() {
     assert_waits(request_timeout, expire_waiters(server.clone())).await;
     // With a request, the task sleeps for the request's `remaining` milliseconds, but at least for the period of 90 ms.
     for (id, (remaining, pause)) in (1..).zip([(2000, 2000), (91, 91), (89, 90)]) {
-        let times = (now, millis(remaining));
-        assert!(server.shared.waiters.register(id, RequestKind::Read, times, Box::new(drop)));
+        let timing = (now, millis(remaining));
+        assert!(server.shared.waiters.register(id, RequestKind::Read, timing, Box::new(drop)));
         assert_waits(millis(pause), expire_waiters(server.clone())).await;
         server.shared.waiters.complete(|| now, [(id, Ok(Reply::Done))]);
     }
@@ -64,7 +65,7 @@ async fn leases_are_checked_when_one_may_have_expired() {
 }
 
 #[tokio::test]
-async fn a_member_that_does_not_lead_checks_leases_only_once_in_each_term() {
+async fn lease_checks_pause_without_leadership_and_resume_when_a_term_starts() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, running) = other.start_follower().await;
     let single = SingleMember::start(Config::default());
@@ -84,8 +85,8 @@ async fn a_member_that_does_not_lead_checks_leases_only_once_in_each_term() {
     };
     // The task is polled three times: at its start, for its only check, and when the timeout expires.
     assert_eq!(count_polls().await, 3);
-    // Only the lease timers were demoted above: in raft, `single` still leads. So the start of a term promotes them
-    // again, and the periodic checks resume.
+    // `demote` above has only stopped the timers of leases: in raft, `single` still leads. So the start of a term
+    // starts them again, and the periodic checks resume.
     terms_tx.send(()).await.unwrap();
     assert!(count_polls().await > 50, "the leader checks each second");
     tokio::time::resume();
@@ -120,11 +121,12 @@ async fn slow_reads_are_counted_once_in_each_request_timeout() {
     let mut task = pin!(expire_waiters(server.clone()));
     let (request_timeout, millisecond) =
         (server.config().request_timeout(), Duration::from_millis(1));
-    let times = [millisecond, request_timeout - millisecond, millisecond];
-    for (id, (time, count)) in (1..).zip(times.into_iter().zip([1, 1, 2])) {
-        single.advance_clock(time);
-        let expired = (server.shared.now(), Duration::ZERO);
-        assert!(server.shared.waiters.register(id, RequestKind::Read, expired, Box::new(drop)));
+    let pauses = [millisecond, request_timeout - millisecond, millisecond];
+    for (id, (pause, count)) in (1..).zip(pauses.into_iter().zip([1, 1, 2])) {
+        single.advance_clock(pause);
+        // The start and the timeout of the read, which has therefore already expired.
+        let timing = (server.shared.now(), Duration::ZERO);
+        assert!(server.shared.waiters.register(id, RequestKind::Read, timing, Box::new(drop)));
         let next_check = timeout(request_timeout * 3 / 2, &mut task).await;
         assert!(next_check.is_err(), "the task does not end");
         assert_eq!(server.metrics().reads_slow.get(), count, "read {id}");

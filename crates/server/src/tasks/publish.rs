@@ -1,5 +1,5 @@
-//! The task that publishes the name and client URLs of a member through the log. The member serves clients from then
-//! on.
+//! The task that publishes the name and client URLs of a member through the log. The member serves clients only
+//! after that.
 
 use crate::requests::older_members;
 use crate::shared::Shared;
@@ -40,14 +40,14 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
             published = propose_attributes(&server, joined_version) => published,
         };
         match published {
-            Ok(for_older_members) => break for_older_members,
+            Ok(may_be_for_etcd_3_4) => break may_be_for_etcd_3_4,
             Err(Error::Api(api::Error::Stopped)) => return,
             Err(error) => {
                 tracing::warn!(%error, "failed to publish local member to cluster through raft")
             }
         }
-        // A restarted member rejects requests while it has many entries to apply. So each applied
-        // batch is a reason to try again.
+        // A restarted member rejects requests while it has many entries to apply. So each applied batch is a reason
+        // to try again.
         tokio::select! {
             _ = applied.changed() => {}
             () = sleep(PUBLISH_RETRY_PERIOD.get()) => {}
@@ -83,6 +83,7 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
 /// Waits until this member has installed a snapshot from the leader, and the list of members has its name and URLs. If
 /// the snapshot includes the proposed entry, this member never applies that entry, so the proposal receives no result.
 async fn published_by_snapshot(shared: &Shared) {
+    // `installed` is the index of the last installed snapshot, or 0 if there is none.
     let is_in_snapshot =
         |_: &u64| shared.installed.load(Ordering::Acquire) > 0 && is_published(shared);
     // This cannot fail, because the sender lives as long as the member.
@@ -111,6 +112,7 @@ async fn propose_attributes(
     server: &Server,
     joined_version: Option<Version>,
 ) -> Result<bool, Error> {
+    // "Older members" are members that may run etcd 3.4.
     if !server.find_older_members(joined_version).await? {
         let request = attributes_request(&server.shared);
         return server.propose(request).await.map(|_| false);
@@ -173,7 +175,7 @@ mod tests {
             server.propose(request).await.expect("the member exists");
         };
         let op = Op::of(&attributes_request(&server.shared));
-        // Counts the successful requests in the current form. `rename` sends one too.
+        // Counts the successful requests that set a member's name and URLs in the current form, as `rename` does.
         let requests = || server.metrics().requests.of(op).good.read().count;
         set_cluster_version(&server, "3.4.0").await;
         rename().await;
@@ -184,7 +186,7 @@ mod tests {
         rename().await;
         tokio::join!(publish_again(&server), set_cluster_version(&server, "3.7.0"));
         assert!(is_published(&server.shared));
-        assert_eq!(requests(), before + 2);
+        assert_eq!(requests(), before + 2, "`rename` and `publish_again` have sent one each");
         server.stop().await;
     }
 
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_publishes_its_name_again_after_an_error() {
+    async fn publish_again_retries_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, running) = other.start_follower().await;
         // The request with this URL is too large, so each attempt fails. As in etcd, the metrics count such a request

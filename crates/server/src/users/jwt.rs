@@ -58,20 +58,20 @@ struct Signer {
 /// replaces `older`, whose tokens are dropped.
 #[derive(Debug, Default)]
 struct VerifiedTokens {
-    newer: FxHashMap<VerifiedToken, Claims>,
-    older: FxHashMap<VerifiedToken, Claims>,
+    newer: FxHashMap<CacheKey, Claims>,
+    older: FxHashMap<CacheKey, Claims>,
 }
 
 /// The claims of a token. Times are in Unix seconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Claims {
     username: Arc<str>,
-    /// The auth revision at which the token was issued.
+    /// The auth revision at which the token was issued. That revision increases with each change of users or roles.
     revision: u64,
     /// The claim `nbf`: the first second in which the token is valid, or `i64::MIN` without this claim.
     not_before: i64,
     /// The claim `exp`: the first second in which the token is expired, or `i64::MAX` without this claim.
-    until: i64,
+    expires_at: i64,
 }
 
 impl Jwt {
@@ -80,7 +80,7 @@ impl Jwt {
     /// # Errors
     /// [`JwtError`].
     pub fn open(options: JwtOptions) -> Result<Self, JwtError> {
-        // Returns `None` for an empty file.
+        // Returns `None` if the option is not set or its file is empty.
         let read = |option, path: &Option<PathBuf>| {
             let Some(path) = path else { return Ok(None) };
             let content =
@@ -122,23 +122,24 @@ impl Jwt {
             .ok()
     }
 
+    /// Like `user`, at the time `now` in Unix seconds. The error is the reason for the log.
     fn user_at(&self, token: &Arc<str>, now: i64) -> Result<(Arc<str>, u64), &'static str> {
         // The last bytes of the token select the shard. They belong to the signature, so they are evenly distributed.
-        let random = token.as_bytes().last_chunk().copied();
-        let cached = self.0.verified_tokens.lock(random).claims(token);
+        let last_bytes = token.as_bytes().last_chunk().copied();
+        let cached = self.0.verified_tokens.lock(last_bytes).claims(token);
         let is_new = cached.is_none();
-        let claims = cached.map_or_else(|| self.0.check(token), Ok)?;
-        claims.check(now)?;
+        let claims = cached.map_or_else(|| self.0.verify(token), Ok)?;
+        claims.check_validity_period(now)?;
         if is_new {
-            self.0.verified_tokens.lock(random).remember(Arc::clone(token), claims.clone());
+            self.0.verified_tokens.lock(last_bytes).remember(Arc::clone(token), claims.clone());
         }
         Ok((claims.username, claims.revision))
     }
 }
 
 impl Signer {
-    /// Returns the claims of a token, if its signature is valid.
-    fn check(&self, token: &str) -> Result<Claims, &'static str> {
+    /// Returns the claims of a token, if its signature is valid. Does not check its validity period.
+    fn verify(&self, token: &str) -> Result<Claims, &'static str> {
         let parts = token.rsplit_once('.').and_then(|(signed, signature)| {
             let (header, claims) = signed.split_once('.')?;
             (!claims.contains('.')).then_some((signed, header, claims, signature))
@@ -172,22 +173,22 @@ impl Claims {
                 reason = "the cast returns the nearest possible number"
             )]
             revision: revision as u64,
-            not_before: time(claims, "nbf", i64::MIN)?,
-            until: time(claims, "exp", i64::MAX)?,
+            not_before: time_claim(claims, "nbf", i64::MIN)?,
+            expires_at: time_claim(claims, "exp", i64::MAX)?,
         })
     }
 
-    fn check(&self, now: i64) -> Result<(), &'static str> {
+    fn check_validity_period(&self, now: i64) -> Result<(), &'static str> {
         match now {
-            _ if now >= self.until => Err("it has expired"),
+            _ if now >= self.expires_at => Err("it has expired"),
             _ if now < self.not_before => Err("it is not valid yet"),
             _ => Ok(()),
         }
     }
 }
 
-/// Returns a time from the claims, or `default` if there is no such time.
-fn time(claims: &Value, name: &str, default: i64) -> Result<i64, &'static str> {
+/// Returns the claim `name` in Unix seconds, or `default` if the claim is missing or 0.
+fn time_claim(claims: &Value, name: &str, default: i64) -> Result<i64, &'static str> {
     let Some(time) = claims.get(name) else { return Ok(default) };
     // Compat: 0 means that there is no time, and fractions of a second are ignored.
     match time.as_f64().ok_or("one of its times is no number")? {
@@ -200,11 +201,12 @@ fn time(claims: &Value, name: &str, default: i64) -> Result<i64, &'static str> {
     }
 }
 
-/// A token whose hash covers only the end of the signature, because these bytes are as good as random.
+/// A token as a key of the cache. Its hash covers only the end of the signature, because these bytes are as good as
+/// random. Equality compares the whole token.
 #[derive(Debug, PartialEq, Eq)]
-struct VerifiedToken(Arc<str>);
+struct CacheKey(Arc<str>);
 
-impl Hash for VerifiedToken {
+impl Hash for CacheKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let bytes = self.0.as_bytes();
         state.write(&bytes[bytes.len().saturating_sub(16)..]);
@@ -215,7 +217,7 @@ impl VerifiedTokens {
     /// Returns the claims of a token if it is in the cache. Moves a token from `older` to `newer`, so that tokens in
     /// use stay cached.
     fn claims(&mut self, token: &Arc<str>) -> Option<Claims> {
-        let token = VerifiedToken(Arc::clone(token));
+        let token = CacheKey(Arc::clone(token));
         if let Some(claims) = self.newer.get(&token) {
             return Some(claims.clone());
         }
@@ -228,7 +230,7 @@ impl VerifiedTokens {
         if self.newer.len() >= VERIFIED_TOKENS_MAX.get() {
             self.older = std::mem::take(&mut self.newer);
         }
-        self.newer.insert(VerifiedToken(token), claims);
+        self.newer.insert(CacheKey(token), claims);
     }
 }
 
@@ -242,8 +244,8 @@ impl std::fmt::Debug for Jwt {
     }
 }
 
-/// Two values are equal if they have the same options. The keys are not compared, because they are read only once, at
-/// the start.
+/// Two values are equal if they have the same options. The keys are not compared: their files are read only once, at
+/// the start, so the same options mean the same keys.
 impl PartialEq for Jwt {
     fn eq(&self, other: &Self) -> bool {
         self.0.options == other.0.options
@@ -288,14 +290,14 @@ mod tests {
     #[test]
     fn each_method_verifies_its_tokens() {
         for (method, public, private) in key_formats::pairs() {
-            let signs = jwt(method, None, Some(&private));
-            let token: Arc<str> = signs.sign("ann", 7).unwrap().into();
-            let found = || Some(("ann".into(), 7));
-            assert_eq!(signs.user(&token), found(), "{method}");
+            let signer = jwt(method, None, Some(&private));
+            let token: Arc<str> = signer.sign("ann", 7).unwrap().into();
+            let expected = || Some(("ann".into(), 7));
+            assert_eq!(signer.user(&token), expected(), "{method}");
             if let Some(public) = public {
-                let verifies = jwt(method, Some(&public), None);
-                assert_eq!(verifies.user(&token), found(), "{method}");
-                assert_eq!(verifies.sign("ann", 7), None);
+                let verifier = jwt(method, Some(&public), None);
+                assert_eq!(verifier.user(&token), expected(), "{method}");
+                assert_eq!(verifier.sign("ann", 7), None);
             }
         }
     }
@@ -340,8 +342,9 @@ mod tests {
             assert_eq!(found[0], found[1]);
             found[0].clone()
         };
+        // The time is `NOW`, 1700000000. In JSON with two values for `username`, the second one counts.
         let ann = |revision| Some(("ann".into(), revision));
-        for (claims, found) in [
+        for (claims, expected) in [
             (r#""revision":3"#, ann(3)),
             (r#""revision":3.0,"exp":0,"nbf":0"#, ann(3)),
             (r#""revision":3,"exp":1700000001"#, ann(3)),
@@ -357,14 +360,14 @@ mod tests {
             (r#""revision":3,"username":7"#, None),
             (r#""revision":3,"#, None),
         ] {
-            assert_eq!(user(&format!(r#"{{"username":"ann",{claims}}}"#)), found, "{claims}");
+            assert_eq!(user(&format!(r#"{{"username":"ann",{claims}}}"#)), expected, "{claims}");
         }
         assert_eq!(user(r#"{"revision":3}"#), None);
         assert_eq!(user("[]"), None);
     }
 
     #[test]
-    fn invalid_signatures_are_rejected() {
+    fn tokens_with_another_key_or_method_or_an_invalid_signature_are_rejected() {
         // The keys differ: a trailing newline in the file is part of the secret.
         let (one, other) =
             (jwt("HS256", None, Some(b"secret")), jwt("HS256", None, Some(b"secret\n")));
@@ -380,8 +383,8 @@ mod tests {
         let (header, _) = signed.split_once('.').unwrap();
         let forged = format!("{header}.{}.{signature}", BASE64.encode(claims));
         let unsigned = format!("{header}.{}.", BASE64.encode(claims));
-        let more = format!("{valid}.{signature}");
-        for bad in [&*forged, &unsigned, &more, signed, header, "", ".", "..", "abcdefgh.7"] {
+        let four_parts = format!("{valid}.{signature}");
+        for bad in [&*forged, &unsigned, &four_parts, signed, header, "", ".", "..", "abcdefgh.7"] {
             assert_eq!(one.user(&bad.into()), None, "{bad}");
         }
     }
@@ -401,7 +404,7 @@ mod tests {
     #[test]
     fn the_cache_keeps_the_latest_tokens() {
         let _limit = VERIFIED_TOKENS_MAX.set(3);
-        let claims = Claims { username: "a".into(), revision: 3, not_before: 0, until: NOW };
+        let claims = Claims { username: "a".into(), revision: 3, not_before: 0, expires_at: NOW };
         // Adds each character of `tokens` as a token, and looks up `used` after each. Returns the tokens that remain.
         let cached = |tokens: &str, used: &str| -> String {
             let mut cache = VerifiedTokens::default();
@@ -410,7 +413,7 @@ mod tests {
                 cache.claims(&used.into());
             }
             let is_cached = |token: &char| {
-                let token = VerifiedToken(token.to_string().into());
+                let token = CacheKey(token.to_string().into());
                 [&cache.newer, &cache.older].iter().any(|part| part.contains_key(&token))
             };
             tokens.chars().filter(is_cached).collect()

@@ -87,15 +87,16 @@ impl Keys {
         private: Option<&[u8]>,
     ) -> Result<Self, JwtError> {
         if let Some(algorithm) = hmac_algorithm(method) {
-            // Compat: as in etcd, every byte of the file is part of the secret, including a trailing
-            // newline.
+            // Compat: as in etcd, every byte of the file is part of the secret, including a trailing newline.
             let secret = private.ok_or(JwtError::MissingKey("priv-key"))?;
             let key = || Box::new(hmac::Key::new(algorithm, secret));
             return Ok(Self { private: Some(Private::Hmac(key())), public: Public::Hmac(key()) });
         }
         let algorithm = algorithm(method).ok_or_else(|| JwtError::Method(method.to_owned()))?;
-        let private = private.map(|file| first_key(file, "priv-key", |der| algorithm.private(der)));
-        let public = public.map(|file| first_key(file, "pub-key", |der| algorithm.public(der)));
+        let private =
+            private.map(|file| first_key(file, "priv-key", |der| algorithm.parse_private(der)));
+        let public =
+            public.map(|file| first_key(file, "pub-key", |der| algorithm.parse_public(der)));
         let keys = match (private.transpose()?, public.transpose()?) {
             (None, None) => return Err(JwtError::MissingKey("pub-key or priv-key")),
             (private, Some(public)) => Self { private, public: Public::Key(public) },
@@ -104,8 +105,8 @@ impl Keys {
                 Self { private: Some(private), public: Public::Key(public) }
             }
         };
-        // Check that the two keys form a pair: the public key must verify a signature of the private
-        // key. This works for all types of keys, and with any text.
+        // Check that the two keys form a pair: the public key must verify a signature of the private key. This works
+        // for all types of keys. The signed text does not matter.
         let signature = keys.sign(method.as_bytes()).unwrap_or_default();
         if keys.can_sign() && !keys.verify(method.as_bytes(), &signature) {
             return Err(JwtError::Mismatch);
@@ -143,11 +144,12 @@ impl Keys {
 }
 
 impl Private {
+    /// Returns the public key that belongs to this private key.
     fn public(&self, algorithm: Algorithm) -> Result<ParsedPublicKey, JwtError> {
         let public = match self {
-            Self::Rsa(key, _) => algorithm.public(key.public_key().as_ref()),
-            Self::Ecdsa(key) => algorithm.public(key.public_key().as_ref()),
-            Self::Ed25519(key) => algorithm.public(key.public_key().as_ref()),
+            Self::Rsa(key, _) => algorithm.parse_public(key.public_key().as_ref()),
+            Self::Ecdsa(key) => algorithm.parse_public(key.public_key().as_ref()),
+            Self::Ed25519(key) => algorithm.parse_public(key.public_key().as_ref()),
             Self::Hmac(_) => Err("it has none".to_owned()),
         };
         public.map_err(|reason| JwtError::Key { option: "priv-key", reason })
@@ -164,8 +166,8 @@ impl Algorithm {
         }
     }
 
-    /// Reads a private key in DER: PKCS#8, or the older format for the type of key.
-    fn private(self, der: &[u8]) -> Result<Private, String> {
+    /// Reads a private key in DER: PKCS#8, PKCS#1 for RSA, or SEC1 for ECDSA.
+    fn parse_private(self, der: &[u8]) -> Result<Private, String> {
         use signing::{EcdsaKeyPair, Ed25519KeyPair, RsaKeyPair};
         let key = match self {
             Self::Rsa(encoding, _) => RsaKeyPair::from_pkcs8(der)
@@ -180,12 +182,12 @@ impl Algorithm {
     }
 
     /// Reads a public key: a key or a certificate in DER, or the raw bytes that `public_key()` of a key pair returns.
-    fn public(self, der: &[u8]) -> Result<ParsedPublicKey, String> {
+    fn parse_public(self, der: &[u8]) -> Result<ParsedPublicKey, String> {
         let certificate = X509Certificate::from_der(der).ok();
         let der = certificate.as_ref().map_or(der, |(_, found)| found.public_key().raw);
         let key = match self {
             Self::Rsa(_, algorithm) => {
-                // If the size is unknown, the bytes are no RSA key, which `ParsedPublicKey::new` reports.
+                // Bytes that are not an RSA key pass this check, and `ParsedPublicKey::new` rejects them.
                 let bits = rsa_bits(der).unwrap_or(RSA_BITS_MIN);
                 if bits < RSA_BITS_MIN {
                     return Err(format!(
@@ -285,11 +287,11 @@ pub(super) mod key_formats {
     pub(super) fn ec() -> ([Pem; 2], Pem) {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let pkcs8 = pem::parse(key.serialize_pem()).unwrap();
-        // Find the SEC1 key inside PKCS#8. It starts with a DER header of two bytes, followed by `start`: the version
+        // Find the SEC1 key inside PKCS#8. It starts with a DER header of two bytes, followed by `marker`: the version
         // (the integer 1), and the header of an octet string of 32 bytes.
-        let start = [2, 1, 1, 4, 32];
-        let version = pkcs8.contents().windows(5).position(|bytes| bytes == start).unwrap();
-        let sec1 = Pem::new("EC PRIVATE KEY", &pkcs8.contents()[version - 2..]);
+        let marker = [2, 1, 1, 4, 32];
+        let marker_offset = pkcs8.contents().windows(5).position(|bytes| bytes == marker).unwrap();
+        let sec1 = Pem::new("EC PRIVATE KEY", &pkcs8.contents()[marker_offset - 2..]);
         ([pkcs8, sec1], pem::parse(key.public_key_pem()).unwrap())
     }
 }
@@ -332,20 +334,20 @@ mod tests {
         // The bytes are the object identifier of the curve P-256.
         let parameters =
             pem::encode(&Pem::new("EC PARAMETERS", [6, 8, 42, 134, 72, 206, 61, 3, 1, 7]));
-        let saved = |text: String| text.into_bytes();
+        let utf8 = |text: String| text.into_bytes();
         let files = [
-            saved(key.clone()),
-            saved(key.replace('\n', "\r\n")),
-            saved(format!("\u{feff}{key}")),
+            utf8(key.clone()),
+            utf8(key.replace('\n', "\r\n")),
+            utf8(format!("\u{feff}{key}")),
             format!("\u{feff}{key}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            saved(key.trim_end().to_owned()),
-            saved(format!("Bag Attributes\n    friendlyName: etcd\n{key}")),
+            utf8(key.trim_end().to_owned()),
+            utf8(format!("Bag Attributes\n    friendlyName: etcd\n{key}")),
             [b"M\xfcller's key\n", key.as_bytes()].concat(),
-            saved(key.replace('\n', "\n    ")),
-            saved(key.replace('\n', "\n\n")),
+            utf8(key.replace('\n', "\n    ")),
+            utf8(key.replace('\n', "\n\n")),
             // The format of `openssl ecparam -genkey`.
-            saved(format!("{parameters}{key}")),
-            saved(format!("{}{key}", pem::encode(&public))),
+            utf8(format!("{parameters}{key}")),
+            utf8(format!("{}{key}", pem::encode(&public))),
         ];
         for file in files {
             let loaded = Keys::load("ES256", Some(pem::encode(&public).as_bytes()), Some(&file));
@@ -357,8 +359,8 @@ mod tests {
     fn errors_describe_the_invalid_key() {
         let ([rsa, _], _) = key_formats::rsa();
         let ([_, ec], public) = key_formats::ec();
-        let other = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap().serialize_pem();
-        let other = pem::parse(other).unwrap();
+        let p384 = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap().serialize_pem();
+        let p384 = pem::parse(p384).unwrap();
         let encrypted = Pem::new("ENCRYPTED PRIVATE KEY", [0]);
         let check = |loaded: Result<Keys, JwtError>, expected: &str| {
             let error = loaded.err().map(|error| error.to_string()).unwrap_or_default();
@@ -370,9 +372,10 @@ mod tests {
         check(load("ES1", None, None), "sign-method=\"ES1\" is none of");
         check(load("HS256", Some(&public), None), "missing key data: priv-key");
         check(load("ES256", None, None), "missing key data: pub-key or priv-key");
+        // Each call of `ec` generates a new key, so this private key does not belong to `public`.
         check(load("ES256", Some(&public), Some(&key_formats::ec().0[0])), "keys don't match");
         check(load("ES256", None, Some(&rsa)), "priv-key: PRIVATE KEY: it is not a key on");
-        check(load("ES256", None, Some(&other)), "priv-key: PRIVATE KEY: it is not a key on");
+        check(load("ES256", None, Some(&p384)), "priv-key: PRIVATE KEY: it is not a key on");
         check(load("RS256", None, Some(&ec)), "priv-key: EC PRIVATE KEY: it is not an RSA key");
         check(load("EdDSA", Some(&public), None), "pub-key: PUBLIC KEY: it is not an Ed25519 key");
         check(load("RS256", Some(&public), None), "pub-key: PUBLIC KEY: it is not an RSA key");

@@ -6,7 +6,7 @@
 //! acknowledgement first.
 //!
 //! Rejections, and acknowledgements of appends with entries, are still sent at once. The leader needs a repeated
-//! acknowledgement only if it does not know which entries the follower has, as in state `Probe`. In that case, the
+//! acknowledgement only if it does not know which entries the follower has (raft's state `Probe`). In that case, the
 //! leader waits for at most one more tick.
 
 use raftpb::{Message, MessageType};
@@ -18,7 +18,7 @@ pub(super) struct AckCoalescing {
     last_ack: Option<(u64, u64, u64)>,
     /// If the last received append had no entries and only raised the commit index: the index that its acknowledgement
     /// will contain. Only an acknowledgement of this index may be delayed.
-    expected: Option<u64>,
+    delayable_index: Option<u64>,
     /// The acknowledgement that waits for the next tick.
     delayed: Option<Message>,
 }
@@ -28,7 +28,7 @@ impl AckCoalescing {
     pub(super) fn message_received(&mut self, message: &Message, committed: u64) {
         if message.r#type() == MessageType::MsgApp {
             let has_new_commit = message.entries.is_empty() && message.commit() > committed;
-            self.expected = has_new_commit.then(|| message.index());
+            self.delayable_index = has_new_commit.then(|| message.index());
         }
     }
 
@@ -38,7 +38,7 @@ impl AckCoalescing {
             return Some(message);
         }
         let ack = (message.to(), message.term(), message.index());
-        if self.last_ack == Some(ack) && self.expected == Some(message.index()) {
+        if self.last_ack == Some(ack) && self.delayable_index == Some(message.index()) {
             self.delayed = Some(message);
             return None;
         }

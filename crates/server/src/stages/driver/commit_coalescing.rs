@@ -17,8 +17,8 @@ use std::collections::VecDeque;
 /// The hard state and the responses of skipped appends.
 #[derive(Debug, Default)]
 pub(super) struct CommitCoalescing {
-    /// Term and vote in the last append with a hard state.
-    written: (u64, u64),
+    /// Term and vote of the last hard state that was submitted to the log. The write may still be in progress.
+    term_and_vote: (u64, u64),
     /// The last hard state, if the log lacks its commit index.
     unwritten: Option<HardState>,
     /// The responses of skipped appends, each with the value that `completed` must reach before they are delivered.
@@ -32,19 +32,21 @@ pub(super) struct CommitCoalescing {
 impl CommitCoalescing {
     /// `state` is the last hard state in the log.
     pub(super) fn new(state: HardState) -> Self {
-        Self { written: (state.term(), state.vote()), ..Self::default() }
+        Self { term_and_vote: (state.term(), state.vote()), ..Self::default() }
     }
 
-    /// Accepts an append from raft, and returns it for the log. If it has no hard state, it gets that of the skipped
-    /// appends. Returns `None` to skip an append that has no entries, no snapshot, and no new term or vote.
+    /// Accepts an append from raft, and returns it for the log. Returns `None` to skip an append that has no entries,
+    /// no snapshot, and no new term or vote. A returned append that had no hard state gets the unwritten one.
     pub(super) fn filter(&mut self, mut append: Message) -> Option<Message> {
+        // Raft sets `term` only in appends that carry a hard state.
         let state = append.term.map(|_| HardState {
             term: append.term,
             vote: append.vote,
             commit: append.commit,
         });
-        let has_new_vote = state.is_some_and(|state| (state.term(), state.vote()) != self.written);
-        if append.entries.is_empty() && append.snapshot.is_none() && !has_new_vote {
+        let has_new_term_or_vote =
+            state.is_some_and(|state| (state.term(), state.vote()) != self.term_and_vote);
+        if append.entries.is_empty() && append.snapshot.is_none() && !has_new_term_or_vote {
             self.unwritten = state.or(self.unwritten);
             if !append.responses.is_empty() {
                 self.responses.push_back((self.submitted, append.responses));
@@ -52,7 +54,7 @@ impl CommitCoalescing {
             return None;
         }
         match state {
-            Some(state) => self.written = (state.term(), state.vote()),
+            Some(state) => self.term_and_vote = (state.term(), state.vote()),
             None => set_hard_state(&mut append, self.unwritten),
         }
         self.unwritten = None;
@@ -91,9 +93,10 @@ impl CommitCoalescing {
 
     /// Returns the next responses whose earlier appends are all complete.
     pub(super) fn next_responses(&mut self) -> Option<Vec<Message>> {
+        // `planted::is` enables a deliberate bug for the simulator to detect. It is false in a real server.
         let completed =
             if planted::is(Bug::ResponsesBeforeLog) { u64::MAX } else { self.completed };
-        let next = self.responses.pop_front_if(|(appends, _)| *appends <= completed);
+        let next = self.responses.pop_front_if(|(required, _)| *required <= completed);
         next.map(|(_, responses)| responses)
     }
 }

@@ -40,8 +40,8 @@ impl DiskStall {
         self.ticks = 0;
     }
 
-    /// Counts a tick; `has_outstanding` is true if appends are outstanding. Returns true if the disk has been stalled
-    /// for [`DISK_STALL_TICKS`], and then starts to count again.
+    /// Counts a tick; `has_outstanding` is true if this member leads and appends are outstanding. Returns true if the
+    /// disk has been stalled for [`DISK_STALL_TICKS`], and then starts to count again.
     pub(super) fn tick(&mut self, has_outstanding: bool) -> bool {
         self.ticks = if has_outstanding { self.ticks + 1 } else { 0 };
         let is_stalled = self.ticks / self.divisor >= DISK_STALL_TICKS.get();
@@ -56,7 +56,7 @@ impl DiskStall {
 /// committed entries. Members that do not respond are in state `Probe`, and are not eligible.
 ///
 /// Returns `None` if no voter is eligible, or if this member's disk has written all committed entries. In the latter
-/// case, the disks of the other members are no faster.
+/// case, no quorum has entries that this disk lacks, so the other disks may be just as slow.
 pub(super) fn transfer_target(status: &Status) -> Option<u64> {
     let own = status.basic.id;
     let committed = status.basic.hard_state.commit();

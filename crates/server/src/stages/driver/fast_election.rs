@@ -22,7 +22,7 @@ pub(super) struct FastElection {
 }
 
 impl FastElection {
-    /// Returns true if the process of the previous leader is known to have exited.
+    /// Returns true during a fast election, that is, if the process of the previous leader was reported to have exited.
     pub(super) fn leader_has_exited(&self) -> bool {
         self.failed_leader.is_some()
     }
@@ -41,20 +41,20 @@ impl FastElection {
     }
 
     /// Returns true if this member, whose id is `id`, should campaign at the tick `now`. The remaining voters take
-    /// turns in the order of their ids, and each has two turns. If no voter wins, the usual election follows.
+    /// turns in the order of their ids, and each has two turns of one tick. If none wins, the usual election follows.
     ///
     /// Ends the fast election if a leader is known, this member has become a candidate, or all turns have passed.
     pub(super) fn is_turn(&mut self, id: u64, now: u64, status: impl FnOnce() -> Status) -> bool {
-        let Some((failed_leader, since)) = self.failed_leader else { return false };
+        let Some((failed_leader, reported_at)) = self.failed_leader else { return false };
         let status = status();
         let (state, term) = (status.basic.soft_state, status.basic.hard_state.term());
-        // Raft had forgotten this leader, so it has sent a message since the report, and is alive.
+        // Raft forgot the leader at the report. If raft knows it again, the leader has sent a message, and is alive.
         if state.lead == failed_leader {
             self.false_report = (failed_leader, term);
         }
         let ids = status.config.voters.ids().into_iter();
         let voters: Vec<u64> = ids.filter(|id| *id != failed_leader).collect();
-        let turn = usize::try_from(now - since).unwrap_or(usize::MAX);
+        let turn = usize::try_from(now - reported_at).unwrap_or(usize::MAX);
         let can_campaign = matches!(state.state, StateType::Follower | StateType::PreCandidate);
         if state.lead != NONE || !can_campaign || turn >= 2 * voters.len() {
             self.failed_leader = None;

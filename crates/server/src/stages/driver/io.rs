@@ -1,5 +1,7 @@
 //! The inputs and outputs of the driver, the stage that runs the raft node.
 //!
+//! A step is one call of `Driver::step`: it processes a batch of inputs, and fills an `Outbox`.
+//!
 //! The id of a proposal or a read is the id of its request. The result in `replies` has the same id.
 
 use crate::Error;
@@ -33,17 +35,18 @@ pub(crate) enum Input {
     LogPositions { id: u64, reply: oneshot::Sender<LogPositions> },
     /// Transfers the leadership to another voter.
     TransferLead { to: u64 },
-    /// Requests the confirmation of a linearizable read, by its id.
+    /// A linearizable read with this id. Its result follows once all entries that were committed before it are applied.
     Read(u64),
     /// Requests the status of the raft node.
     Status { reply: oneshot::Sender<raft::Status> },
-    /// A message from a peer.
+    /// A message from a peer, for raft's method `step`.
     Step(Box<Message>),
     /// The log stage has completed a message of `Outbox::appends`: its entries are durable.
     Appended(Box<Message>),
     /// A batch is applied and visible to readers.
     Applied(Applied),
-    /// A snapshot of the log is saved: older entries can be removed from memory, except for the last `keep`.
+    /// A snapshot of the log is saved: the entries that it covers can be removed from memory. The last `keep` of them
+    /// stay for followers that lag, unless they exceed the driver's limits on bytes.
     Compact { snapshot: Box<Snapshot>, keep: u64 },
     /// The transport could not send a message to the peer with this id.
     Unreachable(u64),
@@ -66,7 +69,8 @@ pub(crate) struct Applied {
     pub responses: Vec<Message>,
 }
 
-/// The work that results from a step. The caller can process the fields in any order.
+/// The work that results from a step. The caller can process the fields in any order, except that `replies` must
+/// precede `lost_up_to`.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Raft messages for other members.
@@ -75,7 +79,7 @@ pub(crate) struct Outbox {
     pub appends: Vec<Message>,
     /// Committed entries for the apply stage (`MsgStorageApply`), which reports them with `Input::Applied`.
     pub applies: Vec<Message>,
-    /// Results of reads and membership changes, and of proposals that raft rejected.
+    /// Results of reads and membership changes, and errors for rejected proposals. Each has the id of its request.
     pub replies: Vec<(u64, Result<Reply, Error>)>,
     /// For metrics: the id of the last proposal that raft accepted in this step, and the time of the step.
     pub proposed: Option<(u64, Duration)>,
@@ -102,7 +106,7 @@ pub(crate) struct RaftState {
     pub last_index: u64,
     /// Index up to which the log on disk equals raft's log.
     pub stable: u64,
-    /// Whether this member is the leader and the only member, and has applied all entries that were committed while
-    /// there were other members. Linearizable reads then need no read index.
+    /// Whether this member is the leader and the only member, and has applied all entries that were committed before
+    /// it became so, also before a restart. Linearizable reads then need no read index.
     pub is_single_voter_leader: bool,
 }

@@ -1,7 +1,7 @@
 //! Proposals whose outcome is unknown because the leader failed.
 //!
-//! Proposals that were forwarded to a leader before it failed are either in the logs of a quorum, or lost. Once the
-//! first entry of the next leader is applied on this member, all entries before it are applied too, and their clients
+//! Proposals that were forwarded to a leader before it failed are either in the log of the next leader, or lost. Once
+//! the first entry of that leader is applied on this member, all entries before it are applied too, and their clients
 //! have received results. The remaining clients then receive an error: the outcome of their requests is unknown. etcd
 //! returns the same error after a timeout of seven seconds.
 //!

@@ -39,6 +39,7 @@ mod tests {
 
     #[test]
     fn an_inactive_member_is_reported_once() {
+        // The timeout is 10 ticks. Member 2 sends messages at the ticks 0 and 12, and member 3 at tick 5.
         let mut activity = PeerActivity::new(10);
         activity.message_received(2, 0);
         activity.message_received(3, 5);

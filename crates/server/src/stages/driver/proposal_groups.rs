@@ -34,11 +34,11 @@ pub(super) struct ProposalGroups {
     /// Set while proposals wait: the time since which they wait, and the time at which they become a group.
     delay: Option<(Duration, Duration)>,
     /// Start of the last group.
-    started: Duration,
-    /// The current window, to which new groups are added.
-    measured: Window,
-    /// The previous window, from which the next proposals are predicted. It is empty after a long pause.
-    expected: Window,
+    last_start: Duration,
+    /// The window to which new groups are added.
+    current: Window,
+    /// The window from which the next proposals are predicted. It is empty after a long pause.
+    previous: Window,
 }
 
 /// Statistics of the groups that started in a period of [`WINDOW_INTERVALS`] intervals.
@@ -62,8 +62,8 @@ impl ProposalGroups {
         self.delay = None;
     }
 
-    /// Decides whether the `waiting` proposals are delayed, and returns true if they are. `is_committed` is true if all
-    /// earlier entries are committed.
+    /// Starts, continues or ends the delay, and returns true if the proposals must still wait. `waiting` is their
+    /// number. `is_committed` is true if all earlier entries are committed.
     pub(super) fn delays(&mut self, waiting: usize, is_committed: bool, now: Duration) -> bool {
         let since = self.delay.map_or(now, |(since, _)| since);
         let due = if !(1..=DELAYED_PROPOSALS_MAX.get()).contains(&waiting) {
@@ -79,30 +79,30 @@ impl ProposalGroups {
 
     /// Returns the time at which the next group starts, if earlier entries are committed.
     fn next_start(&self, waiting: usize, now: Duration) -> Duration {
-        let is_frequent = self.expected.proposals
+        let is_rate_high = self.previous.proposals
             >= EXPECTED_PROPOSALS_MIN.get().saturating_mul(WINDOW_INTERVALS);
         // Clients usually wait for a response before they send their next proposal. So if as many proposals wait as the
         // largest group of the previous window had, probably every client has sent one, and a delay would add none.
-        let is_complete = waiting >= self.expected.largest_group as usize;
-        if is_frequent && !is_complete { self.started + GROUP_INTERVAL.get() } else { now }
+        let has_all_clients = waiting >= self.previous.largest_group as usize;
+        if is_rate_high && !has_all_clients { self.last_start + GROUP_INTERVAL.get() } else { now }
     }
 
     /// Records that a group with this number of `proposals` starts, and ends the delay.
     pub(super) fn start(&mut self, proposals: usize, now: Duration) {
         let window = GROUP_INTERVAL.get() * WINDOW_INTERVALS;
-        let elapsed = now.saturating_sub(self.measured.start);
+        let elapsed = now.saturating_sub(self.current.start);
         if elapsed >= window {
-            self.expected =
-                std::mem::replace(&mut self.measured, Window { start: now, ..Window::default() });
+            self.previous =
+                std::mem::replace(&mut self.current, Window { start: now, ..Window::default() });
             if elapsed >= window * 2 {
                 // No group has started for a whole window, so the measured rate is out of date.
-                self.expected = Window::default();
+                self.previous = Window::default();
             }
         }
         let proposals = u32::try_from(proposals).unwrap_or(u32::MAX);
-        self.measured.proposals = self.measured.proposals.saturating_add(proposals);
-        self.measured.largest_group = self.measured.largest_group.max(proposals);
-        (self.started, self.delay) = (now, None);
+        self.current.proposals = self.current.proposals.saturating_add(proposals);
+        self.current.largest_group = self.current.largest_group.max(proposals);
+        (self.last_start, self.delay) = (now, None);
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
 
     /// Returns the state at 1050 ms, just after a group has started. The previous window (1000 to 1050 ms) had one
     /// group of one proposal, and `groups` groups of two proposals.
-    fn after(groups: usize) -> ProposalGroups {
+    fn state_after_groups(groups: usize) -> ProposalGroups {
         let mut state = ProposalGroups::default();
         state.start(1, millis(1000));
         (0..groups).for_each(|_| state.start(2, millis(1040)));
@@ -134,7 +134,7 @@ mod tests {
         // A high rate needs 4 * 25 = 100 proposals in the previous window. 49 groups result in 99 proposals, and 50
         // groups in 101.
         for (groups, due) in [(49, None), (50, Some(millis(1052)))] {
-            let mut state = after(groups);
+            let mut state = state_after_groups(groups);
             assert_eq!(state.delays(1, true, millis(1051)), due.is_some());
             assert_eq!(state.due(), due);
             assert!(!state.delays(1, true, millis(1052)));
@@ -143,14 +143,15 @@ mod tests {
 
     #[test]
     fn a_group_with_the_requests_of_all_clients_starts_at_once() {
-        let mut state = after(1000);
+        let mut state = state_after_groups(1000);
+        // The largest group of the previous window had two proposals, which suggests two clients.
         assert!(state.delays(1, true, millis(1051)));
         assert!(!state.delays(2, true, millis(1051)));
     }
 
     #[test]
     fn a_high_rate_is_forgotten_after_a_pause() {
-        let mut state = after(1000);
+        let mut state = state_after_groups(1000);
         state.start(1, millis(1150));
         assert!(!state.delays(1, true, millis(1151)));
     }

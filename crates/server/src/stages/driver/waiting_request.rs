@@ -1,6 +1,6 @@
 //! Proposals and membership changes that wait for a leader.
 
-/// A request that waits for a leader.
+/// A request that waits for a leader. A proposal can also wait for the end of a leadership transfer.
 #[derive(Debug)]
 pub(super) struct WaitingRequest<T> {
     /// The id of the request, under which the driver replies to it.

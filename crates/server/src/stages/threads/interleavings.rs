@@ -41,6 +41,7 @@ fn check(run: impl Fn() + Send + Sync + 'static) {
     schedules::check(INTERLEAVINGS, run);
 }
 
+/// Returns a configuration in which a compaction takes several steps, with no pause between them.
 fn config() -> Config {
     Config {
         data_dir: "/data".into(),
@@ -151,7 +152,7 @@ impl WatchOutbox for WatchClient {
     }
 }
 
-/// Watches the key that [`put_and_wait`] changes.
+/// Watches the key that [`put_and_wait`] changes. With a `start_revision` of 0, only new events are received.
 fn watch_key(watches: &Watches, start_revision: i64) -> (WatchHandle, watch::Receiver<Received>) {
     let (client, received) = watch::channel(Received::default());
     let handle = watches.open(Box::new(WatchClient(client)));
@@ -255,6 +256,7 @@ struct LeaderConnection {
     disk: MemFs,
     /// Index of the first entry that the leader sends.
     first: u64,
+    /// Publishes the index in the follower's last acknowledgement.
     acknowledged: Arc<watch::Sender<u64>>,
 }
 
@@ -284,7 +286,7 @@ impl Peers for LeaderConnection {
     fn remove(&self, _: u64) {}
 }
 
-/// A member whose leader is the test.
+/// A member whose leader is the test. The leader's term is 2; the initial entries have term 1.
 struct Follower {
     member: RunningMember,
     config: Config,
@@ -308,14 +310,15 @@ impl Follower {
         let member = RunningMember::start(parts(config.clone(), &disk, peers));
         let (members, id) = (members.expect("the URLs differ"), member.shared.id);
         // Choose as the leader the member with the next id after this member's. `late_sync.rs` orders the followers by
-        // id, starting after the leader. This member is then the last, so it delays its writes if the others are a
-        // majority.
+        // id, starting after the leader. This member is then the last, so it delays its writes to the log if the other
+        // members are a majority without it.
         let others = members.iter().map(|other| other.id).filter(|other| *other != id);
         let leader = others.max_by_key(|other| id.wrapping_sub(*other));
         let leader = leader.expect("there are other members");
         Self { member, config, disk, acknowledged, leader }
     }
 
+    /// Passes `message` to the member, as a message of the type `kind` from the leader.
     fn receive(&self, kind: MessageType, message: Message) {
         let (r#type, to) = (Some(kind.into()), Some(self.member.shared.id));
         let (from, term) = (Some(self.leader), Some(2));
@@ -323,8 +326,8 @@ impl Follower {
         received.expect("the driver's queue has capacity");
     }
 
-    /// Receives the entries up to `last`, one per message, and waits until all are applied. `previous` is the index and
-    /// the term of the entry before them.
+    /// Receives the entries up to `last`, one per message, and waits until all are applied. Each entry is a put.
+    /// `previous` is the index and the term of the entry before them.
     fn apply_entries(&self, previous: (u64, u64), last: u64) {
         let append = |(index, log_term): (u64, u64), entries, commit| {
             let (index, log_term, commit) = (Some(index), Some(log_term), Some(commit));
@@ -369,7 +372,7 @@ fn a_stop_writes_entries_that_were_applied_before_they_were_durable() {
         let Follower { member, config, disk, .. } = follower;
         member.stop();
         let restarted = parts(config, &disk.crash(0), NoPeers);
-        assert_eq!(restarted.shared.views.revision(), 3, "the store contains both puts");
+        assert_eq!(restarted.shared.views.revision(), 3, "both puts follow the initial revision 1");
     });
 }
 

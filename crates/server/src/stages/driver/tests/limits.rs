@@ -10,11 +10,12 @@ use raftpb::ConfChangeType;
 use testkit::Logs;
 use tracing::Level;
 
+/// Returns an encoded put of `key`.
 pub(super) fn request(key: &str) -> Bytes {
     apply::encode_request(&put(key, "value"))
 }
 
-/// A request that another member has forwarded.
+/// Returns a put of `key` that member 3 has forwarded to the driver, which is member 1.
 fn forwarded(key: &str) -> Input {
     let entry = Entry { data: Some(request(key)), ..Entry::default() };
     let (kind, from, to) = (MessageType::MsgProp.into(), Some(3), Some(1));
@@ -29,7 +30,7 @@ pub(super) fn change(id: u64) -> Input {
     Input::Configure { id, change }
 }
 
-/// Lets the driver find a leader, and returns the data of the entries that it forwards to the leader.
+/// Passes a heartbeat of a leader to the driver. Returns the data of the entries that the driver then forwards.
 fn find_leader(driver: &mut Driver) -> Vec<Bytes> {
     let sent = step(driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat)))).to_peers;
     let proposals = sent.into_iter().filter(|message| message.r#type() == MessageType::MsgProp);
@@ -73,6 +74,7 @@ fn forwarded_proposals_up_to_the_limit_wait_for_the_end_of_a_leadership_transfer
     for key in ["a", "b", "c"] {
         step(&mut driver, forwarded(key));
     }
+    // The transfer ends: member 2 leads in a later term.
     let heartbeat = Message { term: Some(9), ..from_leader(MessageType::MsgHeartbeat) };
     let sent = step(&mut driver, Input::Step(Box::new(heartbeat))).to_peers;
     let proposals = sent.iter().filter(|message| message.r#type() == MessageType::MsgProp);
@@ -99,7 +101,7 @@ fn forwarded_entries_that_no_member_could_apply_are_dropped() {
     assert_eq!(forward(&[&invalid, &valid, &invalid]), [valid]);
     assert_eq!(forward(&[&invalid]), [""; 0]);
     let warnings = logs.take(Level::WARN);
-    assert_eq!(warnings.len(), 3);
+    assert_eq!(warnings.len(), 3, "there is one warning for each invalid entry");
     assert!(warnings.iter().all(|line| line.contains("from=3")), "{warnings:?}");
 }
 
@@ -135,15 +137,15 @@ fn membership_changes_up_to_the_limit_wait_for_a_leader() {
 
 #[test]
 fn requests_that_wait_for_a_leader_are_dropped_after_the_request_timeout() {
-    // A request times out after 7 s, which are 70 ticks. `left` is the number of requests that still reach the leader.
-    for (ticks, left) in [(70, 3), (71, 0)] {
+    // A request times out after 7 s, which are 70 ticks. `sent` is the number of requests that still reach the leader.
+    for (ticks, sent) in [(70, 3), (71, 0)] {
         let mut driver = driver();
         let proposal = Input::Propose { id: 1, data: request("a") };
         driver.step(&mut vec![proposal, forwarded("b"), change(5)], &mut Outbox::default());
         for _ in 0..ticks {
             step(&mut driver, Input::Tick);
         }
-        assert_eq!(find_leader(&mut driver).len(), left, "after {ticks} ticks");
+        assert_eq!(find_leader(&mut driver).len(), sent, "after {ticks} ticks");
     }
 }
 
@@ -153,12 +155,13 @@ fn a_slow_log_receives_appends_up_to_the_limit() {
     let _limit = APPENDS_MAX.set(3);
     // The append with the first entry of the leader's term is outstanding, so the log accepts two more.
     let (mut driver, first) = leader();
-    let entries =
+    let entry_counts =
         |out: &Outbox| out.appends.iter().map(|message| message.entries.len()).collect::<Vec<_>>();
-    let mut propose = |id| entries(&step(&mut driver, Input::Propose { id, data: "put".into() }));
+    let mut propose =
+        |id| entry_counts(&step(&mut driver, Input::Propose { id, data: "put".into() }));
     assert_eq!([7, 8, 9, 10].map(&mut propose), [vec![1], vec![1], vec![], vec![]]);
     let out = step(&mut driver, Input::Appended(Box::new(first)));
-    assert_eq!(entries(&out), [1], "a completed append releases the next one");
+    assert_eq!(entry_counts(&out), [1], "a completed append releases the next one");
 }
 
 #[test]
@@ -196,6 +199,7 @@ fn the_apply_stage_receives_batches_up_to_the_limit() {
         let entries = out.applies.iter().flat_map(|apply| &apply.entries);
         entries.map(Entry::index).collect::<Vec<_>>()
     };
+    // Each append from the leader adds the entry `index`, and commits it.
     let mut outs: Vec<_> =
         (11..=14).map(|index| step(&mut driver, append(index - 1, 1, index))).collect();
     let applies: Vec<_> = outs.iter().map(indexes).collect();
@@ -229,12 +233,15 @@ fn entries_before_a_snapshot_stay_in_memory_up_to_a_number_of_bytes() {
         settle(&mut driver, Input::Compact { snapshot: Box::new(snapshot), keep: 5000 });
         (last + 1 - raft::Storage::first_index(driver.raw.storage_mut()).unwrap(), bytes)
     }
-    let (all, three) = compact();
-    assert_eq!(all, 7, "the six proposals and the first entry of the leader's term remain");
-    for (bytes_max, left) in [(three, 3), (three - 1, 2)] {
+    let (kept_without_limit, bytes_of_three) = compact();
+    assert_eq!(
+        kept_without_limit, 7,
+        "the six proposals and the first entry of the leader's term remain"
+    );
+    for (bytes_max, kept) in [(bytes_of_three, 3), (bytes_of_three - 1, 2)] {
         for limit in [COMPACTED_LOG_BYTES_MAX, CAUGHT_UP_LOG_BYTES_MAX] {
             let _limit = limit.set(bytes_max);
-            assert_eq!(compact().0, left);
+            assert_eq!(compact().0, kept);
         }
     }
 }
@@ -242,6 +249,7 @@ fn entries_before_a_snapshot_stay_in_memory_up_to_a_number_of_bytes() {
 #[test]
 fn entries_that_a_follower_lacks_stay_in_memory() {
     let _no_delay = proposal_groups::DELAYED_PROPOSALS_MAX.set(0);
+    // With this limit, the leader keeps no entry that all members have acknowledged.
     let _limit = CAUGHT_UP_LOG_BYTES_MAX.set(1);
     for lacking in [0, 1, 3] {
         let (mut driver, append) = leader_of(vec![1, 2, 3]);
@@ -262,8 +270,7 @@ fn entries_that_a_follower_lacks_stay_in_memory() {
 #[test]
 fn the_read_index_retry_interval_is_rounded_down_to_at_least_one_tick() {
     let _limit = read_index::READ_RETRY.set(Duration::from_millis(30));
-    // The heartbeat interval in milliseconds is the length of a tick. The limit is rounded down to whole ticks, but is
-    // at least one.
+    // The heartbeat interval in milliseconds is the length of a tick. `ticks` is the time until the retry.
     for (heartbeat, ticks) in [(1, 30), (10, 3), (20, 1), (2000, 1)] {
         let heartbeat_interval = Duration::from_millis(heartbeat);
         let settings = Config { heartbeat_interval, ..Config::default() };
