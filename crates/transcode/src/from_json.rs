@@ -1,7 +1,7 @@
 //! Converts JSON to encoded protobuf messages.
 //!
-//! Source: `google.golang.org/protobuf/encoding/protojson`, with the options of etcd's gateway:
-//! unknown fields are ignored, and errors contain the position.
+//! Source: `google.golang.org/protobuf/encoding/protojson`, with the option of etcd's gateway that ignores unknown
+//! fields. As in that library, most errors contain the position in the JSON text.
 
 use crate::DEPTH_MAX;
 use crate::json_values::{StringError, decode_base64, parse_double, parse_integer, unquote};
@@ -9,8 +9,8 @@ use crate::scan::{SyntaxError, is_space, value_end};
 use crate::wire::put_varint;
 use api::schema::{Field, Kind, MESSAGES, Message};
 
-/// Converts the JSON value at the start of `text` to an encoded message. Returns the message, and
-/// the position after the value.
+/// Converts the JSON value at the start of `text` to an encoded message. Returns the message, and the position in
+/// `text` after the value. A field with the value `null` counts as absent.
 ///
 /// # Errors
 /// Returns the error message of Go's library. For a text without a value, this is `EOF`
@@ -32,7 +32,7 @@ struct Reader<'a> {
     position: usize,
 }
 
-/// A token, and its position.
+/// A piece of JSON syntax, such as a string with its quotes, and the position of its first byte.
 #[derive(Clone, Copy)]
 struct Token<'a> {
     raw: &'a [u8],
@@ -54,7 +54,7 @@ impl<'a> Reader<'a> {
         self.text.get(self.position).copied().unwrap_or_default()
     }
 
-    /// Returns the next token: a brace, a bracket, a string or a literal.
+    /// Returns the next token: a brace, a bracket, a string, a number, `true`, `false` or `null`.
     fn next(&mut self) -> Token<'a> {
         let first = self.peek();
         let rest = &self.text[self.position..];
@@ -77,21 +77,21 @@ impl<'a> Reader<'a> {
         token
     }
 
-    /// Skips the colon after a name.
+    /// Skips the colon after a name, and the white space before the colon.
     fn skip_colon(&mut self) {
         self.peek();
         self.position += 1;
     }
 
     fn skip_value(&mut self) {
-        let mut open = 0_usize;
+        let mut unclosed = 0_usize;
         loop {
             match self.next().raw[0] {
-                b'{' | b'[' => open += 1,
-                b'}' | b']' => open -= 1,
+                b'{' | b'[' => unclosed += 1,
+                b'}' | b']' => unclosed -= 1,
                 _ => {}
             }
-            if open == 0 {
+            if unclosed == 0 {
                 return;
             }
             if self.peek() == b':' {
@@ -100,11 +100,12 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Formats a position as `(line <line>:<column>)`. Both numbers start at 1, and the column counts characters.
     fn format_position(&self, position: usize) -> String {
         let before = &self.text[..position];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let last = before.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-        format!("(line {line}:{})", String::from_utf8_lossy(last).chars().count() + 1)
+        let last_line = before.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+        format!("(line {line}:{})", String::from_utf8_lossy(last_line).chars().count() + 1)
     }
 
     fn error_at<T>(&self, token: Token<'_>, detail: impl std::fmt::Display) -> Result<T, String> {
@@ -119,7 +120,7 @@ impl<'a> Reader<'a> {
     /// Returns the content of a string token, without its quotes and with its escapes decoded.
     fn string(&self, token: Token<'_>) -> Result<Vec<u8>, String> {
         unquote(token.raw).map_err(|error| {
-            let why = match error {
+            let reason = match error {
                 StringError::Utf8 => "invalid UTF-8".to_owned(),
                 // Compat: after an unpaired UTF-16 surrogate, Go reports the next six bytes (the length of a `\uXXXX`
                 // escape), even if the string ends before them.
@@ -130,7 +131,10 @@ impl<'a> Reader<'a> {
                     }
                 }
             };
-            format!("proto: syntax error {}: {why} in string", self.format_position(token.position))
+            format!(
+                "proto: syntax error {}: {reason} in string",
+                self.format_position(token.position)
+            )
         })
     }
 
@@ -213,8 +217,8 @@ impl<'a> Reader<'a> {
         out: &mut Vec<u8>,
         depth: usize,
     ) -> Result<(), String> {
-        // `wire` is the wire type of protobuf: 0 for a varint, 1 for 8 bytes, 2 for bytes with a length.
-        let tag = |wire: u64| u64::from(field.number) << 3 | wire;
+        // The wire types of protobuf are 0 for a varint, 1 for 8 bytes, 2 for bytes with a length.
+        let tag = |wire_type: u64| u64::from(field.number) << 3 | wire_type;
         if let Kind::Message(index) = field.kind {
             let mut inner = Vec::new();
             self.read_message(&MESSAGES[index], &mut inner, depth)?;
@@ -222,15 +226,15 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         let token = self.next();
-        let text = if token.raw[0] == b'"' { Some(self.string(token)?) } else { None };
-        let integer = || match &text {
+        let unquoted = if token.raw[0] == b'"' { Some(self.string(token)?) } else { None };
+        let integer = || match &unquoted {
             Some(text) => parse_integer(text),
             None => parse_integer(token.raw),
         };
         let fits = |number: Option<i128>, range: std::ops::RangeInclusive<i128>| {
             number.filter(|number| range.contains(number))
         };
-        let (kind, number) = match field.kind {
+        let (type_name, number) = match field.kind {
             Kind::Bool => {
                 let number = match token.raw {
                     b"false" => Some(0),
@@ -244,7 +248,7 @@ impl<'a> Reader<'a> {
             Kind::Uint32 => ("uint32", fits(integer(), 0..=u32::MAX.into())),
             Kind::Uint64 => ("uint64", fits(integer(), 0..=u64::MAX.into())),
             Kind::Double => {
-                let number = match text.as_deref() {
+                let number = match unquoted.as_deref() {
                     Some(b"NaN") => Some(f64::NAN),
                     Some(b"Infinity") => Some(f64::INFINITY),
                     Some(b"-Infinity") => Some(f64::NEG_INFINITY),
@@ -258,7 +262,7 @@ impl<'a> Reader<'a> {
                 return Ok(());
             }
             Kind::Enum(values) => {
-                let number = match &text {
+                let number = match &unquoted {
                     Some(name) => {
                         let found = values.iter().find(|(_, known)| known.as_bytes() == name);
                         // Compat: a value with an unknown name is ignored, like an unknown field.
@@ -270,19 +274,19 @@ impl<'a> Reader<'a> {
                 ("enum", number)
             }
             Kind::String | Kind::Bytes => {
-                let (kind, bytes) = match field.kind {
-                    Kind::String => ("string", text),
-                    _ => ("bytes", text.and_then(|text| decode_base64(&text))),
+                let (type_name, bytes) = match field.kind {
+                    Kind::String => ("string", unquoted),
+                    _ => ("bytes", unquoted.and_then(|text| decode_base64(&text))),
                 };
-                let Some(bytes) = bytes else { return self.invalid_value(token, kind, field) };
+                let Some(bytes) = bytes else { return self.invalid_value(token, type_name, field) };
                 put_bytes(out, tag(2), &bytes);
                 return Ok(());
             }
             Kind::Message(_) => unreachable!("messages were handled above"),
         };
-        let Some(number) = number else { return self.invalid_value(token, kind, field) };
+        let Some(number) = number else { return self.invalid_value(token, type_name, field) };
         put_varint(out, tag(0));
-        // Negative numbers are encoded as 64 bits in two's complement.
+        // Encode the low 64 bits of the `i128`. As protobuf requires, a negative number is then in two's complement.
         let bytes = number.to_le_bytes();
         put_varint(out, u64::from_le_bytes(std::array::from_fn(|index| bytes[index])));
         Ok(())
@@ -294,6 +298,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Appends a field: its tag, the length of `bytes`, and `bytes`.
 fn put_bytes(out: &mut Vec<u8>, tag: u64, bytes: &[u8]) {
     put_varint(out, tag);
     put_varint(out, bytes.len() as u64);
@@ -343,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_repeated_after_another_field_is_rejected() {
+    fn a_duplicate_field_is_rejected_also_if_another_field_is_between() {
         let text = r#"{"key":"YQ==","value":"","key":"Yg=="}"#;
         let want = "proto: (line 1:26): duplicate field \"key\"";
         assert_eq!(read::<pb::PutRequest>("etcdserverpb.PutRequest", text), Err(want.to_owned()));
@@ -433,8 +438,7 @@ mod tests {
         }
     }
 
-    /// Returns messages that are nested `depth` times: a transaction with an operation that is a
-    /// transaction, and so on.
+    /// Returns JSON with `depth` levels of messages. The levels alternate between `TxnRequest` and `RequestOp`.
     fn nested_transactions(depth: usize) -> String {
         (1..depth).rev().fold("{}".to_owned(), |inner, level| match level % 2 {
             1 => format!("{{\"success\":[{inner}]}}"),
@@ -482,6 +486,7 @@ mod tests {
 
     #[test]
     fn doubles_are_converted() {
+        // The field `error` of this message is a double.
         let message = Message::by_name("quoratepb.ActivityResponse").unwrap();
         for (json, number, text) in [
             (r#"{"error":2.5}"#, 2.5, "error:2.5"),

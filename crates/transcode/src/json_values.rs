@@ -18,7 +18,8 @@ pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     json_number(text)?.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// Parses an integer, which can also be written as `1.0` or `1e3`. Returns `None` if the number is not whole.
+/// Parses an integer, which can also be written as `1.0` or `1e3`. Returns `None` if the text is not a JSON number,
+/// if the number is not whole, or if its digits or its value exceed an `i128`.
 pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
     let text = json_number(text)?;
     let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
@@ -27,13 +28,13 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
     let fraction = fraction.trim_end_matches('0');
     // The number is the digits without the decimal point, multiplied by 10 to the power of `shift`.
     let shift = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?;
-    let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
+    let significand: i128 = format!("{whole}{fraction}").parse().ok()?;
     match u32::try_from(shift) {
-        _ if digits == 0 => Some(0),
-        Ok(zeros) => digits.checked_mul(10_i128.checked_pow(zeros)?),
+        _ if significand == 0 => Some(0),
+        Ok(zeros) => significand.checked_mul(10_i128.checked_pow(zeros)?),
         Err(_) => {
             let divisor = 10_i128.checked_pow(shift.unsigned_abs())?;
-            (digits % divisor == 0).then_some(digits / divisor)
+            (significand % divisor == 0).then_some(significand / divisor)
         }
     }
 }
@@ -41,7 +42,7 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
 /// Decodes base64. Compat: like Go, accepts the standard and the URL-safe alphabet, and skips line breaks. If the
 /// length of the text, including line breaks, is a multiple of 4, the text must be padded. Otherwise, it must not be.
 pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
-    let is_url = text.iter().any(|byte| b"-_".contains(byte));
+    let is_url_safe = text.iter().any(|byte| b"-_".contains(byte));
     let padding = match text.len() % 4 {
         0 => DecodePaddingMode::RequireCanonical,
         _ => DecodePaddingMode::RequireNone,
@@ -49,7 +50,7 @@ pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
     let config = GeneralPurposeConfig::new()
         .with_decode_padding_mode(padding)
         .with_decode_allow_trailing_bits(true);
-    let engine = GeneralPurpose::new(if is_url { &URL_SAFE } else { &STANDARD }, config);
+    let engine = GeneralPurpose::new(if is_url_safe { &URL_SAFE } else { &STANDARD }, config);
     if text.iter().any(|byte| b"\r\n".contains(byte)) {
         let text: Vec<u8> = text.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect();
         return engine.decode(text).ok();
@@ -78,7 +79,7 @@ pub(crate) fn unquote(raw: &[u8]) -> Result<Vec<u8>, StringError> {
     if !inner.contains(&b'\\') {
         return Ok(inner.to_vec());
     }
-    let code = |position: usize| {
+    let four_hex_digits = |position: usize| {
         let digits =
             inner.get(position..position + 4).and_then(|digits| std::str::from_utf8(digits).ok());
         digits.and_then(|digits| u32::from_str_radix(digits, 16).ok())
@@ -99,14 +100,15 @@ pub(crate) fn unquote(raw: &[u8]) -> Result<Vec<u8>, StringError> {
             b'r' => text.push(b'\r'),
             b't' => text.push(b'\t'),
             b'u' => {
-                let mut code_point = code(position).unwrap_or_default();
+                let mut code_point = four_hex_digits(position).unwrap_or_default();
                 position += 4;
                 if (0xd800..0xe000).contains(&code_point) {
                     // A surrogate pair is a high surrogate (0xd800..0xdc00) followed by a low one (0xdc00..0xe000).
-                    let is_pair =
+                    let can_start_pair =
                         code_point < 0xdc00 && inner.get(position..position + 2) == Some(b"\\u");
-                    let low = code(position + 2).filter(|low| (0xdc00..0xe000).contains(low));
-                    let Some(low) = low.filter(|_| is_pair) else {
+                    let low =
+                        four_hex_digits(position + 2).filter(|low| (0xdc00..0xe000).contains(low));
+                    let Some(low) = low.filter(|_| can_start_pair) else {
                         return Err(StringError::Surrogate { end: 1 + position });
                     };
                     code_point = 0x10000 + ((code_point - 0xd800) << 10) + (low - 0xdc00);

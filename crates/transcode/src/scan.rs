@@ -47,7 +47,7 @@ pub fn value_end(text: &[u8]) -> Result<usize, SyntaxError> {
     // The stack of unclosed objects (true) and arrays (false), with the innermost one last.
     let mut open: Vec<bool> = Vec::new();
     loop {
-        // A value starts here.
+        // A value starts here. `is_object` is true for an object, false for an array, and `None` for other values.
         let is_object = match scanner.peek()? {
             b'{' => Some(true),
             b'[' => Some(false),
@@ -75,7 +75,7 @@ pub fn value_end(text: &[u8]) -> Result<usize, SyntaxError> {
         while !expects_value {
             let Some(is_object) = open.last() else { return Ok(scanner.position) };
             scanner.skip_space();
-            let (end, after) = match is_object {
+            let (end, error_context) = match is_object {
                 true => (b'}', "after object key:value pair"),
                 false => (b']', "after array element"),
             };
@@ -88,7 +88,7 @@ pub fn value_end(text: &[u8]) -> Result<usize, SyntaxError> {
                     scanner.position += 1;
                     open.pop();
                 }
-                _ => return scanner.invalid_character(after),
+                _ => return scanner.invalid_character(error_context),
             }
         }
         scanner.skip_space();

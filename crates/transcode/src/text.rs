@@ -30,13 +30,13 @@ fn write_message(
     while let Some(next) = fields.next()? {
         values.push(next);
     }
-    let index =
+    let schema_index =
         |field: &Field| message.fields.iter().position(|other| other.number == field.number);
-    values.sort_by_key(|(field, _)| index(field));
-    let begin = text.len();
+    values.sort_by_key(|(field, _)| schema_index(field));
+    let message_start = text.len();
     for (field, value) in values {
         let mut write_value = |value: WireValue<'_>| {
-            if text.len() > begin {
+            if text.len() > message_start {
                 text.push(' ');
             }
             text.push_str(field.name);
@@ -82,12 +82,12 @@ fn format_number(kind: Kind, value: u64) -> String {
     }
 }
 
-/// Appends text in double quotes. Unlike `go::quote`, it has short escapes for only three control characters (`\n`,
-/// `\r` and `\t`), and it does not escape invisible characters other than control characters.
+/// Appends `bytes` to `text`, escaped and in double quotes. Unlike `go::quote`, it has short escapes for only three
+/// control characters (`\n`, `\r` and `\t`), and it does not escape invisible characters other than control characters.
 fn quote(bytes: &[u8], text: &mut String) {
     text.push('"');
-    let hex = |text: &mut String, byte: u32| {
-        write!(text, "\\x{byte:02x}").expect("a string takes any text");
+    let write_hex = |text: &mut String, byte: u32| {
+        write!(text, "\\x{byte:02x}").expect("the output is in memory");
     };
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -96,15 +96,15 @@ fn quote(bytes: &[u8], text: &mut String) {
                 '\n' => text.push_str("\\n"),
                 '\r' => text.push_str("\\r"),
                 '\t' => text.push_str("\\t"),
-                '\0'..' ' | '\x7f' => hex(text, character.into()),
+                '\0'..' ' | '\x7f' => write_hex(text, character.into()),
                 // Terminals interpret these control characters.
                 '\u{80}'..='\u{9f}' => write!(text, "\\u{:04x}", u32::from(character))
-                    .expect("a string takes any text"),
+                    .expect("the output is in memory"),
                 character => text.push(character),
             }
         }
         for byte in chunk.invalid() {
-            hex(text, u32::from(*byte));
+            write_hex(text, u32::from(*byte));
         }
     }
     text.push('"');

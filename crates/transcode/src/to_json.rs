@@ -9,8 +9,9 @@ use std::io::Write as _;
 
 /// Appends the JSON of the encoded message `bytes` to `out`. `message` describes its type.
 ///
-/// Omits unknown fields, and fields with their default value, except in a `oneof`. The elements of a repeated field
-/// must be consecutive in `bytes`, as encoders write them; otherwise, the field's name appears more than once.
+/// Fields have their names from the `.proto` file. Unknown fields are omitted. So are fields with their default value,
+/// unless they belong to a `oneof`. The elements of a repeated field must be consecutive in `bytes`, as encoders write
+/// them; otherwise, the field's name appears more than once.
 ///
 /// # Errors
 /// Returns [`Malformed`] if the bytes are not a message of this type. `out` then contains
@@ -33,17 +34,17 @@ fn write_object(
     let depth = depth.checked_sub(1).ok_or(Malformed)?;
     out.push(b'{');
     let mut is_first = true;
-    // The number of the repeated field whose array is open, or 0.
-    let mut open_list = 0;
+    // The field number of the repeated field whose array is open; 0 if no array is open.
+    let mut open_array_field = 0;
     let mut fields = Fields::of(message, bytes);
     while let Some((field, value)) = fields.next()? {
         if is_default(field, value) {
             continue;
         }
-        if open_list == field.number {
+        if open_array_field == field.number {
             out.push(b',');
         } else {
-            if open_list > 0 {
+            if open_array_field > 0 {
                 out.push(b']');
             }
             if !is_first {
@@ -53,7 +54,7 @@ fn write_object(
             out.push(b'"');
             out.extend(field.name.as_bytes());
             out.extend(b"\":");
-            open_list = if field.repeated { field.number } else { 0 };
+            open_array_field = if field.repeated { field.number } else { 0 };
             if field.repeated {
                 out.push(b'[');
             }
@@ -78,7 +79,7 @@ fn write_object(
             (kind, WireValue::Number(value)) => write_number(kind, value, out)?,
         }
     }
-    if open_list > 0 {
+    if open_array_field > 0 {
         out.push(b']');
     }
     out.push(b'}');
@@ -87,17 +88,18 @@ fn write_object(
 
 /// Returns true if the value is omitted, because it is the default of its field.
 fn is_default(field: &Field, value: WireValue<'_>) -> bool {
-    // Without presence (a term of protobuf), a field with the default value is the same as an unset field.
-    let has_no_presence = !field.repeated && field.oneof.is_none();
+    // In a single field outside of a oneof, protobuf does not distinguish the default value from an unset field.
+    let omits_default = !field.repeated && field.oneof.is_none();
     match value {
-        WireValue::Number(value) => has_no_presence && value == 0,
+        WireValue::Number(value) => omits_default && value == 0,
         WireValue::Bytes(bytes) => {
             // In a repeated field of numbers, the bytes are the whole packed list, so an empty list is omitted. In a
             // repeated field of strings or bytes, they are one element, which is written even if it is empty. An empty
             // message is always written, as `{}`.
-            let is_list = field.repeated && !matches!(field.kind, Kind::String | Kind::Bytes);
+            let omits_empty_list =
+                field.repeated && !matches!(field.kind, Kind::String | Kind::Bytes);
             bytes.is_empty()
-                && (has_no_presence || is_list)
+                && (omits_default || omits_empty_list)
                 && !matches!(field.kind, Kind::Message(_))
         }
     }

@@ -12,10 +12,11 @@ pub struct Malformed;
 pub(crate) enum WireValue<'a> {
     /// A varint, or the bits of the `f64` in a field of [`Kind::Double`].
     Number(u64),
+    /// A string, bytes, a nested message, or a packed list of numbers, without the length before it.
     Bytes(&'a [u8]),
 }
 
-/// A reader for the fields of an encoded message. It skips fields that are not in the schema.
+/// A reader for the fields of an encoded message, in their encoded order. It skips fields that are not in the schema.
 pub(crate) struct Fields<'a> {
     message: &'static Message,
     remaining: &'a [u8],
@@ -68,16 +69,18 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
+    /// Returns the field of the schema that has this field number.
     fn find(&mut self, number: u32) -> Option<&'static Field> {
         let fields = self.message.fields;
         let matches = |field: &Field| field.number == number;
-        let ahead = fields[self.hint..].iter().position(matches).map(|index| self.hint + index);
-        let index = ahead.or_else(|| fields.iter().position(matches))?;
+        let from_hint = fields[self.hint..].iter().position(matches).map(|index| self.hint + index);
+        let index = from_hint.or_else(|| fields.iter().position(matches))?;
         self.hint = index;
         Some(&fields[index])
     }
 }
 
+/// Reads a varint, and advances `bytes` past it.
 pub(crate) fn varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {

@@ -1,11 +1,12 @@
-//! The open connections of clients with their figures, and the figures of closed connections by address.
+//! The figures (request counters) of clients: one set for each open connection, and one for all closed connections of
+//! an IP address. `Figures` refer to clients, prefixes and users by *ids*, which are 32-bit hashes of their names.
 //!
 //! A request usually has the same prefix and user as the one before on the same connection. So a connection collects
 //! the figures of such requests, and adds them to the tables of prefixes and users when a request differs, or when
 //! the figures are read. As a result, processors rarely compete for the memory of these tables.
 //!
-//! Other clients use a different prefix each time. So the first request with a prefix is added to the table at once,
-//! which is cheaper than collecting the figures of a single request.
+//! But some clients use a different prefix each time. So the first request after a change of the prefix is added to the
+//! table of prefixes at once, which is cheaper than collecting the figures of a single request.
 
 use crate::figures::{Counters, Figures, Ids, Work};
 use crate::leases::RecentLeases;
@@ -19,8 +20,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 limits::limit! {
-    /// Maximum number of addresses of clients whose connections are closed. With more, the figures of those with the
-    /// least load are merged into one row.
+    /// Maximum number of IP addresses that have their own figures for closed connections. With more addresses, the
+    /// figures of those with the least load are merged into one row.
     pub(crate) const CLOSED_CLIENTS_MAX: usize = 896, random_min 2;
 }
 
@@ -34,7 +35,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Adds a connection.
+    /// Adds a new connection to `clients`, and returns its handle.
     pub(crate) fn new(clients: &Arc<Clients>, address: Option<SocketAddr>) -> Self {
         let connection = Arc::new(Connection::new(address, &clients.hasher));
         let mut connections = clients.connections();
@@ -50,14 +51,14 @@ impl Client {
         self.connection.leases.record(lease, user_id(&self.clients.hasher, user));
     }
 
-    /// Counts work.
+    /// Counts `work` for this connection, for `user` and for the key prefix. `user` is empty if there is none.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count<const N: usize>(&self, user: &str, prefix: &[u8], work: Work<N>) {
         let Self { clients, connection, .. } = self;
         let hash = hash_name(&clients.hasher, prefix);
         let state = &mut *connection.state();
-        // Without authentication, this needs no comparison of bytes.
+        // Equivalent to `state.user != user`, but compares no bytes if `user` is empty, as without authentication.
         if state.user.len() != user.len() || (!user.is_empty() && *state.user != *user) {
             state.change_user(user, connection.id, clients);
         }
@@ -72,6 +73,7 @@ impl Client {
         }
         state.prefix_hash = hash;
         let ids = state.ids(connection.id);
+        // The prefix has changed. The table of prefixes gets the work now; the client and the user get it later.
         state.pending.count_of_sender(work, ids.prefix);
         clients.tables.prefixes.count_in_prefix(hash, prefix, work, ids);
     }
@@ -85,7 +87,7 @@ impl Drop for Client {
 
 #[derive(Debug)]
 struct Connection {
-    /// The id of the address without the port.
+    /// The id of the client: a hash of the address without the port. Connections from the same host have the same id.
     id: u32,
     /// `None` for a client on this machine that does not use the network.
     address: Option<SocketAddr>,
@@ -101,17 +103,17 @@ struct State {
     user_id: u32,
     /// The hash of the prefix of the last request.
     prefix_hash: u64,
-    /// Whether more than one successive request had this prefix.
+    /// Whether `repeated` is collecting work, because successive requests had this prefix.
     is_repeated: bool,
-    /// The name of the prefix, if it is repeated.
+    /// The prefix itself. Only valid while `is_repeated` is true.
     prefix_name: Vec<u8>,
-    /// The work of all successive requests with this prefix except for the first one. No other figures contain it yet.
+    /// The work of the requests that have repeated this prefix. No other figures contain it yet.
     repeated: Counters,
-    /// The figures of successive requests of the same user, which are not in `recent` and the table of users yet.
+    /// Figures of `user` that are in the table of prefixes, but not yet in `recent` or in the table of users.
     pending: Figures,
-    /// Since the start of the current period.
+    /// The figures of the current period, which started with the last call of `Clients::start_period`.
     recent: Figures,
-    /// Before the current period.
+    /// The figures of all earlier periods.
     older: Figures,
 }
 
@@ -144,6 +146,7 @@ impl Connection {
         self.state.lock()
     }
 
+    /// Returns the figures of the connection as a row with this name. Excludes `State::pending` and `State::repeated`.
     fn row(&self, name: Box<[u8]>) -> Row {
         let state = self.state();
         let (recent, older) = (state.recent.clone(), state.older.clone());
@@ -166,7 +169,7 @@ impl State {
         self.prefix_name.extend_from_slice(prefix);
     }
 
-    /// Adds the work of requests with the same prefix to the other figures.
+    /// Moves the work in `repeated` to `pending` and to the table of prefixes.
     #[cold]
     fn add_repeated(&mut self, client: u32, tables: &Tables) {
         self.is_repeated = false;
@@ -175,7 +178,7 @@ impl State {
         tables.prefixes.add(self.prefix_hash, &self.prefix_name, &figures);
     }
 
-    /// Adds the collected figures to the tables.
+    /// Moves all collected work, `repeated` and `pending`, to `recent` and to the tables of prefixes and users.
     fn add_pending(&mut self, client: u32, clients: &Clients) {
         if self.is_repeated {
             self.add_repeated(client, &clients.tables);
@@ -210,8 +213,8 @@ fn user_id(hasher: &RandomState, user: &str) -> u32 {
 pub(crate) struct Clients {
     pub tables: Tables,
     connections: Mutex<Connections>,
-    /// The figures of closed connections by the address without the port. The row without a name has those of unknown
-    /// clients.
+    /// The figures of closed connections by the address without the port. The row without a name has the work of
+    /// unknown clients, and that of addresses that were evicted because the table was full.
     closed: Table<1>,
     hasher: RandomState,
 }
@@ -233,7 +236,7 @@ impl Default for Clients {
 }
 
 impl Clients {
-    /// Adds the figures of a connection to those of its address.
+    /// Removes an open connection, and adds its figures to those of its address in `closed`.
     fn close(&self, number: u64) {
         let mut connections = self.connections();
         let connection = connections.open.remove(&number).expect("a connection is closed once");
@@ -265,6 +268,7 @@ impl Clients {
         }
     }
 
+    /// Starts a new period: moves the `recent` figures of all connections and rows to their `older` figures.
     pub(crate) fn start_period(&self) {
         self.add_pending();
         self.tables.start_period();
@@ -275,7 +279,8 @@ impl Clients {
         self.closed.start_period();
     }
 
-    /// Passes the rows of all open and closed connections to `visit`. Returns the maximum load that a row can lack.
+    /// Passes the rows of all open and closed connections to `visit`. Returns the maximum load that a row of
+    /// `closed` can lack because it was evicted earlier.
     pub(crate) fn visit(&self, mut visit: impl FnMut(&Row)) -> Loads {
         let connections = self.connections();
         connections.open.values().for_each(|open| visit(&open.row(open.name())));
@@ -318,7 +323,8 @@ impl Clients {
     /// Returns the size of all figures in memory.
     #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
-        // The nodes of a map are at least half full, and an allocation needs up to an eighth more than its size.
+        // The nodes of a map are at least half full. An `Arc` has 16 bytes of reference counts, and an allocation needs
+        // up to an eighth more than its size.
         let entry = size_of::<Client>() + 2 * size_of::<(u64, Arc<Connection>)>();
         let entry = entry + (size_of::<Connection>() + 16) * 9 / 8;
         let connections = self.connections();

@@ -25,13 +25,14 @@ const COUNTERS: usize = Counter::SlowRequests as usize + 1;
 
 /// The load for each unit of a [`Counter`], in the order of its variants. A put of a small value is 1.
 ///
-/// The weights are ratios of the instructions that `tests/budget/budget-x86_64.txt` lists: 48,700 for a put, 23,400 for
-/// a range of one key, 11,300 for a change in the store alone, and 390 for an event before it is sent. Large lists take
-/// 500 instructions for each key.
+/// The weights are estimates from the numbers of instructions in `tests/budget/budget-x86_64.txt`: about 50,000 for a
+/// put (`Writes`), 24,000 for a read of one key (`Reads`), and 11,000 for a change in the store alone (`DeletedKeys`).
+/// A read of many keys takes 500 instructions for each key (`ReadKeys`). A watch event takes 390, but that number
+/// excludes the sending of the event, so `Events` has a higher weight.
 ///
 /// Copies in the kernel and writes to the disk take time without instructions of the member. So the weights of bytes
-/// are ratios of processor time (`docs/benchmarks.md`): a list of 20 KB takes as long as a put. Written bytes weigh
-/// four times as much, because they are copied to the log, to the store and to two other members.
+/// are ratios of processor time (`docs/benchmarks.md`): a read of 20 KB takes as long as a put. A written byte weighs
+/// four times as much as a read one, because it is copied to the log, to the store and to two other members.
 const LOADS: [f64; COUNTERS] = [
     0.5,      // Reads
     0.01,     // ReadKeys
@@ -46,17 +47,17 @@ const LOADS: [f64; COUNTERS] = [
     0.0,      // SlowRequests
 ];
 
-/// The number for each [`Counter`].
+/// The value of each [`Counter`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counters([u64; COUNTERS]);
 
-/// Amounts to add to counters. If one of the counters counts requests (`Counter::is_of_requests`), the work is a new
-/// request. Otherwise, it belongs to an earlier request.
+/// Amounts to add to counters. If `Counter::counts_requests` is true for one of the counters, the work is a new
+/// request. Otherwise, it belongs to an earlier request, as the events of a watch do.
 pub(crate) type Work<const N: usize> = [(Counter, u64); N];
 
 impl Counter {
     /// Returns true if this counter counts requests. Each request increases exactly one such counter.
-    const fn is_of_requests(self) -> bool {
+    const fn counts_requests(self) -> bool {
         matches!(self, Self::Reads | Self::Writes | Self::Deletes | Self::Watches)
     }
 }
@@ -65,7 +66,7 @@ impl Counter {
 #[inline(always)]
 #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
 fn votes<const N: usize>(work: Work<N>) -> u32 {
-    let requests = work.iter().filter(|(counter, _)| counter.is_of_requests());
+    let requests = work.iter().filter(|(counter, _)| counter.counts_requests());
     u32::try_from(requests.map(|(_, number)| number).sum::<u64>()).unwrap_or(u32::MAX)
 }
 
@@ -96,7 +97,7 @@ impl Counters {
     }
 }
 
-/// The client, the prefix and the user of requests, as the ids of their rows. 0 means none.
+/// The client, the prefix and the user of requests, as ids: 32-bit hashes of their names. 0 means none.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ids {
     pub client: u32,
@@ -104,8 +105,9 @@ pub(crate) struct Ids {
     pub user: u32,
 }
 
-/// A majority vote, as invented by Boyer and Moore: the id that more than half of all requests have, and the number of
-/// its requests that the others have not outvoted. Without a majority, the vote has any of the ids.
+/// The state of the Boyer-Moore majority vote, which finds the id that more than half of all requests have, in constant
+/// memory. A request with `id` adds a vote, and any other request removes one. If no vote remains to be removed, the
+/// other request's id replaces `id`. If no id has a majority, `id` can be any of them.
 #[derive(Clone, Copy, Debug, Default)]
 struct Vote {
     id: u32,
@@ -133,7 +135,8 @@ impl Vote {
     }
 }
 
-/// The counted work of a prefix, a client or a user.
+/// The counted work of a prefix, a client or a user. The votes find the client, the prefix and the user of most of its
+/// requests, so that a report can show, for example, which client causes the load of a prefix.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
     counters: Counters,
@@ -151,7 +154,7 @@ impl Figures {
         Self { counters, client: vote(ids.client), prefix: vote(ids.prefix), user: vote(ids.user) }
     }
 
-    /// Adds the work of a request to the row of its prefix. This row needs no vote for the prefix.
+    /// Adds the work of a request to the figures of its prefix. These need no vote for the prefix.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count_in_prefix<const N: usize>(&mut self, work: Work<N>, ids: Ids) {
@@ -162,7 +165,7 @@ impl Figures {
     }
 
     /// Adds the work of a request to figures that only have requests of one client and user. The votes for both are
-    /// missing until [`Figures::set_sender`].
+    /// missing until the caller calls [`Figures::set_sender`].
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count_of_sender<const N: usize>(&mut self, work: Work<N>, prefix: u32) {
@@ -184,7 +187,7 @@ impl Figures {
         self.user.merge(other.user);
     }
 
-    /// Returns an estimate of the member's work.
+    /// Returns the estimated cost of the counted work. The unit is a put of a small value.
     #[allow(clippy::cast_precision_loss, reason = "the load is an estimate")]
     pub(crate) fn load(&self) -> f64 {
         self.counters.0.iter().zip(LOADS).map(|(count, load)| *count as f64 * load).sum()
@@ -209,7 +212,7 @@ impl Figures {
         }
     }
 
-    /// Returns the message with these figures, without names.
+    /// Returns these figures as a protobuf message. Its `client`, `prefix` and `user` are empty.
     pub(crate) fn message(&self) -> Activity {
         let get = |counter| i64::try_from(self.counters.get(counter)).unwrap_or(i64::MAX);
         Activity {
@@ -233,14 +236,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_wins_only_if_its_remaining_votes_are_a_quarter_of_the_requests() {
+    fn an_id_wins_only_if_its_remaining_votes_are_at_least_a_quarter_of_the_requests() {
         let mut vote = Vote::default();
         assert_eq!(vote.majority(0), None);
         for (id, votes) in [(1, 1), (2, 1), (3, 1), (2, 2), (4, 1), (2, 4), (0, 1)] {
             vote.merge(Vote { id, votes });
         }
+        // The id 2 has 7 of the 11 requests, and 3 of its votes remain.
         assert_eq!(vote.majority(11), Some(2));
-        assert_eq!(vote.majority(100), None, "most requests did not vote");
+        assert_eq!(vote.majority(100), None, "3 votes are less than a quarter of 100");
     }
 
     #[test]

@@ -1,15 +1,16 @@
 //! Counts the requests of a member by key prefix, client and user, to find out which of them cause its load.
 //!
-//! Layer F2 of `ARCHITECTURE.md`. `crates/serve` calls [`Usage`] for each request and each batch of events, and serves
-//! the figures.
+//! Layer F2 of `ARCHITECTURE.md`. `crates/serve` calls [`Usage`] for each request and each batch of watch events, and
+//! serves the resulting counters, which this crate calls *figures*.
 //!
 //! Invariants:
-//! - Counting a read takes about 200 instructions if the one before it on the same connection had another prefix, and
-//!   otherwise fewer (`tests/budget`).
-//! - All figures together need at most 16 MiB for any number of prefixes and users, and 10,000 clients. If there are
-//!   too many prefixes, those with little load are merged into their parents.
-//! - A request counts once in each group, so that the sums of the groups are equal. Requests without a user are missing
-//!   in the group by user.
+//! - Counting a read takes about 200 instructions (`tests/budget`). It takes fewer if the previous request on the same
+//!   connection had the same prefix.
+//! - With up to 10,000 open connections, all figures together need at most 16 MiB, regardless of the number of prefixes
+//!   and users. If there are too many prefixes, those with little load are merged into their parents: `/a/b/` into
+//!   `/a/`.
+//! - A request counts once for its prefix, once for its client, and once for its user if it has one. So the sums over
+//!   all prefixes and over all clients are equal, and the sum over all users lacks only the requests without a user.
 
 mod clients;
 mod figures;

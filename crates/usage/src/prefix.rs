@@ -1,12 +1,14 @@
-//! The prefix for which a request counts: the part of its keys up to the last slash.
+//! The key prefix to which the load of a request is attributed: the common start of its keys, up to and including the
+//! last slash.
 
 limits::limit! {
-    /// Maximum size in bytes of a prefix. Requests with a longer one count for its part up to an earlier slash.
-    /// Otherwise, a few keys of a megabyte would fill the memory of the figures.
+    /// Maximum size in bytes of a prefix. A longer prefix is truncated after the last slash within this limit.
+    /// Otherwise, a few keys of a megabyte would fill the memory of the usage statistics.
     const PREFIX_BYTES_MAX: usize = 256, random_min 1;
 }
 
-/// Returns the prefix of a key: the part up to and including its last slash. It is empty if there is no slash.
+/// Returns the prefix of a key: the part up to and including its last slash within `PREFIX_BYTES_MAX` bytes. It is
+/// empty if there is no such slash.
 #[must_use]
 #[inline]
 pub fn of_key(key: &[u8]) -> &[u8] {
@@ -22,15 +24,16 @@ pub fn of_range<'a>(key: &'a [u8], range_end: &[u8]) -> &'a [u8] {
         [0] => &[],
         end => {
             let common = key.iter().zip(end).take_while(|(a, b)| a == b).count();
-            // All keys between `a/b` and `a0` start with `a/`, because `0` is the byte after the slash.
-            let is_next = end.len() == common + 1
+            // The keys share one more byte if `end` stops at its first differing byte, and that byte is greater by 1.
+            // For example, all keys between `a/b` and `a0` start with `a/`, because `0` is the byte after the slash.
+            let shares_next_byte = end.len() == common + 1
                 && key.get(common).is_some_and(|byte| byte.checked_add(1) == Some(end[common]));
-            of_key(&key[..common + usize::from(is_next)])
+            of_key(&key[..common + usize::from(shares_next_byte)])
         }
     }
 }
 
-/// Returns the common prefix of two prefixes.
+/// Returns the longest prefix that contains two prefixes: `/a/` for `/a/bc/` and `/a/bd/`.
 #[must_use]
 pub fn common<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
     if a == b {
@@ -39,12 +42,12 @@ pub fn common<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
     up_to_slash(&a[..a.iter().zip(b).take_while(|(a, b)| a == b).count()])
 }
 
-/// Returns the prefix that contains this one: `/a/` for `/a/b/`.
+/// Returns the prefix that contains this one: `/a/` for `/a/b/`. The empty prefix is its own parent.
 pub(crate) fn parent(prefix: &[u8]) -> &[u8] {
     up_to_slash(&prefix[..prefix.len().saturating_sub(1)])
 }
 
-/// Returns the part of `bytes` up to the last slash.
+/// Returns the part of `bytes` up to and including the last slash; empty if there is no slash.
 #[inline]
 fn up_to_slash(bytes: &[u8]) -> &[u8] {
     memchr::memrchr(b'/', bytes).map_or(&[], |slash| &bytes[..=slash])
@@ -58,10 +61,10 @@ mod tests {
     #[test]
     fn the_last_slash_of_any_bytes_is_found() {
         let mut rng = Rng::new(7);
-        for len in 0..2000 {
-            // Many slashes, and bytes that differ from them in one bit.
+        for round in 0..2000 {
+            // Slashes, two bytes that differ from a slash in one bit, and the lowest and highest byte.
             let bytes: Vec<u8> =
-                (0..len % 40).map(|_| [b'/', 0xaf, b'.', 0, 0xff][rng.below(5)]).collect();
+                (0..round % 40).map(|_| [b'/', 0xaf, b'.', 0, 0xff][rng.below(5)]).collect();
             let expected = bytes.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
             assert_eq!(up_to_slash(&bytes), &bytes[..expected], "{bytes:?}");
         }

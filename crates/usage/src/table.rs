@@ -1,11 +1,12 @@
-//! [`Table`], figures by name with limited memory: for prefixes, closed clients and users.
+//! [`Table`], a map with limited memory from names to figures (request counters). There is one table for key prefixes,
+//! one for users, and one for the addresses of closed connections.
 //!
-//! If a shard of the table is full, its rows with the least load are merged into their parents: `/a/b/` into `/a/`. So
-//! the sum of all rows stays exact, but a row that is created again lacks its earlier load. Each shard keeps an upper
-//! bound for this missing load, its `error`.
+//! If a shard of the table is full, its rows with the least load are merged into their parents: `/a/b/` into `/a/`. The
+//! parent of a user or an address is the row without a name. So the sum of all rows stays exact, but a row that is
+//! created again lacks its earlier load. Each shard keeps an upper bound for this missing load, its `error`.
 //!
 //! Invariants:
-//! - The row without a name is never merged.
+//! - The row without a name is never removed.
 //! - While rows are moved to their parents, [`Table::merging`] is locked. All functions that read the whole table lock
 //!   it too, so that they see each request once.
 
@@ -40,7 +41,7 @@ pub(crate) struct ShardLimits {
 struct Shard {
     /// The rows by the hashes of their names. Two names with the same hash share a row. The hash has a random seed, so
     /// users cannot choose such names.
-    rows: HashMap<u64, Row, BuildHasherDefault<HashedKey>>,
+    rows: HashMap<u64, Row, BuildHasherDefault<IdentityHasher>>,
     name_bytes: usize,
     /// The maximum load that a row can lack, because the row was merged into its parent and then created again.
     error: Loads,
@@ -50,9 +51,9 @@ struct Shard {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Row {
     pub name: Box<[u8]>,
-    /// Since the start of the current period ([`Table::start_period`]).
+    /// The figures of the current period, which started with the last call of [`Table::start_period`].
     pub recent: Figures,
-    /// Before the current period.
+    /// The figures of all earlier periods.
     pub older: Figures,
     /// The baseline of [`Usage::most_written_prefixes`]: the written bytes above this number count as growth.
     ///
@@ -68,7 +69,7 @@ pub(crate) struct Loads {
 }
 
 impl Row {
-    /// Returns the figures of the current period, or since the start of the member.
+    /// Returns the figures of the current period if `only_recent` is true, and otherwise those of all periods.
     pub(crate) fn figures(&self, only_recent: bool) -> Figures {
         let mut figures = self.recent.clone();
         if !only_recent {
@@ -117,7 +118,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
         self.add_row(prefix, figures);
     }
 
-    /// Adds recent figures to the row `name`, whose hash is `hash`.
+    /// Adds figures of the current period to the row `name`, whose hash is `hash`. Creates the row if necessary.
     pub(crate) fn add(&self, hash: u64, name: &[u8], figures: &Figures) {
         if let Some(row) = self.shard(hash).rows.get_mut(&hash) {
             return row.recent.merge(figures);
@@ -132,25 +133,28 @@ impl<const SHARDS: usize> Table<SHARDS> {
         }
     }
 
-    /// Adds the figures of `row` to the row with the same name.
+    /// Adds the figures of `row` to the row with the same name, or inserts `row`. If its shard is full, first merges
+    /// half of the shard's rows into their parents.
     pub(crate) fn merge(&self, row: Row) {
         let hash = hash_name(&self.hasher, &row.name);
-        let Some(row) = self.shard(hash).merge(hash, row, self.limits) else { return };
+        let Some(row) = self.shard(hash).try_merge(hash, row, self.limits) else { return };
         let _merging = self.lock_merging();
-        let mut rows = vec![row];
-        // This ends, because the names of merged rows become shorter.
-        while let Some(row) = rows.pop() {
+        let mut to_insert = vec![row];
+        // The loop ends, because each removed row gets the name of its parent, which is shorter.
+        while let Some(row) = to_insert.pop() {
             let hash = hash_name(&self.hasher, &row.name);
             let mut shard = self.shard(hash);
-            if let Some(row) = shard.merge(hash, row, self.limits) {
-                let merged = shard.remove_smaller_half().into_iter();
-                rows.extend(merged.map(|row| Row { name: (self.parent)(&row.name).into(), ..row }));
-                rows.push(row);
+            if let Some(row) = shard.try_merge(hash, row, self.limits) {
+                let removed = shard.remove_smaller_half().into_iter();
+                to_insert.extend(
+                    removed.map(|row| Row { name: (self.parent)(&row.name).into(), ..row }),
+                );
+                to_insert.push(row);
             }
         }
     }
 
-    /// Starts a new period.
+    /// Starts a new period: moves the `recent` figures of all rows to their `older` figures.
     pub(crate) fn start_period(&self) {
         let _merging = self.lock_merging();
         for shard in &self.shards {
@@ -189,7 +193,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
         bytes.sum()
     }
 
-    /// Adds names of six bytes to one shard until it merges rows. Returns the number of rows that it had before.
+    /// Adds names of six bytes to one shard until it is full. Returns the number of rows that fitted into it.
     #[cfg(test)]
     pub(crate) fn fill_shard(&self) -> usize {
         use crate::figures::{Counter, Counters};
@@ -211,7 +215,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
 
     #[inline]
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
-        // The map of a shard uses the lowest and the highest bits of the hash, so others select the shard.
+        // The map of a shard uses the lowest and the highest bits of the hash, so the middle bits select the shard.
         self.shards[id(hash >> 32) as usize % SHARDS].lock()
     }
 
@@ -228,19 +232,21 @@ pub(crate) fn hash_name(hasher: &RandomState, name: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Returns the id for a hash.
+/// Returns the lower 32 bits of a hash. For the hash of a name, they are its id in `Ids`.
 #[allow(clippy::cast_possible_truncation, reason = "the lower half of a hash is a hash")]
 pub(crate) fn id(hash: u64) -> u32 {
     hash as u32
 }
 
 impl Shard {
-    /// Adds the figures of `row` to the row with the same name. Returns `row` if it is new and the shard is full.
-    fn merge(&mut self, hash: u64, row: Row, limits: ShardLimits) -> Option<Row> {
+    /// Adds the figures of `row` to the row with the same name, or inserts `row`. Returns `row` back if it is new and
+    /// the shard is full.
+    fn try_merge(&mut self, hash: u64, row: Row, limits: ShardLimits) -> Option<Row> {
         if let Some(existing) = self.rows.get_mut(&hash) {
             existing.merge(&row);
             return None;
         }
+        // A shard with fewer than two rows accepts a name of any size, because it has no half to remove.
         let is_full = self.rows.len() >= limits.rows
             || self.name_bytes + row.name.len() > limits.name_bytes && self.rows.len() > 1;
         if is_full {
@@ -251,18 +257,18 @@ impl Shard {
         None
     }
 
-    /// Removes the half of the rows with the least load, and returns it.
+    /// Removes the half of the rows with the least load, and returns it. Keeps the row without a name.
     fn remove_smaller_half(&mut self) -> Vec<Row> {
         let load = |row: &Row| match *row.name {
             [] => f64::INFINITY,
             _ => row.recent.load() + row.older.load(),
         };
-        // Removed keys would use space in the map until it grows, so this fills an empty map.
+        // Removing single keys would leave tombstones that make the map grow. So empty the map, and refill it.
         let rows = self.rows.drain().map(|(hash, row)| (load(&row), hash, row));
         let mut rows: Vec<_> = rows.collect();
-        let kept = rows.len() / 2;
-        rows.select_nth_unstable_by(kept, |(a, ..), (b, ..)| b.total_cmp(a));
-        let removed: Vec<Row> = rows.drain(kept..).map(|(.., row)| row).collect();
+        let kept_count = rows.len() / 2;
+        rows.select_nth_unstable_by(kept_count, |(a, ..), (b, ..)| b.total_cmp(a));
+        let removed: Vec<Row> = rows.drain(kept_count..).map(|(.., row)| row).collect();
         self.rows.extend(rows.into_iter().map(|(_, hash, row)| (hash, row)));
         self.name_bytes -= removed.iter().map(|row| row.name.len()).sum::<usize>();
         let loads = removed.iter().map(Row::loads);
@@ -270,18 +276,18 @@ impl Shard {
             recent: a.recent.max(b.recent),
             older: a.older.max(b.older),
         });
-        // The same row can be merged each time, so the errors add up.
+        // A row can be created again and removed by each call, so the errors of all calls add up.
         self.error.recent += largest.recent;
         self.error.older += largest.older;
         removed
     }
 }
 
-/// The hash function for keys that are hashes.
+/// A hasher for keys that are already hashes: it returns the key unchanged.
 #[derive(Clone, Copy, Debug, Default)]
-struct HashedKey(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for HashedKey {
+impl Hasher for IdentityHasher {
     fn write(&mut self, _: &[u8]) {
         unreachable!("the keys are numbers")
     }

@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 /// The credentials of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// The token of a login.
+    /// The token that the client has received for a login.
     pub token: Option<Arc<str>>,
     /// The common name in the client certificate. It names the user only if `--client-cert-auth` is set and the request
     /// has no token.
@@ -64,7 +64,7 @@ impl Identity {
         self.username.is_none()
     }
 
-    /// Returns the header that names the user in an entry of the log, or `None` without a user.
+    /// Returns the header that names the user in an entry of the log, or `None` without a user. Its request id is 0.
     #[must_use]
     pub fn header(&self) -> Option<RequestHeader> {
         let username = self.username.as_deref()?.to_owned();
@@ -90,11 +90,11 @@ impl Server {
     pub fn check_names(&self, request: &InternalRaftRequest) -> Result<(), Error> {
         apply::check_new_name(request)?;
         let auth = self.auth();
-        let is_latin_1 = |name: &str| *auth::name_to_bytes(name) != *name.as_bytes();
-        // The two encodings differ if the request has a name that is not UTF-8: `encode_request` restores its original
-        // bytes.
+        let is_not_utf8 = |name: &str| *auth::name_to_bytes(name) != *name.as_bytes();
+        // A `String` holds a name that is not UTF-8 in an escaped form. `encode_request` restores the original bytes,
+        // and `encode_to_vec` does not. So the two encodings differ if the request has such a name.
         if apply::encode_request(request) != request.encode_to_vec()
-            && !auth.users().chain(auth.roles()).any(is_latin_1)
+            && !auth.users().chain(auth.roles()).any(is_not_utf8)
         {
             return Err(api::Error::InvalidAuthMgmt.into());
         }
@@ -157,8 +157,8 @@ impl Server {
         self.shared.identify_now(credentials)
     }
 
-    /// Returns the user with these credentials. If another member has just issued a simple token, waits until this
-    /// member has applied the entry of that login, at most for the request timeout.
+    /// Returns the user with these credentials. A simple token (not a JWT) is only known to members that have applied
+    /// the entry of its login. So this function waits for that entry, at most for the request timeout.
     ///
     /// # Errors
     /// [`api::Error::InvalidAuthToken`].
@@ -166,7 +166,7 @@ impl Server {
         if let Some(identity) = self.identify_now(credentials) {
             return identity;
         }
-        let index = credentials.token.as_deref().and_then(token_index).unwrap_or_default();
+        let index = credentials.token.as_deref().and_then(login_index).unwrap_or_default();
         let applied = self.shared.wait_applied(index);
         // If the log does not reach this index soon, the token was never issued.
         let _ = tokio::time::timeout(self.config().request_timeout(), applied).await;
@@ -195,17 +195,17 @@ impl Shared {
         };
         let user_and_revision = match &self.config.auth_token {
             AuthToken::Simple => {
-                // Read the revision before looking up the token. If users or roles change in between,
+                // Read the revision before looking up the token. If users or roles change between the two steps,
                 // later checks notice the outdated revision.
                 let revision = self.auth().revision();
                 let mut user = self.tokens.user(token, self.now());
                 if user.is_none()
-                    && let Some(index) = token_index(token)
+                    && let Some(index) = login_index(token)
                 {
                     if self.applied_index() < index {
                         return None;
                     }
-                    // The token may have been applied since the first lookup.
+                    // The login may have been applied since the first lookup.
                     user = self.tokens.user(token, self.now());
                 }
                 user.map(|user| (user, revision))
@@ -221,8 +221,8 @@ impl Shared {
         })
     }
 
-    /// Publishes users and roles, as last applied. This must happen before the keys of the same entries are published,
-    /// so that no client reads them with outdated permissions.
+    /// Publishes users and roles, as last applied. The caller must do this before it publishes the keys that the same
+    /// batch of entries has written, so that no client reads these keys with outdated permissions.
     pub(crate) fn publish_auth(&self, auth: &Arc<AuthStore>) {
         if !Arc::ptr_eq(&self.auth(), auth) {
             *self.auth.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(auth);
@@ -250,9 +250,9 @@ impl Shared {
 
 /// Returns the log index of the login that issued a simple token, or `None` if the token is malformed. The token has
 /// the form `<letters>.<number>`, where the number is that index minus 1.
-fn token_index(token: &str) -> Option<u64> {
-    let (_, index) = token.split_once('.')?;
-    index.parse::<u64>().ok()?.checked_add(1)
+fn login_index(token: &str) -> Option<u64> {
+    let (_, number) = token.split_once('.')?;
+    number.parse::<u64>().ok()?.checked_add(1)
 }
 
 #[cfg(test)]
@@ -312,6 +312,7 @@ mod tests {
         };
         // `name_from_bytes` escapes the byte 0xfc, which is valid in Latin-1 but not in UTF-8.
         let latin_1 = add(auth::name_from_bytes(b"M\xfcller").into_owned());
+        // The same name in UTF-8 is accepted.
         assert_eq!(server.check_names(&add("M\u{fc}ller".to_owned())), Ok(()));
         let rejected = server.check_names(&latin_1);
         assert_eq!(rejected, Err(api::Error::InvalidAuthMgmt.into()));
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_may_continue_while_its_user_can_read_the_keys() {
+    async fn may_still_read_depends_on_the_present_permissions_and_not_on_the_auth_revision() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let config = Config { data_dir: dir.path().to_owned(), ..Config::default() };
         let server = Server::start(config).await.expect("the directory is new");
@@ -406,8 +407,8 @@ mod tests {
         assert_eq!(identify(format!("letters.{applied}")), None);
         let unknown = Some(Err(api::Error::InvalidAuthToken.into()));
         // These tokens are malformed, or name an entry that is applied and has not issued them.
-        for end in ["", ".", ".7.7", &format!(".{}", applied - 1), &format!(".{}", u64::MAX)] {
-            assert_eq!(identify(format!("letters{end}")), unknown, "{end}");
+        for suffix in ["", ".", ".7.7", &format!(".{}", applied - 1), &format!(".{}", u64::MAX)] {
+            assert_eq!(identify(format!("letters{suffix}")), unknown, "{suffix}");
         }
     }
 }

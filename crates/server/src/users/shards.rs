@@ -25,8 +25,8 @@ impl<T> Shards<T> {
         self.0[shard].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns an iterator that locks each shard when it yields the shard.
+    /// Returns all shards. The iterator locks them one by one, as it advances.
     pub(super) fn all(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
-        self.0.iter().map(|part| part.lock().unwrap_or_else(PoisonError::into_inner))
+        self.0.iter().map(|shard| shard.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

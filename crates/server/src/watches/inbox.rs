@@ -16,7 +16,8 @@ limits::limit! {
     pub(crate) const WATCH_INPUTS_MAX: usize = 4096, random_min 1;
 }
 
-/// Creates the queue. The senders wake the watch thread through `parker`.
+/// Creates the queue. Returns its two senders, its receiver, and the number of streams that they share. The senders
+/// wake the watch thread through `parker`.
 pub(super) fn channel(parker: &Parker) -> (Watches, ChangesSender, Receiver<Input>, OpenStreams) {
     let (sender, receiver) = bounded(WATCH_INPUTS_MAX.get());
     let inputs = WakingSender::new(sender, parker);
@@ -58,7 +59,8 @@ impl OpenStreams {
 pub(crate) enum Input {
     /// Entries have changed keys. `compacted` is the compact revision. `view` is the state after the changes, from
     /// which the thread reads previous values. The thread cannot use the latest state instead: `changes` refers to
-    /// records by their locations in the store's files, which are invalid once a snapshot has replaced the store.
+    /// previous values by their locations in the store's files. These locations are invalid once a snapshot has
+    /// replaced the store.
     Changed {
         changes: Vec<Arc<Changes>>,
         compacted: i64,
@@ -171,7 +173,7 @@ impl WatchHandle {
         u32::try_from(self.commands.id % u64::from(u32::MAX)).unwrap_or_default()
     }
 
-    /// Returns the sender of requests.
+    /// Returns the sender for the requests of this stream.
     #[must_use]
     pub fn commands(&self) -> &WatchCommands {
         &self.commands
@@ -202,14 +204,14 @@ impl WatchCommands {
         self.send_command(Command::Cancel(watch_id));
     }
 
-    /// Requests a progress notification for all watchers of the stream. There is no response if one of them still lags
-    /// behind the current revision.
+    /// Requests a progress notification for all watchers of the stream. There is only a response if the stream has
+    /// watchers, all of them have received all past events, none starts at a future revision, and the outbox has space.
     pub fn progress(&self) {
         self.send_command(Command::Progress);
     }
 
-    /// Sends progress notifications to the watchers that requested them and have received no events since the last
-    /// call.
+    /// Sends progress notifications to the watchers with `progress_notify` that have received no events since the last
+    /// call. Skips watchers that still need past events or start at a future revision.
     pub fn tick(&self) {
         // If the thread has exited, the outbox is dropped, and the stream ends.
         let _ = self.inputs.send(Input::PeriodicProgress { id: self.id });

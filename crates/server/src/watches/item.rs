@@ -10,8 +10,8 @@ pub struct WatchOptions {
     pub watch_id: i64,
     /// The key, or the first key of the range.
     pub key: Bytes,
-    /// The end of the range as in range requests: empty for a single key, a zero byte for all following keys, or the
-    /// first key after the range.
+    /// The end of the range as in range requests: empty for a single key, a zero byte for all keys from `key` on, or
+    /// the first key after the range.
     pub range_end: Bytes,
     /// The first revision to watch, or 0 for new events only.
     pub start_revision: i64,
@@ -21,7 +21,7 @@ pub struct WatchOptions {
     pub no_delete: bool,
     /// Whether events contain the previous value of the key.
     pub prev_kv: bool,
-    /// Whether the watcher receives progress notifications while there are no events.
+    /// Whether the watcher receives periodic progress notifications while it has no events.
     pub progress_notify: bool,
     /// Whether a large response may be split into several messages (fragments).
     pub fragment: bool,
@@ -32,7 +32,7 @@ pub struct WatchOptions {
 pub struct WatchEvent {
     /// Whether the key was deleted.
     pub tombstone: bool,
-    /// The encoded `mvccpb.KeyValue`. For a deletion, it contains only the key and the revision.
+    /// The encoded `mvccpb.KeyValue`, as it is stored. For a deletion, it contains only the key and the revision.
     pub record: Bytes,
     /// The previous `mvccpb.KeyValue`, if it was requested, exists, and is not compacted.
     pub previous: Option<Bytes>,
@@ -63,7 +63,7 @@ impl WatchEvents {
         self.encoded.get_or_init(|| encode(&self.list)).clone()
     }
 
-    /// Returns the total bytes of the records.
+    /// Returns the total size in bytes of the events' records, including the previous ones.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let bytes = self.list.iter().map(|event| {
@@ -111,7 +111,7 @@ pub enum WatchItem {
         /// revision, but at least 1.
         compact_revision: i64,
     },
-    /// There are no further events up to this revision.
+    /// A progress notification: all events up to `revision` have been sent.
     Progress {
         /// The id of the watcher, or -1 for all watchers of the stream.
         watch_id: i64,
@@ -127,7 +127,7 @@ impl WatchItem {
         if let Self::Events { events, .. } = self { events.list().len() } else { 0 }
     }
 
-    /// Returns the total bytes of the records.
+    /// Returns the total size in bytes of the events' records, including the previous ones.
     #[must_use]
     pub fn bytes(&self) -> usize {
         if let Self::Events { events, .. } = self { events.bytes() } else { 0 }
@@ -136,10 +136,10 @@ impl WatchItem {
 
 /// Receives the responses of a watch stream.
 ///
-/// While the outbox has no space, the watchers of the stream lag, and read their events from the store later. But
-/// responses to requests, such as `Created`, wait in memory. So the code that serves the stream must stop reading
-/// requests from a client that does not read its responses, as etcd does. With gRPC, it keeps the flow-control window
-/// of the stream closed.
+/// While the outbox has no space, events are not kept in memory: they are read from the store later. But responses to
+/// requests, such as `Created`, wait in memory. So the code that serves the stream must stop reading requests from a
+/// client that does not read its responses, as etcd does. With gRPC, that code keeps the flow-control window of the
+/// stream closed.
 pub trait WatchOutbox: Send {
     /// Returns true if there is space for a response.
     fn has_room(&self) -> bool;

@@ -13,8 +13,8 @@ pub(super) type WatcherKey = (u64, i64);
 /// The watchers of ranges, by range.
 #[derive(Debug, Default)]
 pub(super) struct WatchedRanges {
-    /// By the length of the common prefix, and then by the prefix. The inner map is never iterated, so its order has no
-    /// effect.
+    /// By the length of the common prefix, and then by the prefix. The inner map is never iterated, so its random order
+    /// does not affect the order of responses.
     by_prefix: BTreeMap<usize, HashMap<Bytes, Watchers>>,
 }
 
@@ -63,9 +63,8 @@ impl WatchedRanges {
     }
 }
 
-/// Returns the longest prefix that both ends of a range have.
+/// Returns the longest prefix that both ends of a range have. It is empty if the range has no end.
 fn common_prefix((from, end): &Range) -> Bytes {
-    // This range has no end: it contains all keys from the first one on.
     if end[..] == [0] {
         return Bytes::new();
     }
@@ -84,18 +83,19 @@ mod tests {
     #[test]
     fn a_key_is_compared_with_the_ranges_of_its_prefixes() {
         let mut ranges = WatchedRanges::default();
+        // The byte after `/` is `0`, so each of these ranges has all keys with the prefix `user/<id>/`.
         for id in 0..100 {
             ranges.add((format!("user/{id:02}/").into(), format!("user/{id:02}0").into()), (id, 0));
         }
         ranges.add(range("user/", "user0"), (100, 0));
         ranges.add(range("user/42/b", "\0"), (101, 0));
-        let watchers = |key: &str| {
+        let stream_ids = |key: &str| {
             ranges.matching(key.as_bytes()).flatten().map(|(id, _)| *id).collect::<Vec<_>>()
         };
-        assert_eq!(watchers("user/42/a"), [100, 42]);
-        assert_eq!(watchers("user/42/b"), [101, 100, 42]);
-        assert_eq!(watchers("user/420"), [101, 100]);
-        assert_eq!(watchers("user"), [0; 0]);
+        assert_eq!(stream_ids("user/42/a"), [100, 42]);
+        assert_eq!(stream_ids("user/42/b"), [101, 100, 42]);
+        assert_eq!(stream_ids("user/420"), [101, 100]);
+        assert_eq!(stream_ids("user"), [0; 0]);
         // Of the 102 ranges, only those with the common prefixes "", "user" and "user/42" are compared.
         assert_eq!(ranges.candidates(b"user/42/a").count(), 3);
     }
@@ -147,6 +147,7 @@ mod tests {
                 1
             );
             ranges.remove(range, (id, 1));
+            // A second removal has no effect.
             ranges.remove(range, (id, 1));
         }
         assert!(ranges.by_prefix.is_empty());

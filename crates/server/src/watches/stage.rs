@@ -1,4 +1,4 @@
-//! The watch stage, which matches changes of keys against watchers, without its thread. Benchmarks use it.
+//! The watch stage matches changes of keys against watchers. This module lets benchmarks run it without its thread.
 
 use super::hub::{Command, Hub};
 use super::{WatchOptions, WatchOutbox};

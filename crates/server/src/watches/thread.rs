@@ -2,7 +2,8 @@
 //! streams and their watchers.
 //!
 //! Each stream has an outbox of limited size, from which its client receives responses. A watcher *lags* if it still
-//! needs past events, which the thread reads from the store between inputs.
+//! needs past events, which the thread reads from the store between inputs. Responses to requests, such as `Created`,
+//! *wait* in the hub while the outbox is full.
 
 use super::hub::Hub;
 use super::inbox::{self, Input, OpenStreams, WATCH_INPUTS_MAX};
@@ -25,6 +26,7 @@ const BLOCKED_RETRY: Duration = Duration::from_millis(10);
 /// The state of the watch thread: the hub, and the receiver of its queue.
 pub(crate) struct HubStage {
     pub(super) hub: Hub<Box<dyn WatchOutbox>>,
+    /// Provides the latest published state of the store.
     pub(super) views: Views,
     pub(super) metrics: Arc<Metrics>,
     pub(super) inputs: Receiver<Input>,
@@ -71,6 +73,7 @@ impl HubStage {
                 }
                 Input::Replaced { revision, compacted } => hub.replaced(revision, compacted),
                 Input::Open { id, outbox } => {
+                    // `planted::is` is false unless the simulator has enabled that deliberate bug.
                     if !hub.has_streams() && !planted::is(Bug::FirstStreamStartsInThePast) {
                         // While no stream was open, the apply stage sent no changes, so the hub must skip to the latest
                         // state. The fence ensures that no concurrent change is missed: see `OpenStreams`.
@@ -97,8 +100,8 @@ impl HubStage {
     /// but none of them could receive events, because their outboxes are full.
     pub(crate) fn catch_up(&mut self) -> bool {
         self.hub.flush();
-        let has_sent = self.hub.has_lagging() && self.hub.catch_up(&self.views.latest());
-        self.hub.has_lagging() && !has_sent
+        let has_advanced = self.hub.has_lagging() && self.hub.catch_up(&self.views.latest());
+        self.hub.has_lagging() && !has_advanced
     }
 
     /// Returns true if a watcher lags.
@@ -157,7 +160,7 @@ mod tests {
     struct LateClient {
         reads: Arc<AtomicBool>,
         /// The number of calls of `try_send` that failed because the client did not read yet.
-        returned: Arc<AtomicUsize>,
+        failed_sends: Arc<AtomicUsize>,
         responses: Sender<WatchItem>,
     }
 
@@ -171,7 +174,7 @@ mod tests {
                 self.responses.send(item).expect("the receiver is open");
                 return Ok(());
             }
-            self.returned.fetch_add(1, Ordering::SeqCst);
+            self.failed_sends.fetch_add(1, Ordering::SeqCst);
             Err(item)
         }
     }
@@ -182,21 +185,22 @@ mod tests {
         single.put("key", "value");
         // The put has revision 2. With start revision 0, only the response `Created` waits for the client. With start
         // revision 2, one past event waits too. The thread must retry both by itself.
-        for (start_revision, events) in [(0, None), (2, Some(1))] {
+        for (start_revision, past_events) in [(0, None), (2, Some(1))] {
             let (watches, _changes, stage) = stage(single.member.shared(), 2, 0);
             let thread = spawn(stage);
-            let (reads, returned) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
+            let (reads, failed_sends) =
+                (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
             let (responses, received) = bounded(9);
             let client = LateClient {
                 reads: Arc::clone(&reads),
-                returned: Arc::clone(&returned),
+                failed_sends: Arc::clone(&failed_sends),
                 responses,
             };
             let stream = watches.open(Box::new(client));
             let options = WatchOptions { key: "key".into(), start_revision, ..<_>::default() };
             stream.commands().create(options);
             let deadline = Instant::now() + TIMEOUT;
-            while returned.load(Ordering::SeqCst) == 0 {
+            while failed_sends.load(Ordering::SeqCst) == 0 {
                 assert!(
                     Instant::now() < deadline,
                     "the thread did not process the request in time"
@@ -206,9 +210,9 @@ mod tests {
             reads.store(true, Ordering::SeqCst);
             let created = received.recv_timeout(TIMEOUT);
             assert!(matches!(created, Ok(WatchItem::Created { .. })), "{created:?}");
-            if let Some(events) = events {
+            if let Some(count) = past_events {
                 let item = received.recv_timeout(TIMEOUT).expect("there is a past event");
-                assert_eq!(item.events(), events);
+                assert_eq!(item.events(), count);
             }
             watches.stop();
             thread.join().expect("the watch thread does not panic");
@@ -220,8 +224,8 @@ mod tests {
         let single = SingleMember::start(crate::Config::default());
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);
         let (responses, received) = bounded(9);
-        let (reads, returned) = (Arc::new(AtomicBool::new(true)), Arc::default());
-        let stream = watches.open(Box::new(LateClient { reads, returned, responses }));
+        let (reads, failed_sends) = (Arc::new(AtomicBool::new(true)), Arc::default());
+        let stream = watches.open(Box::new(LateClient { reads, failed_sends, responses }));
         stream.commands().create(WatchOptions { key: "key".into(), ..<_>::default() });
         assert!(stage.take(None));
         // The counts are those of streams, watchers and lagging watchers.

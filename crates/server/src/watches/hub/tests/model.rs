@@ -1,6 +1,6 @@
 //! A randomized test of the watch hub against a model, which is a plain list of all events. Each seed determines the
-//! limits and a sequence of writes, compactions and watch requests. Each watcher must receive exactly the events of its
-//! keys, in order.
+//! values of the `limit!` constants, and a sequence of writes, compactions and watch requests. Each watcher must
+//! receive exactly the events of its keys, in order.
 
 use super::*;
 use mvcc::Progress;
@@ -21,7 +21,7 @@ struct Client {
     watchers: BTreeMap<i64, Expected>,
 }
 
-/// The events that a watcher must receive.
+/// A watcher as its client tracks it: which events it must receive, and how many it has received.
 struct Expected {
     options: WatchOptions,
     /// The first revision that the watcher watches.
@@ -36,7 +36,7 @@ struct Expected {
 /// An event: its revision, its key, and the length of its value. Deletions have no value.
 type Event = (i64, Bytes, Option<usize>);
 
-/// The sender of a stream, which has space for a few items.
+/// The hub's end of a client's queue, with space for `items_max` responses.
 struct Outbox {
     items: Arc<Mutex<VecDeque<WatchItem>>>,
     items_max: usize,
@@ -59,6 +59,7 @@ impl WatchOutbox for Outbox {
 /// The state of the test for one seed.
 struct Run {
     random: Rng,
+    /// The store and the watch stage.
     watching: Watching,
     clients: Vec<Client>,
     /// The model: all events so far, including compacted ones.
@@ -87,9 +88,9 @@ impl Run {
     fn step(&mut self) {
         match self.random.below(60) {
             0..=19 => self.write(),
-            20..=28 => self.send(),
-            29..=37 => self.create(),
-            38..=40 => self.cancel(),
+            20..=28 => self.send_changes(),
+            29..=37 => self.create_watcher(),
+            38..=40 => self.cancel_watcher(),
             41..=43 => self.compact(),
             44..=46 => self.replace_store(),
             47..=49 => {
@@ -103,8 +104,8 @@ impl Run {
             _ => {
                 self.watching.stage.catch_up();
                 let client = self.random.below(self.clients.len());
-                let items = self.random.below(4);
-                self.read(client, items);
+                let count = self.random.below(4);
+                self.read(client, count);
             }
         }
     }
@@ -123,18 +124,18 @@ impl Run {
         let Some(changes) = txn.end() else { return };
         watching.store.commit(watching.store.consistent_index() + 1, 1);
         watching.mvcc.publish();
-        let length = |change: &mvcc::Change| {
+        let value_len = |change: &mvcc::Change| {
             (!change.tombstone).then(|| apply::decode_record(change.record.clone()).value.len())
         };
-        let events = changes.list.iter();
+        let list = changes.list.iter();
         self.history
-            .extend(events.map(|change| (changes.revision, change.key.clone(), length(change))));
+            .extend(list.map(|change| (changes.revision, change.key.clone(), value_len(change))));
         self.unsent.push(Arc::new(changes));
     }
 
     /// Sends the unsent changes to the watch stage, as the apply stage does after a batch, and lets the stage process
     /// them.
-    fn send(&mut self) {
+    fn send_changes(&mut self) {
         let view = self.watching.stage.views.latest();
         self.watching.changes.send(std::mem::take(&mut self.unsent), self.compacted, || view);
         assert!(self.watching.stage.take(None));
@@ -148,7 +149,7 @@ impl Run {
         assert!(self.watching.stage.take(None));
     }
 
-    fn create(&mut self) {
+    fn create_watcher(&mut self) {
         let (random, revision) = (&mut self.random, self.watching.mvcc.revision());
         let key = random.pick(&KEYS);
         let range_end = random.pick(&["", "", "c", "e", "\0"]);
@@ -176,10 +177,10 @@ impl Run {
         self.watching.stage.hub.command(10 + client as u64, command);
     }
 
-    fn cancel(&mut self) {
+    fn cancel_watcher(&mut self) {
         let client = self.random.below(self.clients.len());
-        let id = self.random.between(0, 4);
-        self.watching.stage.hub.command(10 + client as u64, Command::Cancel(id));
+        let watch_id = self.random.between(0, 4);
+        self.watching.stage.hub.command(10 + client as u64, Command::Cancel(watch_id));
     }
 
     /// Compacts at a random revision, unless that revision has a deletion. It is not specified whether a watcher
@@ -204,10 +205,10 @@ impl Run {
         self.compacted = revision;
     }
 
-    /// Lets a client read and check up to `items` responses. Returns false if fewer were waiting.
-    fn read(&mut self, client: usize, items: usize) -> bool {
+    /// Lets a client read and check up to `count` responses. Returns false if fewer were waiting.
+    fn read(&mut self, client: usize, count: usize) -> bool {
         let client = &mut self.clients[client];
-        for _ in 0..items {
+        for _ in 0..count {
             let Some(item) = client.items.lock().expect("the lock is not poisoned").pop_front()
             else {
                 return false;
@@ -219,12 +220,12 @@ impl Run {
 
     /// Lets all clients read all their responses, and checks that no response or event is missing.
     fn finish(&mut self) {
-        self.send();
+        self.send_changes();
         loop {
             self.watching.stage.catch_up();
-            let read =
+            let has_read =
                 (0..self.clients.len()).map(|client| self.read(client, 1)).collect::<Vec<_>>();
-            if !read.contains(&true) && !self.watching.stage.has_lagging() {
+            if !has_read.contains(&true) && !self.watching.stage.has_lagging() {
                 break;
             }
         }
@@ -245,6 +246,7 @@ impl Run {
 }
 
 impl Client {
+    /// Checks a response against the model, and updates the state of the client's watchers.
     fn check(&mut self, item: WatchItem, history: &[Event], compacted: i64) {
         match item {
             WatchItem::Created { watch_id, revision } => {
@@ -257,21 +259,22 @@ impl Client {
                     Expected { options, from, received: 0, complete_to, is_canceled: false };
                 self.watchers.insert(watch_id, watcher);
             }
-            WatchItem::Events { watch_id, events: items, .. } => {
+            WatchItem::Events { watch_id, events: sent, .. } => {
                 let watcher =
                     self.watchers.get_mut(&watch_id).expect("the watcher was created before");
                 assert!(!watcher.is_canceled, "a canceled watcher received events");
                 let expected = watcher.events(history);
-                let events: Vec<Event> = items.list().iter().map(event).collect();
+                let events: Vec<Event> = sent.list().iter().map(to_model_event).collect();
                 let end = watcher.received + events.len();
                 assert_eq!(expected.get(watcher.received..end), Some(&events[..]));
+                // The next expected event must have another revision than the last event of this response.
                 let (next, last) = (expected.get(end).map(|next| next.0), events.last());
                 assert_ne!(
                     next,
                     last.map(|last| last.0),
                     "a transaction was split across responses"
                 );
-                for (change, event) in expected[watcher.received..end].iter().zip(items.list()) {
+                for (change, event) in expected[watcher.received..end].iter().zip(sent.list()) {
                     watcher.check_previous(change, event, history, compacted);
                 }
                 watcher.complete_to = last.map_or(watcher.complete_to, |last| last.0);
@@ -314,7 +317,7 @@ impl Client {
 }
 
 impl Expected {
-    /// All events that the watcher must receive, in order.
+    /// Returns all events that the watcher must receive, in order.
     fn events(&self, history: &[Event]) -> Vec<Event> {
         let WatchOptions { key, range_end, no_put, no_delete, .. } = &self.options;
         let is_watched = |changed: &Bytes| match &range_end[..] {
@@ -329,7 +332,8 @@ impl Expected {
         events.cloned().collect()
     }
 
-    /// Checks the previous value of a key in an event. It may only be missing if the change was compacted.
+    /// Checks the previous value in a received `event`. The first argument is the same event in the model. An expected
+    /// value may only be missing if the event is at or before the revision `compacted`.
     fn check_previous(
         &self,
         (revision, key, _): &Event,
@@ -338,8 +342,9 @@ impl Expected {
         compacted: i64,
     ) {
         let is_earlier = |(at, changed, _): &&Event| *at < *revision && changed == key;
-        let last = history.iter().rev().find(is_earlier);
-        let expected = last.filter(|(_, _, value)| value.is_some() && self.options.prev_kv);
+        let previous_change = history.iter().rev().find(is_earlier);
+        let expected =
+            previous_change.filter(|(_, _, value)| value.is_some() && self.options.prev_kv);
         let previous = event.previous.clone().map(apply::decode_record);
         let previous = previous.map(|kv| (kv.mod_revision, kv.key, Some(kv.value.len())));
         let may_be_missing = previous.is_none() && *revision <= compacted;
@@ -347,7 +352,7 @@ impl Expected {
     }
 }
 
-fn event(event: &WatchEvent) -> Event {
+fn to_model_event(event: &WatchEvent) -> Event {
     let kv = apply::decode_record(event.record.clone());
     (kv.mod_revision, kv.key, (!event.tombstone).then_some(kv.value.len()))
 }

@@ -1,5 +1,8 @@
 //! Tests the options and ids of watchers, the sharing of events, and the cleanup after watchers have ended. In calls of
 //! `Hub::command`, the first argument is the id of a stream; `Watching::start` opens the stream 1.
+//!
+//! The store of `Watching` starts at revision 1, so the first write has revision 2. `Watching::settle` runs the watch
+//! stage until it has no work left. `Watching::items` does the same, and returns the new responses of stream 1.
 
 use super::*;
 
@@ -36,6 +39,7 @@ fn watchers_of_the_same_key_receive_what_their_own_options_select() {
     options.iter().for_each(|options| watching.create(options.clone()));
     watching.put("key");
     watching.delete("key");
+    // The watchers have the ids 0 to 3. The put has revision 3, and the deletion has revision 4. See `Received`.
     let expected = [
         (0, 3, 3, None, false),
         (1, 3, 3, Some(2), true),
@@ -52,10 +56,11 @@ fn watchers_of_the_same_key_receive_what_their_own_options_select() {
         let past = WatchOptions { start_revision: 3, ..options };
         watching.stage.hub.command(1, Command::Create(past));
     }
-    let mut past = expected
+    let mut expected_past = expected
         .map(|(id, _, revision, previous, fragment)| (id + 4, 5, revision, previous, fragment));
-    past.sort_unstable();
-    assert_eq!(received(watching.items()), past);
+    // They catch up one after the other, so the events are ordered by watcher.
+    expected_past.sort_unstable();
+    assert_eq!(received(watching.items()), expected_past);
 }
 
 /// Watchers with the same range and options get the same `Arc` of events. With a copy for each watcher, a deletion of
@@ -69,7 +74,7 @@ fn watchers_of_a_range_share_their_changes_and_events() {
     watching.create(watch("b"));
     let changes = watching.write(&[("b", 1), ("c", 1), ("d", 1)]);
     let matches = watching.stage.hub.matches(&changes);
-    // One list of changes for the key `b`, and a single list for all four watchers of the range.
+    // The lists have indexes of changes. There is one list for the key `b`, and one for all four watchers of the range.
     assert_eq!(matches.lists, [vec![0], vec![0, 1, 2]]);
     watching.send(changes);
     let events = watching.items().into_iter().map(|item| match item {
@@ -96,7 +101,7 @@ fn watchers_that_resume_at_the_same_revision_share_their_events() {
         let past = WatchOptions { prev_kv, start_revision, ..watch("key") };
         watching.stage.hub.command(1, Command::Create(past));
     }
-    // A new event occurs while the watchers are still catching up, in batches of two events.
+    // The watchers catch up in batches of two events. A fourth put occurs after the first batch of the first watcher.
     watching.stage.catch_up();
     watching.put("key");
     let mut events: BTreeMap<i64, Vec<Arc<WatchEvents>>> = BTreeMap::new();
@@ -121,11 +126,12 @@ fn a_watcher_of_all_keys_receives_past_and_new_events() {
     let mut watching = Watching::start();
     watching.put("past");
     watching.settle();
-    // Compat: clients request all keys with an empty key and an open range.
+    // Compat: to watch all keys, clients send an empty key and the range end `\0`.
     for start_revision in [0, 2] {
         let all = WatchOptions { range_end: "\0".into(), start_revision, ..watch("") };
         watching.stage.hub.command(1, Command::Create(all));
     }
+    // Only the second watcher (id 1) has requested the past event.
     assert_eq!(received(watching.items()), [(1, 2, 2, None, false)]);
     watching.put("new");
     assert_eq!(received(watching.items()), [(0, 3, 3, None, false), (1, 3, 3, None, false)]);
@@ -195,23 +201,23 @@ fn past_events_and_cancellations_are_sent_later_if_the_queue_is_full() {
     }
     watching.settle();
     let client = FullClient::default();
-    let accept = |accepts| client.accepts.store(accepts, Ordering::Relaxed);
-    let received =
+    let set_accepts = |accepts| client.accepts.store(accepts, Ordering::Relaxed);
+    let take_responses =
         || std::mem::take(&mut *client.client.0.lock().expect("the lock is not poisoned"));
     watching.stage.hub.open(7, Box::new(client.clone()));
     let past = WatchOptions { start_revision: 2, ..watch("key") };
     // Without a compaction, the watcher receives three events. After a compaction at revision 4, it is canceled.
     for compacted in [0, 4] {
-        accept(true);
+        set_accepts(true);
         watching.stage.hub.command(7, Command::Create(past.clone()));
-        assert_eq!(received().len(), 1);
+        assert_eq!(take_responses().len(), 1, "the response `Created` is sent");
         watching.stage.hub.compacted(compacted);
-        accept(false);
+        set_accepts(false);
         watching.stage.catch_up();
-        assert!(received().is_empty());
-        accept(true);
+        assert!(take_responses().is_empty());
+        set_accepts(true);
         watching.stage.catch_up();
-        let items = received();
+        let items = take_responses();
         match &items[..] {
             [WatchItem::Events { events, .. }] => {
                 assert_eq!((events.list().len(), compacted), (3, 0))
