@@ -21,18 +21,18 @@ static ROOT: Command = Command::group(
 
 /// Runs the sub-command that follows the program's name in `args`. Returns `None` if there is no such sub-command.
 pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
-    let first = args.nth(1)?;
-    let has = |program: Program| names(program).any(|name| first == name);
-    if first == "version" {
+    let command = args.nth(1)?;
+    let belongs_to = |program: Program| names(program).any(|name| command == name);
+    if command == "version" {
         return Some(print(&version()));
     }
-    if first == "help" {
+    if command == "help" {
         return Some(print(&help_for(args.next())));
     }
-    let (program, settings) = if has(PROXY) {
-        // The proxy runs until it is stopped, and prints only its log.
+    let (program, settings) = if belongs_to(PROXY) {
+        // The proxy runs until it is stopped, and its log is its only output. So show info lines on a terminal too.
         (PROXY, Settings { is_verbose: true, ..Settings::default() })
-    } else if has(OFFLINE) {
+    } else if belongs_to(OFFLINE) {
         // Show only warnings, in a format for users, because the command prints its own messages.
         let settings =
             Settings { level: Severity::Warn, format: Format::Console, ..Settings::default() };
@@ -41,6 +41,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
         return None;
     };
     log::configure(&settings).expect("standard error is open");
+    // `main` reads the arguments of the process itself.
     Some(program.main())
 }
 
@@ -71,11 +72,13 @@ mod tests {
 
     #[test]
     fn help_is_that_of_the_named_command() {
-        let first =
+        let first_line =
             |command: &str| help_for(Some(command.into())).lines().next().map(str::to_owned);
-        assert!(first("export").is_some_and(|line| line.starts_with("Creates a data directory")));
-        assert!(first("gateway").is_some_and(|line| line.starts_with("Forwards connections")));
-        assert_eq!(first("").as_deref(), Some("Usage:"));
+        assert!(
+            first_line("export").is_some_and(|line| line.starts_with("Creates a data directory"))
+        );
+        assert!(first_line("gateway").is_some_and(|line| line.starts_with("Forwards connections")));
+        assert_eq!(first_line("").as_deref(), Some("Usage:"));
         assert_eq!(hint("exprt").as_deref(), Some("did you mean quorate export?"));
         assert_eq!(hint("run"), None);
     }
@@ -101,6 +104,7 @@ mod tests {
 
     #[test]
     fn an_empty_flag_is_rejected() {
+        // `--mark-compacted=false` has no effect. It only gives all rows the same length.
         for words in [
             ["export", "a", "b", "--to-version", ""],
             ["export", "a", "b", "--wal-dir", ""],

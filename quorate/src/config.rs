@@ -28,17 +28,17 @@ use std::path::{Path, PathBuf};
 pub struct Config {
     flags: Vec<String>,
     /// The data directory, exactly as the caller passed it. It replaces the value parsed from the flags, because a path
-    /// need not be valid text.
-    folder: PathBuf,
+    /// need not be valid UTF-8.
+    data_dir: PathBuf,
 }
 
 /// An error that prevents the start of a member inside a program.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting does not exist, or has an invalid value.
+    /// A setting does not exist, or its value cannot be parsed.
     #[error(transparent)]
     Setting(#[from] FlagError),
-    /// The settings do not match each other.
+    /// A parsed value is not allowed, or conflicts with another setting.
     #[error(transparent)]
     Settings(#[from] ConfigError),
     /// The start failed.
@@ -58,7 +58,7 @@ impl Config {
     /// Creates the configuration of a member with its files in this folder. If the folder has data, the member
     /// continues with it.
     pub fn new(folder: impl AsRef<Path>) -> Config {
-        Config { flags: Vec::new(), folder: folder.as_ref().to_owned() }
+        Config { flags: Vec::new(), data_dir: folder.as_ref().to_owned() }
     }
 
     /// Sets the name of the member in its cluster.
@@ -96,7 +96,7 @@ impl Config {
     pub fn set(mut self, flag: impl AsRef<str>, value: impl AsRef<str>) -> Config {
         let flag = flag.as_ref();
         if flag == "data-dir" {
-            self.folder = value.as_ref().into();
+            self.data_dir = value.as_ref().into();
         }
         self.flags.push(format!("--{flag}={}", value.as_ref()));
         self
@@ -106,14 +106,14 @@ impl Config {
         // `[]`: an embedded member ignores environment variables.
         let action = parse(self.flags, [])?;
         let Action::Run(raw) = action else {
-            // `help` and `version` are not settings.
+            // The caller has set `help` or `version`, which are flags but not settings. Both are reported as `help`.
             return Err(FlagError::Unknown("help".to_owned()).into());
         };
         let mut checked = check(&raw)?;
         // With a configuration file, the server ignores all other flags, so the file sets the
         // directory.
         if raw.file().is_none() {
-            checked.config.data_dir = self.folder;
+            checked.config.data_dir = self.data_dir;
         }
         // The defaults of these flags are URLs on which a server listens. A member in a program
         // opens no port by default.
@@ -145,12 +145,15 @@ mod tests {
 
     #[test]
     fn errors_name_the_setting() {
-        let check = |config: Config, want: &str| {
+        let assert_error = |config: Config, want: &str| {
             assert_eq!(config.check().expect_err(want).to_string(), want);
         };
-        check(Config::new("d").set("colour", "red"), "flag provided but not defined: -colour");
-        check(Config::new("d").set("help", ""), "flag provided but not defined: -help");
-        check(
+        assert_error(
+            Config::new("d").set("colour", "red"),
+            "flag provided but not defined: -colour",
+        );
+        assert_error(Config::new("d").set("help", ""), "flag provided but not defined: -help");
+        assert_error(
             Config::new("d").set("max-wals", "x"),
             "invalid value \"x\" for flag -max-wals: parse error",
         );

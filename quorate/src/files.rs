@@ -112,7 +112,7 @@ impl Write for OutputBuffer {
 
 fn server_page() -> String {
     let about = "a member of a cluster that speaks etcd's protocols";
-    head("quorate", 8, about)
+    page_header("quorate", 8, about)
         + &section("USAGE", &help())
         + "\
 .SH FILES
@@ -129,29 +129,31 @@ Data, if the package starts the server.
 }
 
 fn program_page(program: Program) -> Result<String> {
-    let mut page = head(program.name, 1, program.root.about);
+    let mut page = page_header(program.name, 1, program.root.about);
     page += &section("USAGE", &output(program, program.name, &["--help"])?);
     // A stack of the commands that still need a section, each with the words that invoke it.
     let mut remaining: Vec<(Vec<&str>, &Command)> = vec![(Vec::new(), program.root)];
-    while let Some((path, command)) = remaining.pop() {
-        if !path.is_empty() {
-            let words = [&path[..], &["--help"]].concat();
-            page +=
-                &section(&path.join(" ").to_uppercase(), &output(program, program.name, &words)?);
+    while let Some((invocation, command)) = remaining.pop() {
+        if !invocation.is_empty() {
+            let words = [&invocation[..], &["--help"]].concat();
+            page += &section(
+                &invocation.join(" ").to_uppercase(),
+                &output(program, program.name, &words)?,
+            );
         }
-        for inner in command.commands.iter().rev() {
-            remaining.push(([&path[..], &[inner.name]].concat(), inner));
+        for subcommand in command.commands.iter().rev() {
+            remaining.push(([&invocation[..], &[subcommand.name]].concat(), subcommand));
         }
     }
     Ok(page)
 }
 
-/// Returns the start of a manual page. `part` is the section of the manual: 1 for user commands, 8 for servers.
-fn head(name: &str, part: u8, about: &str) -> String {
+/// Returns the start of a manual page. `man_section` is 1 for user commands, and 8 for servers.
+fn page_header(name: &str, man_section: u8, about: &str) -> String {
     let version = api::version::QUORATE_VERSION;
     let title = name.to_uppercase();
     let about = escape(about);
-    format!(".TH {title} {part} \"\" \"quorate {version}\"\n.SH NAME\n{name} \\- {about}\n")
+    format!(".TH {title} {man_section} \"\" \"quorate {version}\"\n.SH NAME\n{name} \\- {about}\n")
 }
 
 /// Returns a section of a manual page. The lines of its text are not wrapped.

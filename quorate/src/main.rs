@@ -39,13 +39,13 @@ static ALLOCATOR: pprof_alloc::PprofAlloc =
     pprof_alloc::PprofAlloc::new().with_default(pprof_alloc::Allocator::Mimalloc).with_pprof();
 
 /// etcd's exit code for usage errors, such as an unknown flag, and for settings rejected in `Phase::BeforeLog`.
-const BAD_FLAG: u8 = 2;
+const USAGE_ERROR: u8 = 2;
 /// etcd's exit code for all other errors, including other invalid settings.
 const FAILED: u8 = 1;
 
 /// The message for a start that fails after the flags were verified. etcd's is "discovery failed", which misleads
 /// users.
-const NO_START: &str = "failed to start the server";
+const START_FAILED_MESSAGE: &str = "failed to start the server";
 
 fn main() -> ExitCode {
     // If the executable was started under another name, it acts as the container's entry point or as one of the tools.
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
     log::abort_on_panic();
     system::ignore_signals();
     failpoint::start();
-    let args = redact_args(std::env::args_os());
+    let redacted_args = redact_args(std::env::args_os());
     if let Some(code) = command::run(std::env::args_os()) {
         return code;
     }
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
         Ok(Action::Run(raw)) => raw,
         Ok(Action::Version) => return print(&version()),
         Ok(Action::Help) => return print(&help()),
-        Err(error) => return exit_with_flag_error(&args, &error),
+        Err(error) => return exit_with_flag_error(&redacted_args, &error),
     };
     let checked = check_log(&raw).and_then(|settings| {
         log::configure(&settings).map_err(|text| ConfigError {
@@ -72,17 +72,17 @@ fn main() -> ExitCode {
             text,
             phase: Phase::Verifying,
         })?;
-        report::log_settings(&raw, &args);
+        report::log_settings(&raw, &redacted_args);
         check(&raw)
     });
     let checked = match checked {
         Ok(checked) => checked,
-        Err(error) => return exit_with_config_error(&args, &error),
+        Err(error) => return exit_with_config_error(&redacted_args, &error),
     };
     report::log_data_directory(&raw, &checked);
     raise_open_files();
-    let locked = if checked.lock_memory { system::lock_memory() } else { Ok(()) };
-    let result = locked.and_then(|()| {
+    let memory_locked = if checked.lock_memory { system::lock_memory() } else { Ok(()) };
+    let result = memory_locked.and_then(|()| {
         let runtime = tokio::runtime::Runtime::new().context("starting threads")?;
         let result = runtime.block_on(run(&raw, checked));
         // Do not wait for DNS lookups, which can take seconds. All other work is complete.
@@ -95,11 +95,11 @@ fn main() -> ExitCode {
             system::exit_with_signal(signal);
             ExitCode::SUCCESS
         }
-        Ok(StopReason::Stopped) => ExitCode::SUCCESS,
+        Ok(StopReason::Removed) => ExitCode::SUCCESS,
         Ok(StopReason::Failed(failure)) => {
             exit_with_error("the member has failed", &log::error_text(&*failure))
         }
-        Err(error) => exit_with_error(NO_START, &log::error_text(&*error)),
+        Err(error) => exit_with_error(START_FAILED_MESSAGE, &log::error_text(&*error)),
     }
 }
 
@@ -107,8 +107,10 @@ fn main() -> ExitCode {
 /// unknown flag) and invalid URLs in a configuration file are printed to stderr. All other errors are logged.
 fn exit_with_flag_error(args: &[String], error: &FlagError) -> ExitCode {
     let text = error.to_string();
+    // Hide the credentials in URLs.
     let text = without_user_info(&text);
     match error {
+        // The setting is given both as a flag and as this environment variable.
         FlagError::Shadowed { variable } => {
             let field = ("environment-variable", variable.clone().into());
             log::write(Severity::Fatal, &text, [field]);
@@ -116,12 +118,12 @@ fn exit_with_flag_error(args: &[String], error: &FlagError) -> ExitCode {
         FlagError::FileUrls { .. } => print_to_stderr(&format!("{text}\n")),
         _ if error.is_usage() => {
             let hint = error.hint().unwrap_or_default();
-            let next = "quorate --help lists all flags";
+            let help_hint = "quorate --help lists all flags";
             print_to_stderr(&format!(
-                "{text}\n{hint}{}{next}\n",
+                "{text}\n{hint}{}{help_hint}\n",
                 if hint.is_empty() { "" } else { "\n" }
             ));
-            return ExitCode::from(BAD_FLAG);
+            return ExitCode::from(USAGE_ERROR);
         }
         FlagError::NotAFlag(word) => {
             let hint = error.hint().or_else(|| command::hint(word));
@@ -139,7 +141,7 @@ fn exit_with_config_error(args: &[String], error: &ConfigError) -> ExitCode {
     match error.phase {
         Phase::BeforeLog => {
             print_to_stderr(&format!("{error}\n"));
-            return ExitCode::from(BAD_FLAG);
+            return ExitCode::from(USAGE_ERROR);
         }
         Phase::Verifying => {
             report::log_invalid_flags(args, &error.text, None);
@@ -147,11 +149,12 @@ fn exit_with_config_error(args: &[String], error: &ConfigError) -> ExitCode {
                 tracing::warn!(error = error.text, "advertise client URLs are not set");
             }
         }
-        Phase::Starting => return exit_with_error(NO_START, &error.text),
+        Phase::Starting => return exit_with_error(START_FAILED_MESSAGE, &error.text),
     }
     ExitCode::from(FAILED)
 }
 
+/// Logs a fatal error, and returns the exit code.
 fn exit_with_error(message: &str, error: &str) -> ExitCode {
     log::write(Severity::Fatal, message, [("error", error.into())]);
     ExitCode::from(FAILED)
@@ -162,7 +165,7 @@ enum StopReason {
     /// The process received this signal.
     Signal(SignalKind),
     /// The member was removed from its cluster.
-    Stopped,
+    Removed,
     /// The member failed.
     Failed(Arc<Fatal>),
 }
@@ -173,6 +176,7 @@ async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
     let settings_line = report::SettingsLine::new(raw, &checked, is_initialized);
     let (peer_urls, client_urls) = (checked.peer_urls.clone(), checked.client_urls.clone());
     report::print_waiting(&checked.config);
+    // Listen on the ports. The member itself starts below.
     let opened = Opened::open(checked).await?;
     settings_line.log();
     // Install the signal handlers before the start, which can wait for other members. As PID 1 in a container, the
@@ -192,30 +196,31 @@ async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
         if server.ready().await {
             tracing::info!("ready to serve client requests");
             report::print_ready(&client_urls, &server.config().data_dir);
+            // Notify systemd, if it has started this process.
             notify_ready();
         }
         // Never complete, so that this branch does not end the `select!` below.
         std::future::pending::<()>().await;
     };
-    let mut signal = None;
+    let mut received_signal = None;
     let failure = tokio::select! {
         () = report_ready => None,
-        _ = interrupted.recv() => { signal = Some(SignalKind::interrupt()); None }
-        _ = terminated.recv() => { signal = Some(SignalKind::terminate()); None }
+        _ = interrupted.recv() => { received_signal = Some(SignalKind::interrupt()); None }
+        _ = terminated.recv() => { received_signal = Some(SignalKind::terminate()); None }
         () = server.stopping() => None,
         failure = server.failure() => Some(failure),
     };
-    report::log_stopping(&server, signal);
+    report::log_stopping(&server, received_signal);
     let peer_addresses = member.peer_addresses().to_vec();
     member.stop().await;
     report::log_stopped(&server, &peer_addresses);
     match failure {
-        None => Ok(signal.map_or(StopReason::Stopped, StopReason::Signal)),
+        None => Ok(received_signal.map_or(StopReason::Removed, StopReason::Signal)),
         Some(failure) => Ok(StopReason::Failed(failure)),
     }
 }
 
-/// Returns the output of `--version`. Compat: scripts read the first line, and expect this order.
+/// Returns the output of `--version`. Compat: scripts read the first line, and expect etcd's order of the lines.
 pub fn version() -> String {
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: {}\nGo OS/Arch: {}/{}\n",

@@ -8,12 +8,12 @@ use utl::QUORATEUTL;
 
 const PROGRAMS: [Program; 2] = [QUORATECTL, QUORATEUTL];
 
-/// Runs the tool that the file name in `argv[0]` names, by Quorate's or etcd's name for it. Returns `None` for any
-/// other name.
+/// Runs a tool if the file name in `argv[0]` is `quoratectl`, `etcdctl`, `quorateutl` or `etcdutl`. Returns `None` for
+/// any other name.
 pub fn run() -> Option<ExitCode> {
-    let called = std::env::args_os().next()?;
-    let called = Path::new(&called).file_name()?.to_str()?;
+    let argv0 = std::env::args_os().next()?;
+    let file_name = Path::new(&argv0).file_name()?.to_str()?;
     let program =
-        PROGRAMS.iter().find(|program| [program.name, program.etcd_name].contains(&called))?;
+        PROGRAMS.iter().find(|program| [program.name, program.etcd_name].contains(&file_name))?;
     Some(program.main())
 }

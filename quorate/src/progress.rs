@@ -3,8 +3,8 @@
 use crate::print_to_stderr;
 use server::offline::{Progress, ProgressFilter};
 
-/// A printer of progress lines on standard error. It prints a line every two seconds, and at the end of each step that
-/// already has a line. A command that takes less than two seconds prints none.
+/// A printer of progress lines on standard error. It prints at most one line every two seconds. If it has printed a
+/// line for a step, it also prints the end of that step. A command that takes less than two seconds prints no line.
 #[derive(Default)]
 pub struct Printer(ProgressFilter);
 
@@ -30,11 +30,11 @@ mod tests {
 
     #[test]
     fn progress_never_exceeds_100_percent() {
-        let at = |done: u64, total: u64| {
+        let line_for_mib = |done: u64, total: u64| {
             line(Progress { step: "writing", done: done << 20, total: total << 20 })
         };
-        assert_eq!(at(1, 3), "writing: 1 of 3 MiB (33 %)\n");
-        assert_eq!(at(4, 3), "writing: 4 of 3 MiB (100 %)\n");
-        assert_eq!(at(0, 0), "writing: 0 of 0 MiB (100 %)\n");
+        assert_eq!(line_for_mib(1, 3), "writing: 1 of 3 MiB (33 %)\n");
+        assert_eq!(line_for_mib(4, 3), "writing: 4 of 3 MiB (100 %)\n");
+        assert_eq!(line_for_mib(0, 0), "writing: 0 of 0 MiB (100 %)\n");
     }
 }

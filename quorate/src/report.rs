@@ -28,7 +28,8 @@ pub fn go_arch() -> &'static str {
     }
 }
 
-/// Logs settings that users should notice.
+/// Logs the command line, and warnings about questionable or deprecated settings. A terminal shows the warnings with
+/// the target `log::DEFAULTS` only if the user has set a log level.
 pub fn log_settings(raw: &RawSettings, args: &[String]) {
     if raw.get(Flag::ListenClientHttpUrls).is_empty() {
         tracing::warn!(
@@ -110,12 +111,13 @@ fn local_url(url: &Url) -> String {
 /// otherwise `curl`.
 fn command_to_try(url: &str) -> String {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let has = |name: &str| std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
+    let is_in_path =
+        |name: &str| std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
     let endpoints = match url {
         "http://127.0.0.1:2379" => String::new(),
         url => format!(" --endpoints {url}"),
     };
-    match ["quoratectl", "etcdctl"].into_iter().find(|name| has(name)) {
+    match ["quoratectl", "etcdctl"].into_iter().find(|name| is_in_path(name)) {
         Some(name) => format!("{name}{endpoints} put greeting hello"),
         None => format!("curl {url}/health"),
     }
@@ -162,7 +164,7 @@ impl SettingsLine {
         let data_dir = config.data_dir.display().to_string();
         let local_address = config.local_address.map(|address| address.to_string());
         let duration = |duration| json!(server::go_duration(duration));
-        let kept = retention(config.auto_compaction);
+        let retained = retention(config.auto_compaction);
         // Compat: the initial cluster and its token are logged only for a new member, because they have no effect on an
         // existing one.
         let (initial_cluster, token) = match is_initialized {
@@ -205,13 +207,13 @@ impl SettingsLine {
             ("max-snapshots", number(Flag::MaxSnapshots)),
             ("snapshot-catchup-entries", number(Flag::SnapshotCatchupEntries)),
             ("initial-advertise-peer-urls", json!(config.advertise_peer_urls)),
-            ("listen-peer-urls", texts(&checked.peer_urls)),
+            ("listen-peer-urls", url_list(&checked.peer_urls)),
             ("advertise-client-urls", json!(config.advertise_client_urls)),
-            ("listen-client-urls", texts(&checked.client_urls)),
-            ("listen-metrics-urls", list(raw, Flag::ListenMetricsUrls)),
+            ("listen-client-urls", url_list(&checked.client_urls)),
+            ("listen-metrics-urls", flag_list(raw, Flag::ListenMetricsUrls)),
             ("local-address", json!(local_address.unwrap_or_default())),
-            ("cors", list(raw, Flag::Cors)),
-            ("host-whitelist", list(raw, Flag::HostWhitelist)),
+            ("cors", flag_list(raw, Flag::Cors)),
+            ("host-whitelist", flag_list(raw, Flag::HostWhitelist)),
             ("initial-cluster", json!(initial_cluster)),
             ("initial-cluster-state", json!(cluster_state)),
             ("initial-cluster-token", json!(token)),
@@ -226,8 +228,8 @@ impl SettingsLine {
             ("corrupt-check-time-interval", text(Flag::CorruptCheckTime)),
             ("compact-check-time-interval", text(Flag::CompactHashCheckTime)),
             ("auto-compaction-mode", text(Flag::AutoCompactionMode)),
-            ("auto-compaction-retention", duration(kept)),
-            ("auto-compaction-interval", duration(kept)),
+            ("auto-compaction-retention", duration(retained)),
+            ("auto-compaction-interval", duration(retained)),
             ("discovery-token", text(Flag::DiscoveryToken)),
             ("discovery-endpoints", text(Flag::DiscoveryEndpoints)),
             ("discovery-dial-timeout", text(Flag::DiscoveryDialTimeout)),
@@ -285,22 +287,22 @@ pub fn log_started(raw: &RawSettings, server: &Server, peer_urls: &[Url], client
     let fields = [
         ("local-member-id", id),
         ("initial-advertise-peer-urls", json!(config.advertise_peer_urls)),
-        ("listen-peer-urls", texts(peer_urls)),
+        ("listen-peer-urls", url_list(peer_urls)),
         ("advertise-client-urls", json!(config.advertise_client_urls)),
-        ("listen-client-urls", texts(client_urls)),
-        ("listen-metrics-urls", list(raw, Flag::ListenMetricsUrls)),
+        ("listen-client-urls", url_list(client_urls)),
+        ("listen-metrics-urls", flag_list(raw, Flag::ListenMetricsUrls)),
     ];
     log::write(Severity::Info, "now serving peer/client/metrics", fields);
 }
 
-fn list(raw: &RawSettings, flag: Flag) -> Value {
+fn flag_list(raw: &RawSettings, flag: Flag) -> Value {
     match raw.get(flag) {
         "" => json!([]),
         list => json!(list.split(',').collect::<Vec<_>>()),
     }
 }
 
-fn texts(urls: &[Url]) -> Value {
+fn url_list(urls: &[Url]) -> Value {
     json!(urls.iter().map(|url| &url.text).collect::<Vec<_>>())
 }
 
@@ -312,7 +314,7 @@ pub fn log_stopping(server: &Server, signal: Option<SignalKind>) {
         tracing::info!(signal = name, "received signal; shutting down");
         log::notice("stopping");
     }
-    log::write(Severity::Info, "closing etcd server", identity(server));
+    log::write(Severity::Info, "closing etcd server", identity_fields(server));
     let (id, lead) = (server.id(), server.status().lead);
     let is_alone = server.cluster().voters().count() <= 1;
     let message = if id != lead {
@@ -334,11 +336,11 @@ pub fn log_stopped(server: &Server, peer_addresses: &[String]) {
     for address in peer_addresses {
         tracing::info!(address, "stopped serving peer traffic");
     }
-    log::write(Severity::Info, "closed etcd server", identity(server));
+    log::write(Severity::Info, "closed etcd server", identity_fields(server));
     log::notice("stopped");
 }
 
-fn identity(server: &Server) -> Vec<(&'static str, Value)> {
+fn identity_fields(server: &Server) -> Vec<(&'static str, Value)> {
     let config = server.config();
     vec![
         ("name", json!(config.name)),
@@ -364,6 +366,7 @@ mod tests {
         let Ok(Action::Run(raw)) = parse(flags.to_vec(), []) else { panic!("the flags are valid") };
         let settings = check(&raw).expect("the flags are valid");
         let urls: Vec<String> = settings.client_urls.iter().map(local_url).collect();
+        // The parser sorts the URLs.
         assert_eq!(urls, ["http://127.0.0.1:1", "http://10.0.0.1:3", "http://[::1]:2"]);
     }
 

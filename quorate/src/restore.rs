@@ -48,6 +48,7 @@ fn restore_and_report(call: &Call, data_dir: Option<&str>, wal_dir: Option<&str>
         skip_hash_check: call.switch("skip-hash-check"),
         bump_revision,
     };
+    // Remove the unfinished files if a signal terminates the restore.
     clean_up_on_signals()?;
     let mut printer = Printer::default();
     let RestoredMember { member_id, revision, members } =

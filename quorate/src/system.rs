@@ -36,8 +36,8 @@ pub fn lock_memory() -> Result<()> {
 }
 
 /// Terminates the process as if it had no handler for the signal, so that its parent sees the signal in the exit
-/// status. Returns if the process has PID 1, as in a container, because the kernel does not apply default actions to
-/// that process.
+/// status. If the process has PID 1, as in a container, the function returns instead, because the kernel does not apply
+/// default actions to that process.
 pub fn exit_with_signal(signal: SignalKind) {
     if std::process::id() != 1 {
         // This returns only if the system does not have the signal.

@@ -22,7 +22,7 @@ pub enum Error {
         path: PathBuf,
         /// Offset of the record.
         offset: u64,
-        /// Description of the missing part.
+        /// The way in which the record is incomplete.
         found: String,
     },
 
@@ -51,7 +51,7 @@ pub enum Error {
     NoSegment {
         /// The directory.
         dir: PathBuf,
-        /// Index of the snapshot from which to read.
+        /// Index of the snapshot from which to read, or 0 for an operation that has no snapshot.
         index: u64,
     },
 

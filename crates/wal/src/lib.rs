@@ -1,7 +1,7 @@
 //! The write-ahead log and snapshot files, in etcd's format.
 //!
 //! The crate owns the directory `member/wal`, and everything in `member/snap` except etcd's database `db`. A member
-//! writes its log in the log stage (`crates/server/src/stages/log.rs`). The crate uses raft's messages, but not the
+//! appends to its log in `crates/server/src/stages/log.rs`. The crate uses raft's messages, but not the
 //! raft algorithm. etcd can open the files written here, and the reverse. `docs/formats/wal.md` and
 //! `docs/formats/snap.md` describe both formats and list the checks that are stricter than etcd's. Start reading at
 //! [`Wal`].

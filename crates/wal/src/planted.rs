@@ -1,13 +1,15 @@
 //! Planted bugs: deliberate mistakes that a test can enable, and that the simulator (`tests/sim`) must then find. Each
-//! of them is a mistake that a project has made, or almost made. The macro generates `is(bug)`, which always returns
-//! false without the feature `planted-bugs`.
+//! of them is a mistake that a project has made, or almost made.
+//!
+//! The macro generates `plant(bug)`, which enables one bug for the calling thread, and `is(bug)`, which returns true if
+//! that bug is enabled. Without the feature `planted-bugs`, `is` is always false, and the compiler removes the bugs.
 
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
         /// A hard state with a new term or vote is not synced.
         VoteNotSynced,
-        /// The log stage (`stage.rs`) acknowledges writes without syncing them.
+        /// `WalStage` acknowledges writes without syncing them.
         AcknowledgesBeforeSync,
         /// The CRC chain restarts in each segment.
         CrcNotChained,

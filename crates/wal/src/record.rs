@@ -10,10 +10,10 @@
 //! The record is a protobuf message: the hex bytes 08, 10 and 1a are the tags of its fields. Its *header* is everything
 //! before `<data>`.
 //!
-//! `crc` is the CRC-32C of the data fields of all records since the log was created. It does not cover the rest of the
-//! frame, so the reader checks that part strictly: fields are in ascending order, each occurs once, none is unknown,
-//! varints have their shortest form, the header agrees with the length field, and the padding is zero. Every etcd from
-//! 3.4 to 3.7 writes exactly this form, and a flipped bit breaks it.
+//! `crc` is a running CRC-32C: it covers the data of this record and of all earlier records of the log. It does not
+//! cover the rest of the frame, so the reader checks that part strictly: fields are in ascending order, each occurs
+//! once, none is unknown, varints have their shortest form, the header agrees with the length field, and the padding is
+//! zero. Every etcd from 3.4 to 3.7 writes exactly this form, and a flipped bit breaks it.
 //!
 //! The order of records is checked in `scan`.
 
@@ -78,7 +78,8 @@ impl FrameSize {
 pub(crate) struct Header {
     pub kind: Kind,
     pub crc: u32,
-    /// `None` if the field is absent. For some record types this differs from an empty field.
+    /// Position of the data in the record. `None` if the field is absent, which differs from an empty field: a CRC
+    /// record must not have the field, and a snapshot record must have it.
     pub data: Option<Range<usize>>,
 }
 
@@ -98,31 +99,31 @@ pub(crate) fn read_header(bytes: &[u8], record_bytes: u64) -> Result<Header, Hea
     let bytes = &bytes[..bytes.len().min(usize::try_from(record_bytes).unwrap_or(usize::MAX))];
     let end_error = if is_complete { Bad("record shorter than its header") } else { Incomplete };
     let mut at = 0;
-    let expect = |at: &mut usize, tag: u8, name| match bytes.get(*at) {
+    let expect_tag = |at: &mut usize, tag: u8, reason| match bytes.get(*at) {
         None => Err(end_error),
         Some(byte) if *byte == tag => {
             *at += 1;
             Ok(())
         }
-        Some(_) => Err(Bad(name)),
+        Some(_) => Err(Bad(reason)),
     };
-    let varint = |at: &mut usize, name| match wire::varint(&bytes[*at..]) {
+    let varint = |at: &mut usize, reason| match wire::varint(&bytes[*at..]) {
         Ok((value, size)) => {
             *at += size;
             Ok(value)
         }
         Err(wire::VarintError::Short) => Err(end_error),
-        Err(wire::VarintError::Bad) => Err(Bad(name)),
+        Err(wire::VarintError::Bad) => Err(Bad(reason)),
     };
 
-    expect(&mut at, 0x08, "no type field")?;
+    expect_tag(&mut at, 0x08, "no type field")?;
     let kind = Kind::from_number(varint(&mut at, "malformed type")?).ok_or(Bad("unknown type"))?;
-    expect(&mut at, 0x10, "no crc field")?;
+    expect_tag(&mut at, 0x10, "no crc field")?;
     let crc = u32::try_from(varint(&mut at, "malformed crc")?).map_err(|_| Bad("crc too long"))?;
     if at as u64 == record_bytes {
         return Ok(Header { kind, crc, data: None });
     }
-    expect(&mut at, 0x1a, "no data field")?;
+    expect_tag(&mut at, 0x1a, "no data field")?;
     let len = varint(&mut at, "malformed data length")?;
     if len.checked_add(at as u64) != Some(record_bytes) {
         return Err(Bad("data length does not match the record length"));
@@ -159,17 +160,17 @@ impl Encoder {
 
     pub(crate) fn push_entry(&mut self, entry: &Entry) {
         // The CRC does not cover the record's type, and one flipped bit turns `Kind::State` into `Kind::Entry`. The
-        // data of a hard state could then be read as an `EntryConfChangeV2` without a payload, so `read_entry` rejects
-        // such an entry. A real one is written with a payload that is present but empty (field 4, length 0), which raft
-        // treats like an absent one.
+        // data of a hard state of term 2 would then be read as an `EntryConfChangeV2` (entry type 2) without a payload,
+        // so `read_entry` rejects such an entry. A real `EntryConfChangeV2` without a payload is therefore written with
+        // an empty one (field 4, length 0), which raft treats like an absent one.
         let needs_payload = entry.data.is_none() && entry.r#type() == EntryType::EntryConfChangeV2;
-        let tail: &[u8] = if needs_payload { &[0x22, 0x00] } else { &[] };
-        let size = prost::Message::encoded_len(entry) + tail.len();
+        let empty_payload: &[u8] = if needs_payload { &[0x22, 0x00] } else { &[] };
+        let size = prost::Message::encoded_len(entry) + empty_payload.len();
         self.push_frame(
             Kind::Entry,
             Some((size, |buffer: &mut Vec<u8>| {
                 prost::Message::encode(entry, buffer).expect("a vector grows as needed");
-                buffer.extend_from_slice(tail);
+                buffer.extend_from_slice(empty_payload);
             })),
         );
     }
@@ -208,10 +209,10 @@ impl Encoder {
     /// function leaves five bytes for the CRC, which 15 of 16 CRCs need, and moves the data if the CRC is shorter.
     fn push_frame(&mut self, kind: Kind, data: Option<(usize, impl FnOnce(&mut Vec<u8>))>) {
         const CRC_BYTES_MAX: usize = 5;
-        let frame = self.buffer.len();
-        assert!(frame.is_multiple_of(8), "frames are padded to eight bytes");
-        let head = frame + LENGTH_BYTES;
-        self.buffer.resize(head, 0);
+        let frame_at = self.buffer.len();
+        assert!(frame_at.is_multiple_of(8), "frames are padded to eight bytes");
+        let record_at = frame_at + LENGTH_BYTES;
+        self.buffer.resize(record_at, 0);
         self.buffer.extend_from_slice(&[0x08, kind as u8, 0x10]);
         let crc_at = self.buffer.len();
         if let Some((size, encode)) = data {
@@ -232,8 +233,8 @@ impl Encoder {
         } else {
             wire::push_varint(&mut self.buffer, u64::from(self.crc));
         }
-        let size = FrameSize::of_record((self.buffer.len() - head) as u64);
-        self.buffer[frame..head].copy_from_slice(&size.encode().to_le_bytes());
+        let size = FrameSize::of_record((self.buffer.len() - record_at) as u64);
+        self.buffer[frame_at..record_at].copy_from_slice(&size.encode().to_le_bytes());
         self.buffer.resize(self.buffer.len().next_multiple_of(8), 0);
     }
 }
@@ -314,14 +315,14 @@ mod tests {
         assert_eq!(change.r#type(), EntryType::EntryConfChange);
         assert_eq!((change.term(), change.index(), change.data()), (2, 3, &b"x"[..]));
         let without_payload = "configuration change without payload";
-        for (bytes, wrong) in [
+        for (bytes, reason) in [
             (&[0x08, 3, 0x10, 2, 0x18, 3][..], "unknown entry type"),
             (&[0x10, 2, 0x18, 3, 0x28, 1][..], "unknown field in entry"),
             (&[0x10, 2][..], "entry without term or index"),
             (&[0x08, 1, 0x10, 2, 0x18, 3][..], without_payload),
             (&[0x08, 2, 0x10, 2, 0x18, 3][..], without_payload),
         ] {
-            assert_eq!(read(bytes), Err(wrong), "{bytes:?}");
+            assert_eq!(read(bytes), Err(reason), "{bytes:?}");
         }
     }
 }

@@ -57,16 +57,16 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
     Ok(Repair::Cut { path, len })
 }
 
-/// Copies the segment before its end is truncated. If the disk is full, only logs a warning, so that the member starts
-/// without a copy. Any other error is returned and prevents the start: the bytes to be removed are expected to be
-/// worthless, but if they are not, this segment could be their only copy.
+/// Copies the whole segment at `path` to `<name>.broken`, before the caller truncates it. If the disk is full, only
+/// logs a warning, so that the member starts without a copy. Any other error is returned and prevents the start: the
+/// bytes to be removed should be worthless, but if they are not, this segment could be their only copy.
 pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -> Result<()> {
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");
     // Do not overwrite the copies of earlier repairs.
     let broken = unused_name(fs, Path::new(&broken))?;
-    let from = 0;
-    match copy_remains(fs, file, from, &broken).and_then(|_| fs.sync_dir(dir)) {
+    let from_offset = 0;
+    match copy_remains(fs, file, from_offset, &broken).and_then(|_| fs.sync_dir(dir)) {
         Ok(()) => tracing::info!(path = %broken.display(), "kept the segment as it was"),
         Err(error) if error.is_no_space() => {
             tracing::warn!(%error, "the disk is full: cutting the log segment without a copy");

@@ -15,7 +15,8 @@
 //!   invalid record contains a sector of zeros              torn
 //! anything else                                            corrupt
 //! ```
-//! A segment that lacks a part of its first two records is always corrupt.
+//! A record is corrupt instead of torn if its padding is not zero, or if the written part of its header is invalid. A
+//! segment that lacks a part of its first two records is always corrupt.
 //!
 //! The scan returns all entries as they were written. `replay` decides which of them replace earlier ones.
 
@@ -55,8 +56,8 @@ pub(crate) struct Scan<'a> {
     offset: u64,
     /// Offset of the record that was returned last.
     record_offset: u64,
-    /// Records read from the current segment.
-    records: u64,
+    /// Number of records read from the current segment.
+    records_read: u64,
     /// The running CRC. It is unknown before the first record, unless the log is read from its start.
     crc: Option<u32>,
     /// The content of the first metadata record, which all later segments must repeat.
@@ -77,7 +78,7 @@ impl<'a> Scan<'a> {
             buffer,
             offset: 0,
             record_offset: 0,
-            records: 0,
+            records_read: 0,
             crc,
             metadata: None,
             term: 0,
@@ -88,7 +89,7 @@ impl<'a> Scan<'a> {
     pub(crate) fn next_record(&mut self) -> Result<Option<Record>> {
         loop {
             let Some((header, data, frame_bytes)) = self.next_frame()? else {
-                if self.records < 2 {
+                if self.records_read < 2 {
                     return Err(self.corrupt("a crc and a metadata record", "end of segment"));
                 }
                 if self.is_last() {
@@ -97,10 +98,10 @@ impl<'a> Scan<'a> {
                 self.current += 1;
                 self.buffer = ReadBuffer::new(self.source().file)?;
                 self.offset = 0;
-                self.records = 0;
+                self.records_read = 0;
                 continue;
             };
-            self.records += 1;
+            self.records_read += 1;
             self.record_offset = self.offset;
             let record = self.decode_record(&header, data)?;
             self.offset += frame_bytes;
@@ -131,6 +132,7 @@ impl<'a> Scan<'a> {
         Error::Corrupt { path, offset: self.record_offset, expected, found }
     }
 
+    /// Returns a corruption error at the start of the next frame.
     fn corrupt(&self, expected: impl Into<String>, found: impl Into<String>) -> Error {
         let path = self.source().path.clone();
         let (expected, found) = (expected.into(), found.into());
@@ -154,13 +156,13 @@ impl<'a> Scan<'a> {
     /// first two records of a segment, which are synced before the segment gets its name, nor in any segment except the
     /// last, because a segment is synced completely before the next one starts.
     fn may_be_torn(&self) -> bool {
-        self.is_last() && self.records >= 2
+        self.is_last() && self.records_read >= 2
     }
 
     /// Returns the header and data of the frame at `offset`, and the size of the frame, or `None` at the end of the
     /// segment.
     fn next_frame(&mut self) -> Result<Option<(Header, Bytes, u64)>> {
-        let remaining = self.buffer.len - self.offset;
+        let remaining = self.buffer.file_len - self.offset;
         if remaining == 0 {
             return Ok(None);
         }
@@ -175,19 +177,19 @@ impl<'a> Scan<'a> {
         let field = self.buffer.read(file, self.offset, LENGTH_BYTES as u64)?;
         let field = u64::from_le_bytes(field.try_into().expect("eight bytes were read"));
         if field == 0 {
-            return self.end_of_records(remaining).map(|()| None);
+            return self.check_end_of_records(remaining).map(|()| None);
         }
         let Some(size) = FrameSize::decode(field) else {
             let found = format!("length field {field:#018x}");
             return Err(self.corrupt("padding that matches the length", found));
         };
-        let frame = size.record + size.padding;
-        let available = frame.min(remaining - LENGTH_BYTES as u64);
+        let padded_bytes = size.record + size.padding;
+        let available = padded_bytes.min(remaining - LENGTH_BYTES as u64);
         let (may_be_torn, running_crc, offset) = (self.may_be_torn(), self.crc, self.offset);
         let bytes = self.buffer.read(file, offset + LENGTH_BYTES as u64, available)?;
         match check_frame(bytes, offset, size, running_crc) {
             FrameCheck::Valid(header, data) => {
-                Ok(Some((header, data, LENGTH_BYTES as u64 + frame)))
+                Ok(Some((header, data, LENGTH_BYTES as u64 + padded_bytes)))
             }
             FrameCheck::Incomplete(what) if may_be_torn => Err(self.torn(what)),
             FrameCheck::Incomplete(what) => Err(self.corrupt("a whole record", what)),
@@ -197,7 +199,7 @@ impl<'a> Scan<'a> {
 
     /// Checks that the log can end at the current offset, where the length field is 0. `remaining` is the number of
     /// bytes from there to the end of the file.
-    fn end_of_records(&mut self, remaining: u64) -> Result<()> {
+    fn check_end_of_records(&mut self, remaining: u64) -> Result<()> {
         if !self.is_last() {
             return Err(self.corrupt("the end of a segment that was cut", "a zero length field"));
         }
@@ -213,10 +215,10 @@ impl<'a> Scan<'a> {
     }
 
     /// Checks that the type of a record is valid at its position in the segment, and decodes its content. Returns
-    /// `None` for a CRC record. `self.records` already includes this record, so it is 1 for the first one.
+    /// `None` for a CRC record. `self.records_read` already includes this record, so it is 1 for the first one.
     fn decode_record(&mut self, header: &Header, data: Bytes) -> Result<Option<Record>> {
         let found = || format!("{:?} record", header.kind);
-        match (self.records, header.kind) {
+        match (self.records_read, header.kind) {
             (1, Kind::Crc) => {
                 if header.data.is_some() {
                     return Err(self.corrupt_record("a crc record without data", "data"));
@@ -291,20 +293,20 @@ enum FrameCheck {
 /// Checks the bytes of a frame after its length field. `bytes` is shorter than the frame if the file ends early.
 /// `offset` is the position of the length field in the file.
 fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u32>) -> FrameCheck {
-    let wrong = |expected: &str, found: &str| FrameCheck::Corrupt {
+    let corrupt_frame = |expected: &str, found: &str| FrameCheck::Corrupt {
         expected: expected.to_owned(),
         found: found.to_owned(),
     };
     let is_complete = bytes.len() as u64 == size.record + size.padding;
-    let empty_sector = zero_sector(bytes, offset);
+    let zero_sector_at = find_zero_sector(bytes, offset);
     let reason = match record::read_header(bytes, size.record) {
         Err(HeaderError::Incomplete) => "part of a record",
         Err(HeaderError::Bad(what)) => what,
         Ok(_) if !is_complete => "record longer than the rest of the file",
         Ok(header) => {
-            let record = bytes.len() - usize::try_from(size.padding).expect("at most seven");
-            if bytes[record..].iter().any(|byte| *byte != 0) {
-                return wrong("padding of zeros", "other bytes");
+            let padding_at = bytes.len() - usize::try_from(size.padding).expect("at most seven");
+            if bytes[padding_at..].iter().any(|byte| *byte != 0) {
+                return corrupt_frame("padding of zeros", "other bytes");
             }
             let data = header.data.clone().map_or(&[][..], |range| &bytes[range]);
             let crc = crc32c::crc32c_append(running_crc.unwrap_or_default(), data);
@@ -312,29 +314,30 @@ fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u
             if header.kind == Kind::Crc || crc == header.crc {
                 return FrameCheck::Valid(header, Bytes::copy_from_slice(data));
             }
-            if empty_sector.is_some() {
+            if zero_sector_at.is_some() {
                 return FrameCheck::Incomplete("checksum mismatch and an empty sector");
             }
-            return wrong(&format!("crc {crc:08x}"), &format!("crc {:08x}", header.crc));
+            return corrupt_frame(&format!("crc {crc:08x}"), &format!("crc {:08x}", header.crc));
         }
     };
     // The header is invalid, or the frame is incomplete. A crash can leave sectors of zeros or a short file, but the
     // bytes before the first sector of zeros were written. If no record of this length can start with those bytes, the
     // cause is corruption and not a crash. A complete frame without a sector of zeros is therefore always corrupt here.
-    let written = &bytes[..empty_sector.unwrap_or(bytes.len())];
+    let written = &bytes[..zero_sector_at.unwrap_or(bytes.len())];
     match record::read_header(written, size.record) {
-        Err(HeaderError::Bad(what)) => wrong("a record", what),
+        Err(HeaderError::Bad(what)) => corrupt_frame("a record", what),
         _ => FrameCheck::Incomplete(reason),
     }
 }
 
 /// Returns the position in `bytes` of the first sector of zeros. `bytes` is a frame without its length field. If it
 /// covers only a part of its first or last disk sector, that part counts as a sector (etcd `decoder.go: isTornEntry`).
-fn zero_sector(bytes: &[u8], frame_offset: u64) -> Option<usize> {
-    let within = (frame_offset + LENGTH_BYTES as u64) % SECTOR_BYTES as u64;
-    let first = SECTOR_BYTES - usize::try_from(within).expect("less than a sector");
+fn find_zero_sector(bytes: &[u8], frame_offset: u64) -> Option<usize> {
+    let offset_in_sector = (frame_offset + LENGTH_BYTES as u64) % SECTOR_BYTES as u64;
+    let rest_of_sector =
+        SECTOR_BYTES - usize::try_from(offset_in_sector).expect("less than a sector");
     let mut at = 0;
-    let mut step = first.min(bytes.len());
+    let mut step = rest_of_sector.min(bytes.len());
     while at < bytes.len() {
         if bytes[at..at + step].iter().all(|byte| *byte == 0) {
             return Some(at);
@@ -349,7 +352,7 @@ fn zero_sector(bytes: &[u8], frame_offset: u64) -> Option<usize> {
 #[derive(Debug)]
 struct ReadBuffer {
     /// Length of the file when the scan reached it.
-    len: u64,
+    file_len: u64,
     /// Offset of `bytes` in the file.
     start: u64,
     bytes: Vec<u8>,
@@ -363,14 +366,14 @@ limits::limit! {
 
 impl ReadBuffer {
     fn new(file: &dyn File) -> Result<Self> {
-        Ok(Self { len: file.len()?, start: 0, bytes: Vec::new() })
+        Ok(Self { file_len: file.len()?, start: 0, bytes: Vec::new() })
     }
 
     /// Returns the `len` bytes at `offset`, which must be within the file.
     fn read(&mut self, file: &dyn File, offset: u64, len: u64) -> Result<&[u8]> {
-        assert!(offset + len <= self.len, "the caller stays within the file");
+        assert!(offset + len <= self.file_len, "the caller stays within the file");
         if offset < self.start || offset + len > self.start + self.bytes.len() as u64 {
-            let fetch = len.max(LOG_READ_BYTES.get()).min(self.len - offset);
+            let fetch = len.max(LOG_READ_BYTES.get()).min(self.file_len - offset);
             self.bytes.resize(
                 usize::try_from(fetch).expect("files are smaller than the address space"),
                 0,

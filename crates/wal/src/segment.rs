@@ -23,8 +23,9 @@ impl Name {
     fn parse(name: &str) -> Option<Self> {
         let (seq, index) = name.strip_suffix(".wal")?.split_once('-')?;
         let number = |digits: &str| {
-            let sixteen = digits.len() == 16 && digits.bytes().all(|b| b.is_ascii_hexdigit());
-            sixteen.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
+            let is_16_hex_digits =
+                digits.len() == 16 && digits.bytes().all(|b| b.is_ascii_hexdigit());
+            is_16_hex_digits.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
         };
         Some(Self { seq: number(seq)?, index: number(index)? })
     }

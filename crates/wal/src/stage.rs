@@ -1,9 +1,9 @@
 //! Group commit: combines all waiting appends into one write and one sync.
 //!
-//! [`WalStage`] has no thread and no clock. Its owner, which is the log stage in a member, passes requests to it and
-//! receives the acknowledgements. Programs without such an owner can use [`spawn`], which runs a stage on its own
-//! thread. Requests that arrive during a sync are handled together in the next step, so groups grow with the latency of
-//! the disk.
+//! [`WalStage`] (the *stage*) has no thread and no clock. Its owner calls `step` with a group of requests, and receives
+//! their acknowledgements. In a member, the owner is the server's `LogStage`. Other programs can use [`spawn`], which
+//! runs a stage on its own thread. Requests that arrive during a sync are handled together in the next step, so groups
+//! grow with the latency of the disk.
 //!
 //! Invariants: acknowledgements are in the order of the requests. A request is acknowledged only after its data is as
 //! durable as requested. After a failure, there are no further acknowledgements.
@@ -27,7 +27,7 @@ pub struct Append<T> {
     pub token: T,
 }
 
-/// The stage that owns the log.
+/// The owner of an open log, which appends to it in groups of requests.
 #[derive(Debug)]
 pub struct WalStage {
     wal: Wal,
@@ -51,6 +51,7 @@ impl WalStage {
         }
         let mut sync = false;
         for append in inbox.iter() {
+            // `Wal::stage` only adds the request to the log's write buffer. `commit` below writes the buffer.
             match self.wal.stage(&append.hard_state, &append.entries) {
                 Ok(must_sync) => sync |= must_sync | append.must_sync,
                 // Earlier requests of the group are already in the log's write buffer, and a retry would add them a
@@ -77,14 +78,14 @@ impl WalStage {
         &mut self.wal
     }
 
-    /// Returns the log after the stage has stopped.
+    /// Consumes the stage, and returns its log.
     #[must_use]
     pub fn into_wal(self) -> Wal {
         self.wal
     }
 }
 
-/// Maximum number of requests that wait for the log's thread.
+/// Maximum number of requests that wait for the log's thread, which `spawn` starts.
 pub const QUEUE_MAX: usize = LOG_QUEUE_MAX.in_release();
 
 limits::limit! {
@@ -171,9 +172,9 @@ mod tests {
         let mut step = |requests: Vec<Append<u64>>| {
             stage.step(&mut { requests }, &mut acknowledged).unwrap_err()
         };
-        let first = step(vec![request(1), invalid]);
-        assert!(matches!(first, Error::Invalid { .. }), "{first}");
-        assert_eq!(step(vec![request(3)]).to_string(), first.to_string());
+        let first_error = step(vec![request(1), invalid]);
+        assert!(matches!(first_error, Error::Invalid { .. }), "{first_error}");
+        assert_eq!(step(vec![request(3)]).to_string(), first_error.to_string());
         assert!(acknowledged.is_empty());
     }
 
@@ -184,14 +185,14 @@ mod tests {
         let entry = Entry { term: Some(1), index: Some(2), ..Entry::default() };
         // Each request with the expected number of syncs: a new entry, a new term, and a new commit index with and
         // without `must_sync`. Each is tried at every position in a group of three.
-        let needs_sync = [
+        let cases = [
             (Append { entries: vec![entry.clone()], ..request(1) }, 1),
             (Append { hard_state: state(2, 0), ..request(1) }, 1),
             (Append { hard_state: state(1, 1), must_sync: true, ..request(1) }, 1),
             (Append { hard_state: state(1, 1), ..request(1) }, 0),
         ];
         for (position, (append, syncs)) in
-            (0..3).flat_map(|position| needs_sync.iter().map(move |append| (position, append)))
+            (0..3).flat_map(|position| cases.iter().map(move |append| (position, append)))
         {
             let fs = Arc::new(MemFs::new());
             let mut stage = create_on(&fs);
@@ -212,12 +213,16 @@ mod tests {
         let fs = Arc::new(MemFs::new());
         let mut stage = create_on(&fs);
         // The next segment is prepared once more than half of the 4096 bytes are used, which is after the second entry.
-        for (index, files) in [(1, 1), (2, 2), (3, 2)] {
+        for (index, file_count) in [(1, 1), (2, 2), (3, 2)] {
             let data = Some(vec![b'x'; 1200].into());
             let entry = Entry { term: Some(1), index: Some(index), data, ..Entry::default() };
             stage.wal_mut().save(&HardState::default(), &[entry]).unwrap();
             stage.idle().unwrap();
-            assert_eq!(fs.read_dir(Path::new("/wal")).unwrap().len(), files, "after entry {index}");
+            assert_eq!(
+                fs.read_dir(Path::new("/wal")).unwrap().len(),
+                file_count,
+                "after entry {index}"
+            );
         }
         stage.into_wal().close().unwrap();
         let names = fs.read_dir(Path::new("/wal")).unwrap();
@@ -242,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_rejects_requests() {
+    fn the_queue_is_full_at_its_limit() {
         let _limit = LOG_QUEUE_MAX.set(2);
         let (requests, groups, _resume) = start();
         requests.send(request(1)).unwrap();

@@ -13,8 +13,8 @@
 //! Invariants:
 //! - The bytes up to `offset` are complete records. All bytes after it are zeros.
 //! - Each earlier segment ends with its last record, and was synced before the next segment got its name.
-//! - If the next file cannot be created when the current segment is full, that segment grows beyond `segment_bytes`.
-//!   If the file is created then but no space can be reserved for it, the new segment grows with each write.
+//! - A save does not fail for lack of a prepared file. If the file cannot be created, the current segment grows beyond
+//!   `segment_bytes`. If only its space cannot be reserved, the next segment starts small and grows with each write.
 //! - After a failed write or sync, nothing is written or synced again. Every call returns the first error, because the
 //!   state of the data on disk is unknown. The process should exit.
 //!
@@ -39,7 +39,7 @@ use vfs::{File, Fs, OpenMode};
 pub struct Options {
     /// Preallocated size of a segment in bytes. The save that reaches this size starts the next segment.
     pub segment_bytes: u64,
-    /// Enables syncs. Disable them only if the log may be lost.
+    /// Enables syncs of appended records. Disable them only if the log may be lost.
     pub sync: bool,
 }
 
@@ -54,7 +54,7 @@ limits::limit! {
     /// divided by this number. A higher number would mean more attempts, which slow down writes on a full disk.
     const SEGMENT_RETRY_PARTS: u64 = 16, random_min 1;
     /// Number of bytes after the end of the log that are checked when the log is opened. If one is not zero, the
-    /// segment is copied to a `.broken` file before these bytes are erased.
+    /// segment is copied to a `.broken` file. In either case, all bytes after the end are then erased.
     const LOG_REMAINS_BYTES: usize = 256 << 10, random_min 1;
 }
 
@@ -71,7 +71,7 @@ pub struct Wal {
     dir: PathBuf,
     options: Options,
     metadata: Bytes,
-    /// The last hard state that was saved or read. The next segment starts with it.
+    /// The last hard state that was saved or read. It is written again at the start of the next segment.
     state: HardState,
     /// Index of the last saved entry, or of a later snapshot.
     last_index: u64,
@@ -86,7 +86,7 @@ pub struct Wal {
     /// Number of files prepared so far. Their names alternate between `0.tmp` and `1.tmp`.
     prepared_count: u64,
     /// After a failure to prepare the next segment: the offset at which to try again. 0 without such a failure.
-    prepare_from: u64,
+    prepare_retry_offset: u64,
     /// The first failure. The log returns it from every later call.
     failure: Option<Error>,
 }
@@ -108,9 +108,9 @@ pub struct Locked {
 
 impl Locked {
     /// Reads the log and opens it for appending, like [`Wal::open`]. The caller has already applied the entries up to
-    /// `applied`. To save memory, the oldest of these are returned without their data if their total size exceeds
-    /// `REPLAYED_BYTES_MAX`. The third value is the index up to which data can be missing; for these entries, only the
-    /// terms are useful.
+    /// `applied`. To save memory, the oldest of these are returned without their data if the data of all entries
+    /// exceeds `REPLAYED_BYTES_MAX`. Small entries and configuration changes keep their data. The third value is the
+    /// index up to which data can be missing.
     ///
     /// # Errors
     /// The same as [`Wal::open`], except [`Error::Locked`].
@@ -122,15 +122,15 @@ impl Locked {
         let (offset, crc, last_index) = (scan.offset(), scan.crc(), replay.last_index);
         let data_missing_to = replay.data_missing_to();
         let contents = replay.finish()?;
-        let last = contents.entries.last().filter(|last| last.index() == last_index);
-        let last_term = last.map_or(0, Entry::term);
-        let last = &segments[segments.len() - 1];
-        if has_remains(&*last.file, offset)? {
-            let path = last.name.path(&dir);
+        let last_entry = contents.entries.last().filter(|entry| entry.index() == last_index);
+        let last_term = last_entry.map_or(0, Entry::term);
+        let tail = &segments[segments.len() - 1];
+        if has_remains(&*tail.file, offset)? {
+            let path = tail.name.path(&dir);
             tracing::warn!(path = %path.display(), offset, "there are bytes behind the log's end");
-            keep_copy(&*fs, &dir, &path, &*last.file)?;
+            keep_copy(&*fs, &dir, &path, &*tail.file)?;
         }
-        zero_after(&*last.file, offset, options.segment_bytes)?;
+        zero_after(&*tail.file, offset, options.segment_bytes)?;
         let wal = Wal {
             fs,
             dir,
@@ -144,7 +144,7 @@ impl Locked {
             offset,
             prepared: None,
             prepared_count: 0,
-            prepare_from: 0,
+            prepare_retry_offset: 0,
             failure: None,
         };
         Ok((wal, contents, data_missing_to))
@@ -165,7 +165,7 @@ impl Wal {
         remove_old_temporary_dir(&*fs, dir)?;
         fs.create_dir_all(dir)?;
         let path = dir.join("0.tmp");
-        let file = new_file(&*fs, &path)?;
+        let file = create_locked_file(&*fs, &path)?;
         reserve(&*file, 0, options.segment_bytes)?;
         let name = Name { seq: 0, index: 0 };
         let mut wal = Self {
@@ -180,8 +180,8 @@ impl Wal {
             segments: vec![Segment { name, file }],
             offset: 0,
             prepared: None,
-            prepared_count: 1,
-            prepare_from: 0,
+            prepared_count: 1, // The first segment has used the name `0.tmp`.
+            prepare_retry_offset: 0,
             failure: None,
         };
         wal.encoder.push_crc();
@@ -237,8 +237,8 @@ impl Wal {
         self.commit(must_sync)
     }
 
-    /// Encodes like [`Wal::save`], but does not write. The next [`Wal::commit`] writes all staged data at once; without
-    /// it, the data is lost. Returns true if the data must be synced.
+    /// Encodes like [`Wal::save`], but only into the write buffer. The next [`Wal::commit`] writes all such *staged*
+    /// data at once. Dropping the log discards it. Returns true if the data must be synced.
     ///
     /// # Errors
     /// After [`Error::Invalid`], nothing was staged.
@@ -246,15 +246,16 @@ impl Wal {
         self.check_failure()?;
         let invalid = |reason| Error::Invalid { reason };
         self.check_entries(entries).map_err(invalid)?;
-        let is_empty = state.term() == 0 && state.vote() == 0 && state.commit() == 0;
-        if !is_empty && state.term() < self.state.term().max(1) {
+        let is_state_empty = state.term() == 0 && state.vote() == 0 && state.commit() == 0;
+        // `max(1)` also rejects term 0, which a reader would report as corrupt.
+        if !is_state_empty && state.term() < self.state.term().max(1) {
             return Err(invalid("hard state of an earlier term than the last one"));
         }
         for entry in entries {
             self.encoder.push_entry(entry);
             (self.last_index, self.last_term) = (entry.index(), entry.term());
         }
-        if is_empty {
+        if is_state_empty {
             return Ok(!entries.is_empty());
         }
         let term_or_vote_changed =
@@ -273,10 +274,11 @@ impl Wal {
     pub fn commit(&mut self, sync: bool) -> Result<()> {
         self.run_or_fail(|wal| {
             wal.write_staged()?;
-            if wal.offset >= wal.options.segment_bytes.max(wal.prepare_from) {
+            if wal.offset >= wal.options.segment_bytes.max(wal.prepare_retry_offset) {
                 match wal.prepare(Reservation::Optional) {
+                    // This also syncs the data that was just written.
                     Ok(()) => return wal.begin_segment(),
-                    Err(error) => wal.prepare_later(&error),
+                    Err(error) => wal.postpone_preparation(&error),
                 }
             }
             if sync { wal.sync_tail() } else { Ok(()) }
@@ -302,12 +304,12 @@ impl Wal {
         })
     }
 
-    /// Syncs all saved data.
+    /// Writes all staged data, and syncs the log.
     ///
     /// # Errors
     /// [`Error::Disk`], which is final.
     pub fn sync(&mut self) -> Result<()> {
-        self.write_then(Self::sync_tail)
+        self.write_staged_then(Self::sync_tail)
     }
 
     /// Finishes the current segment and starts the next one.
@@ -315,18 +317,18 @@ impl Wal {
     /// # Errors
     /// [`Error::Disk`], which is final.
     pub fn cut(&mut self) -> Result<()> {
-        self.write_then(Self::begin_segment)
+        self.write_staged_then(Self::begin_segment)
     }
 
     /// Preallocates the file of the next segment, unless it exists, so that a later cut is faster. Call this when no
-    /// request is waiting. If the disk has no space for the file, the log continues without it.
+    /// request is waiting. A failure, such as a full disk, is only logged, and the log continues without the file.
     ///
     /// # Errors
     /// The error of an earlier write or sync.
     pub fn prepare_segment(&mut self) -> Result<()> {
         self.check_failure()?;
         if let Err(error) = self.prepare(Reservation::Required) {
-            self.prepare_later(&error);
+            self.postpone_preparation(&error);
         }
         Ok(())
     }
@@ -335,7 +337,7 @@ impl Wal {
     /// prepared, and the delay after a failed attempt is over.
     #[must_use]
     pub fn wants_segment(&self) -> bool {
-        let from = (self.options.segment_bytes / 2).max(self.prepare_from);
+        let from = (self.options.segment_bytes / 2).max(self.prepare_retry_offset);
         self.prepared.is_none() && self.offset > from
     }
 
@@ -386,6 +388,7 @@ impl Wal {
         (self.tail().name.path(&self.dir), self.offset)
     }
 
+    /// Returns the *tail*: the current segment, to which the log appends.
     fn tail(&self) -> &Segment {
         self.segments.last().expect("a log always has the segment it appends to")
     }
@@ -402,12 +405,12 @@ impl Wal {
     /// Runs `work` unless the log has failed before. A failure becomes the final error of the log.
     fn run_or_fail(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         self.check_failure()?;
-        let done = work(self);
-        if let Err(error) = &done {
+        let outcome = work(self);
+        if let Err(error) = &outcome {
             tracing::error!(%error, "log is unusable from now on");
             self.failure = Some(error.clone());
         }
-        done
+        outcome
     }
 
     /// Rejects entries that a reader would report as corrupt.
@@ -438,7 +441,7 @@ impl Wal {
         Ok(())
     }
 
-    fn write_then(&mut self, finish: fn(&mut Self) -> Result<()>) -> Result<()> {
+    fn write_staged_then(&mut self, finish: fn(&mut Self) -> Result<()>) -> Result<()> {
         self.run_or_fail(|wal| {
             wal.write_staged()?;
             finish(wal)
@@ -472,15 +475,14 @@ impl Wal {
         if self.prepared.is_some() {
             return Ok(());
         }
-        // Do not reuse the name of the file that was renamed last, which can still be open
-        // elsewhere.
+        // Do not reuse the name of the file that was renamed last, which can still be open elsewhere.
         let path = self.dir.join(format!("{}.tmp", self.prepared_count % 2));
-        let file = new_file(&*self.fs, &path)?;
+        let file = create_locked_file(&*self.fs, &path)?;
         match reservation {
             Reservation::Optional => reserve(&*file, 0, self.options.segment_bytes)?,
             Reservation::Required => {
                 if let Err(error) = file.allocate(align_to_record(self.options.segment_bytes)) {
-                    // Leave the space to other writers.
+                    // The failed allocation may have taken some space, which other writers need.
                     self.fs.remove(&path)?;
                     return Err(error.into());
                 }
@@ -491,8 +493,9 @@ impl Wal {
         Ok(())
     }
 
-    fn prepare_later(&mut self, error: &Error) {
-        self.prepare_from = self.offset + self.options.segment_bytes / SEGMENT_RETRY_PARTS.get();
+    fn postpone_preparation(&mut self, error: &Error) {
+        self.prepare_retry_offset =
+            self.offset + self.options.segment_bytes / SEGMENT_RETRY_PARTS.get();
         tracing::warn!(%error, "cannot prepare the next log segment; trying again later");
     }
 
@@ -508,7 +511,7 @@ impl Wal {
         let Prepared { path, file } = self.prepared.take().expect("prepared just above");
         let name = Name { seq: self.tail().name.seq + 1, index: self.last_index + 1 };
         self.segments.push(Segment { name, file });
-        (self.offset, self.prepare_from) = (0, 0);
+        (self.offset, self.prepare_retry_offset) = (0, 0);
         if planted::is(Bug::CrcNotChained) {
             self.encoder = Encoder::new(0);
         }
@@ -534,7 +537,7 @@ enum Reservation {
     Optional,
 }
 
-fn new_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
+fn create_locked_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
     // If a crash interrupted an earlier cut, the file exists and can contain the first records of a segment. So it is
     // truncated.
     let file = fs.open(path, OpenMode::Truncate)?;
@@ -542,8 +545,8 @@ fn new_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
     Ok(file)
 }
 
-/// Rounds the length of a file down to a multiple of eight, which is the alignment of records. A reader would report a
-/// shorter remainder as a torn record.
+/// Rounds the length of a file down to a multiple of eight, which is the alignment of records. Otherwise, 1 to 7 bytes
+/// could remain after the last record, and a reader would report them as a torn length field.
 fn align_to_record(len: u64) -> u64 {
     len & !7
 }
@@ -558,7 +561,7 @@ fn reserve(file: &dyn File, offset: u64, len: u64) -> Result<()> {
     Ok(())
 }
 
-/// Removes the temporary directory in which earlier versions created a log.
+/// Removes the temporary directory `<dir>.tmp`, in which earlier versions of Quorate created a log.
 fn remove_old_temporary_dir(fs: &dyn Fs, dir: &Path) -> Result<()> {
     let mut temporary = dir.as_os_str().to_owned();
     temporary.push(".tmp");
@@ -578,9 +581,9 @@ fn has_remains(file: &dyn File, offset: u64) -> Result<bool> {
 }
 
 /// Overwrites the remains of torn writes after `offset` with zeros, and reserves the space of a whole segment. Without
-/// the zeros, a reader would take the remains after new records for further records. Unlike etcd, this syncs at once.
-/// Otherwise, the old bytes could reappear after another crash, directly after a new torn record, and be read as the
-/// rest of that record.
+/// the zeros, a reader that reaches the end of newer records would decode the remains as records. Unlike etcd, this
+/// syncs at once. Otherwise, the old bytes could reappear after another crash, directly after a new torn record, and be
+/// read as the rest of that record.
 fn zero_after(file: &dyn File, offset: u64, segment_bytes: u64) -> Result<()> {
     let len = file.len()?.max(segment_bytes);
     if !planted::is(Bug::RemainsKept) {

@@ -2,7 +2,7 @@
 //! (`crates/server/src/boot/install.rs`).
 //!
 //! Invariant: a file with such a name is complete and durable. It is received under a temporary name, synced, and then
-//! renamed; [`vfs::Fs::rename`] syncs the directory. Each reception has its own temporary name, because two leaders can
+//! renamed; [`vfs::Fs::rename`] syncs the directory. Each transfer has its own temporary name, because two leaders can
 //! send a database with the same index at the same time.
 
 use super::{Error, Result, Snapshotter, hex16};
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use vfs::{OpenMode, PeriodicSync};
 
-/// Number of transfers that this process has started. It is part of the temporary names, because a directory can have
-/// several [`Snapshotter`]s.
+/// Number of transfers that this process has started. It makes the temporary names unique. It is global, because a
+/// directory can have several [`Snapshotter`]s.
 static TRANSFERS: AtomicU64 = AtomicU64::new(0);
 
 /// Serializes the check for an existing database and the rename of the received one.
@@ -28,7 +28,7 @@ impl Snapshotter {
     pub fn save_db_from(&self, reader: &mut dyn Read, index: u64) -> Result<u64> {
         let transfer = TRANSFERS.fetch_add(1, Ordering::Relaxed);
         let temporary = self.dir.join(format!("tmp.{index:016x}.{transfer}.snap.db"));
-        let path = self.dir.join(name(index));
+        let path = self.dir.join(db_name(index));
         let saved = self.receive(reader, &temporary, index).and_then(|bytes| {
             let _lock = RENAME.lock().unwrap_or_else(PoisonError::into_inner);
             if self.fs.exists(&path)? {
@@ -54,7 +54,7 @@ impl Snapshotter {
     /// # Errors
     /// [`Error::NoDatabase`] or [`Error::Disk`].
     pub fn db_file_path(&self, index: u64) -> Result<PathBuf> {
-        let path = self.dir.join(name(index));
+        let path = self.dir.join(db_name(index));
         if self.fs.exists(&path)? {
             return Ok(path);
         }
@@ -75,8 +75,8 @@ impl Snapshotter {
         Ok(())
     }
 
-    /// Removes a database. The open handle lets `free` release the space in steps. Releasing a large file at once would
-    /// delay syncs of the log.
+    /// Removes a database. The file is opened first, so that `File::free` can release its space in steps after the
+    /// removal. Releasing a large file at once would delay syncs of the log.
     fn remove_database(&self, path: &Path) -> Result<()> {
         let file = self.fs.open(path, OpenMode::Read)?;
         self.fs.remove(path)?;
@@ -97,6 +97,7 @@ impl Snapshotter {
             };
             file.write_at(&buffer[..read], at)?;
             at += read as u64;
+            // Sync from time to time, so that a sync of the log does not have to wait for the whole database.
             periodic_sync.add(&*file, read)?;
         }
         file.sync_all()?;
@@ -109,7 +110,7 @@ limits::limit! {
     const DATABASE_COPY_BYTES: usize = 256 << 10, random_min 1;
 }
 
-fn name(index: u64) -> String {
+fn db_name(index: u64) -> String {
     format!("{index:016x}.snap.db")
 }
 
@@ -141,6 +142,7 @@ mod tests {
                 "operation {nth}: {names:?}"
             );
             if saved.is_ok() {
+                // A save has at least four operations: create, write, sync and rename.
                 assert!(nth > 4, "only {nth} operations");
                 return;
             }
@@ -156,8 +158,9 @@ mod tests {
         // The file is created, and all later operations fail.
         fs.fail_power_after(1);
         let error = snapshotter.save_db_from(&mut &b"database"[..], 7).unwrap_err();
-        let is_first = matches!(&error, Error::Disk(error) if error.operation == Operation::Write);
-        assert!(is_first, "{error}");
+        let is_write_error =
+            matches!(&error, Error::Disk(error) if error.operation == Operation::Write);
+        assert!(is_write_error, "{error}");
         let names = fs.read_dir(Path::new("/snap")).unwrap();
         assert!(names.len() == 1 && names[0].starts_with("tmp.0000000000000007."), "{names:?}");
         let warnings = logs.take(Level::WARN);

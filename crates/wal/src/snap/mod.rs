@@ -1,7 +1,7 @@
 //! The snapshot directory with `.snap` files, received databases and temporary files.
 //!
 //! ```text
-//! <term>-<index>.snap          a raft snapshot in its envelope (see `envelope`)
+//! <term>-<index>.snap          a raft snapshot in an envelope with a CRC (see `envelope`)
 //! <term>-<index>.snap.broken   one that could not be read
 //! <index>.snap.db              a database received from a leader
 //! tmp*, db.tmp*                leftovers of interrupted work
@@ -12,8 +12,9 @@
 //! file, but it can leave a file without a record. This is why [`Snapshotter::load_newest_available`] needs the records
 //! of the log.
 //!
-//! Some rules are stricter than etcd's: files with other names are ignored, a file must contain the snapshot that its
-//! name describes, the envelope is decoded strictly, and a disk error is reported and not treated as a corrupt file.
+//! Some rules are stricter than etcd's: files with other names are ignored instead of being tried as snapshots, a file
+//! must contain the snapshot that its name describes, the envelope is decoded strictly, and a disk error is reported
+//! and not treated as a corrupt file.
 
 mod db;
 mod envelope;
@@ -137,8 +138,8 @@ impl Snapshotter {
         })
     }
 
-    /// Deletes the oldest `.snap` files until `max` remain. Received databases are kept, because one of them may not be
-    /// imported yet. [`Snapshotter::release_snap_dbs`] deletes those.
+    /// Deletes the oldest `.snap` files until `max` remain. Received databases are kept, because the member may not
+    /// have imported all of them into its store yet. [`Snapshotter::release_snap_dbs`] deletes those.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -235,8 +236,9 @@ fn parse_snap_name(name: &str) -> Option<(u64, u64)> {
 
 /// Parses a number of exactly 16 hex digits.
 fn hex16(digits: &str) -> Option<u64> {
-    let sixteen = digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    sixteen.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
+    let is_16_hex_digits =
+        digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_16_hex_digits.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Tests of the size of segments, of damaged logs, and of the memory limit for entries that are read at a start.
 //!
-//! "Remains" are bytes other than zeros after the last valid record. A sector has 512 bytes.
+//! "Remains" are bytes other than zeros after the last valid record. A sector has 512 bytes. `fs.fail_nth(n)` makes the
+//! `n`-th of the following file operations fail once; it counts syncs and changes, but not reads.
 
 use super::*;
 use crate::replay::{REPLAYED_BYTES_MAX, REPLAYED_SMALL_BYTES};
@@ -24,14 +25,14 @@ fn open(fs: &Arc<MemFs>, applied: u64) -> (Wal, Contents, u64) {
     locked.read(SMALL, applied).unwrap()
 }
 
-/// Returns an entry of term 1 with `data` bytes of data.
-fn entry_with(index: u64, data: usize) -> Entry {
-    let data = Some(Bytes::from(vec![b'v'; data]));
+/// Returns an entry of term 1 with `data_bytes` bytes of data.
+fn entry_with(index: u64, data_bytes: usize) -> Entry {
+    let data = Some(Bytes::from(vec![b'v'; data_bytes]));
     Entry { r#type: Some(0), term: Some(1), index: Some(index), data }
 }
 
-/// Returns an entry whose record has a size of `bytes`, a multiple of eight.
-fn entry(index: u64, bytes: u64) -> Entry {
+/// Returns an entry whose record takes `bytes` in the file, with length field and padding. `bytes` is a multiple of 8.
+fn entry_of_size(index: u64, bytes: u64) -> Entry {
     let mut fits =
         (0..usize::try_from(bytes).unwrap()).map(|data| entry_with(index, data)).filter(|entry| {
             let mut encoder = Encoder::new(0);
@@ -39,13 +40,13 @@ fn entry(index: u64, bytes: u64) -> Entry {
             encoder.buffer.len() as u64 == bytes
         });
     // Because of padding, several lengths of data result in a record of this size. The record's CRC is a varint whose
-    // length depends on earlier records. So take a length from the middle, which fits with any CRC.
+    // length depends on earlier records. So take a length from the middle, which tolerates small differences.
     fits.nth(2).unwrap()
 }
 
 /// Appends an entry whose record ends at `offset` of the current segment.
 fn fill_to(wal: &mut Wal, offset: u64) {
-    let entry = entry(wal.last_index() + 1, offset - wal.position().1);
+    let entry = entry_of_size(wal.last_index() + 1, offset - wal.position().1);
     wal.save(&HardState::default(), &[entry]).unwrap();
 }
 
@@ -136,13 +137,13 @@ fn each_start_that_truncates_a_segment_keeps_its_own_copy() {
     let path = wal.position().0;
     let mut copies = Vec::new();
     // The first two kinds of damage need `repair`. The third one is handled when the log is opened.
-    for repairs in [true, true, false] {
+    for needs_repair in [true, true, false] {
         let end = (wal.position().1 + 40).next_multiple_of(512);
         fill_to(&mut wal, end);
         fill_to(&mut wal, end + 600);
         drop(wal);
         let file = fs.open(&path, OpenMode::Write).unwrap();
-        if repairs {
+        if needs_repair {
             // The file ends within the last record.
             file.set_len(end + 592).unwrap();
             copies.push(fs.read(&path).unwrap());
@@ -167,7 +168,7 @@ fn each_start_that_truncates_a_segment_keeps_its_own_copy() {
 }
 
 #[test]
-fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
+fn a_repair_continues_after_a_failed_copy_only_if_the_disk_is_full() {
     let image = MemFs::new();
     let mut wal = create(&Arc::new(image.clone()), SMALL);
     fill_to(&mut wal, 512);
@@ -195,17 +196,17 @@ fn a_full_disk_keeps_no_copy_and_does_not_prevent_the_start() {
 #[test]
 fn a_repair_changes_only_torn_logs() {
     let fs = Arc::new(MemFs::new());
-    let error = || repair(&*fs, Path::new(DIR)).unwrap_err();
-    assert!(matches!(error(), Error::NoSegment { .. }));
+    let repair_error = || repair(&*fs, Path::new(DIR)).unwrap_err();
+    assert!(matches!(repair_error(), Error::NoSegment { .. }));
     let mut wal = create(&fs, SMALL);
-    assert!(matches!(error(), Error::Locked { .. }));
+    assert!(matches!(repair_error(), Error::Locked { .. }));
     fill_to(&mut wal, 512);
     fill_to(&mut wal, 1024);
     let path = wal.position().0;
     drop(wal);
     fs.open(&path, OpenMode::Write).unwrap().write_at(b"x", 400).unwrap();
     let damaged = fs.read(&path).unwrap();
-    assert!(matches!(error(), Error::Corrupt { .. }));
+    assert!(matches!(repair_error(), Error::Corrupt { .. }));
     assert!(fs.read(&path).unwrap() == damaged && names(&fs).len() == 1);
 }
 
@@ -276,6 +277,7 @@ fn push_record(encoder: &mut Encoder, record: &[u8]) {
 fn records_that_contradict_each_other_are_reported() {
     let entry = |term, index| Entry { term: Some(term), ..entry_with(index, 9) };
     let state = |term| HardState { term: Some(term), vote: Some(1), commit: Some(2) };
+    // The log has the entries 1 to 3 with the terms 1, 3 and 3. Its hard state has term 3 and commit index 2.
     let check = |push: &dyn Fn(&mut Encoder), expected: &str| {
         let fs = Arc::new(MemFs::new());
         let mut wal = create(&fs, SMALL);
@@ -287,21 +289,27 @@ fn records_that_contradict_each_other_are_reported() {
         assert!(error.ends_with(expected), "{error}");
     };
     check(
-        &|log| log.push_entry(&entry(4, 2)),
+        &|encoder| encoder.push_entry(&entry(4, 2)),
         "expected the committed entry, found another entry for its index",
     );
     check(
-        &|log| log.push_entry(&Entry { data: None, ..entry(3, 3) }),
+        &|encoder| encoder.push_entry(&Entry { data: None, ..entry(3, 3) }),
         "expected the entry of this term, found another entry for its index",
     );
-    check(&|log| log.push_entry(&entry(2, 3)), "expected entry of term 3 or later, found term 2");
-    check(&|log| log.push_entry(&entry(3, 5)), "expected entry 4 or earlier, found entry 5");
-    check(&|log| log.push_state(&state(2)), "expected term 3 or later, found term 2");
-    let push_empty_snapshot = |log: &mut Encoder| {
+    check(
+        &|encoder| encoder.push_entry(&entry(2, 3)),
+        "expected entry of term 3 or later, found term 2",
+    );
+    check(
+        &|encoder| encoder.push_entry(&entry(3, 5)),
+        "expected entry 4 or earlier, found entry 5",
+    );
+    check(&|encoder| encoder.push_state(&state(2)), "expected term 3 or later, found term 2");
+    let push_empty_snapshot = |encoder: &mut Encoder| {
         // A record in protobuf: type 5 (snapshot), and the tag of the CRC. It has no data field.
         let mut record = vec![0x08, 5, 0x10];
-        crate::wire::push_varint(&mut record, u64::from(log.crc));
-        push_record(log, &record);
+        crate::wire::push_varint(&mut record, u64::from(encoder.crc));
+        push_record(encoder, &record);
     };
     check(&push_empty_snapshot, "expected a snapshot, found no data");
 }
@@ -363,17 +371,17 @@ fn a_log_is_read_in_parts_unless_a_record_is_larger() {
     assert_eq!(reads, [(0, 64), (64, 64), (128, 64), (136, 192), (328, 64), (328, 184)]);
 }
 
-/// Writes a last record from the offset `record` to 2600. Simulates the loss of each of its sectors in turn, by
+/// Writes a last record from the offset `record_at` to 2600. Simulates the loss of each of its sectors in turn, by
 /// overwriting that part with zeros, and checks that the log then ends before the record.
-fn check_lost_sectors(record: u64) {
+fn check_lost_sectors(record_at: u64) {
     let image = MemFs::new();
     let mut wal = create(&Arc::new(image.clone()), SMALL);
-    fill_to(&mut wal, record);
+    fill_to(&mut wal, record_at);
     fill_to(&mut wal, 2600);
     let path = wal.position().0;
     drop(wal);
     // The parts of the record in each sector.
-    let parts = [(record, 1024), (1024, 1536), (1536, 2048), (2048, 2560), (2560, 2600)];
+    let parts = [(record_at, 1024), (1024, 1536), (1536, 2048), (2048, 2560), (2560, 2600)];
     for (start, end) in parts {
         let fs = Arc::new(image.duplicate());
         let zeros = vec![0; usize::try_from(end - start).unwrap()];
@@ -385,19 +393,19 @@ fn check_lost_sectors(record: u64) {
         crate::verify(&*fs, dir, &Snapshot::default()).unwrap();
         // If the first part is lost, the length field is zero, which looks like the regular end of the log. If a later
         // part is lost, the record is torn, and opening the log requires a repair.
-        if start > record {
+        if start > record_at {
             let locked = Wal::lock(fs.clone(), dir, &Snapshot::default()).unwrap();
             let error = locked.read(SMALL, 0).unwrap_err();
-            let is_torn = matches!(error, Error::Torn { offset, .. } if offset == record);
+            let is_torn = matches!(error, Error::Torn { offset, .. } if offset == record_at);
             assert!(is_torn, "{start}: {error}");
             repair(&*fs, dir).unwrap();
         }
-        assert_eq!(open(&fs, 0).0.position(), (path.clone(), record), "{start}");
+        assert_eq!(open(&fs, 0).0.position(), (path.clone(), record_at), "{start}");
     }
 }
 
 #[test]
-fn a_lost_sector_of_the_last_record_counts_as_torn() {
+fn the_log_ends_before_a_last_record_with_a_lost_sector() {
     check_lost_sectors(600);
     // The first sector contains only the length field, and the second one starts with the header.
     check_lost_sectors(1016);
@@ -422,7 +430,7 @@ fn entries_of_an_earlier_term_are_rejected_after_snapshots_and_restarts() {
         let conf_state = Some(raftpb::ConfState::default());
         Snapshot { index: Some(index), term: Some(term), conf_state }
     };
-    let rejected = |wal: &mut Wal, entry| {
+    let assert_rejected = |wal: &mut Wal, entry| {
         let error = wal.save(&HardState::default(), &[entry]).unwrap_err().to_string();
         assert!(error.ends_with("entry of an earlier term than the last one"), "{error}");
     };
@@ -432,15 +440,15 @@ fn entries_of_an_earlier_term_are_rejected_after_snapshots_and_restarts() {
     // A snapshot of earlier entries does not change the end of the log.
     wal.save_snapshot(&snapshot(2, 2)).unwrap();
     assert_eq!(wal.last_index(), 3);
-    rejected(&mut wal, entry(2, 4));
+    assert_rejected(&mut wal, entry(2, 4));
     drop(wal);
     let mut wal = open(&fs, 0).0;
-    rejected(&mut wal, entry(2, 4));
+    assert_rejected(&mut wal, entry(2, 4));
     wal.save(&HardState::default(), &[entry(3, 4)]).unwrap();
     // A snapshot from a leader is beyond the last entry, and becomes the end of the log.
     wal.save_snapshot(&snapshot(9, 5)).unwrap();
     assert_eq!(wal.last_index(), 9);
-    rejected(&mut wal, entry(4, 10));
+    assert_rejected(&mut wal, entry(4, 10));
     wal.save(&HardState::default(), &[entry(5, 10)]).unwrap();
 }
 
