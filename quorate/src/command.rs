@@ -1,7 +1,7 @@
 //! Sub-commands, such as those for the files of a stopped server. As in etcd, the program starts the server if the
 //! command line is empty or starts with a flag.
 
-use crate::files::output;
+use crate::files::run_and_capture_output;
 use crate::{export, files, print, restore, version};
 use ctl::{Command, Program};
 use proxy::PROXY;
@@ -49,7 +49,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
 fn help_for(command: Option<OsString>) -> String {
     let command = command.unwrap_or_default();
     let command = command.to_string_lossy();
-    let help = |program| output(program, "quorate", &[&command, "--help"]).ok();
+    let help = |program| run_and_capture_output(program, "quorate", &[&command, "--help"]).ok();
     let program =
         [OFFLINE, PROXY].into_iter().find(|program| names(*program).any(|name| name == command));
     program.and_then(help).unwrap_or_else(config::help)
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn an_export_needs_two_directories() {
-        let error = output(OFFLINE, "quorate", &["export", "a"])
+        let error = run_and_capture_output(OFFLINE, "quorate", &["export", "a"])
             .expect_err("the second directory is missing");
         assert!(error.to_string().contains("export requires two arguments"), "{error}");
     }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_restore_requires_bump_revision_and_mark_compacted_together() {
         for flag in ["--bump-revision=3", "--mark-compacted"] {
-            let error = output(OFFLINE, "quorate", &["restore", "backup.db", flag]);
+            let error = run_and_capture_output(OFFLINE, "quorate", &["restore", "backup.db", flag]);
             let error = error.expect_err("the other flag is missing").to_string();
             assert!(
                 error.contains("--bump-revision and --mark-compacted must be set together"),
@@ -111,8 +111,9 @@ mod tests {
             ["restore", "a", "--mark-compacted=false", "--data-dir", ""],
             ["restore", "a", "--mark-compacted=false", "--wal-dir", ""],
         ] {
-            let error =
-                output(OFFLINE, "quorate", &words).expect_err("the value is rejected").to_string();
+            let error = run_and_capture_output(OFFLINE, "quorate", &words)
+                .expect_err("the value is rejected")
+                .to_string();
             assert!(error.contains(&format!("the value of {} is empty", words[3])), "{error}");
         }
     }

@@ -54,7 +54,7 @@ fn write_all(folder: &Path, data_dir: &str) -> Result<()> {
         )?;
         for name in [program.name, program.etcd_name] {
             for (shell, path_in_folder) in SHELLS {
-                let script = output(program, name, &["completion", shell])?;
+                let script = run_and_capture_output(program, name, &["completion", shell])?;
                 write(&path_in_folder.replace("NAME", name), &script)?;
             }
         }
@@ -75,7 +75,7 @@ fn write_all(folder: &Path, data_dir: &str) -> Result<()> {
 }
 
 /// Runs `program` in this process, as if it were invoked as `name` with the arguments `words`, and returns its output.
-pub fn output(program: Program, name: &str, words: &[&str]) -> Result<String> {
+pub fn run_and_capture_output(program: Program, name: &str, words: &[&str]) -> Result<String> {
     let (printed, errors) = (OutputBuffer::default(), OutputBuffer::default());
     let io = Io {
         input: Box::new(std::io::empty()),
@@ -130,7 +130,7 @@ Data, if the package starts the server.
 
 fn program_page(program: Program) -> Result<String> {
     let mut page = page_header(program.name, 1, program.root.about);
-    page += &section("USAGE", &output(program, program.name, &["--help"])?);
+    page += &section("USAGE", &run_and_capture_output(program, program.name, &["--help"])?);
     // A stack of the commands that still need a section, each with the words that invoke it.
     let mut remaining: Vec<(Vec<&str>, &Command)> = vec![(Vec::new(), program.root)];
     while let Some((invocation, command)) = remaining.pop() {
@@ -138,7 +138,7 @@ fn program_page(program: Program) -> Result<String> {
             let words = [&invocation[..], &["--help"]].concat();
             page += &section(
                 &invocation.join(" ").to_uppercase(),
-                &output(program, program.name, &words)?,
+                &run_and_capture_output(program, program.name, &words)?,
             );
         }
         for subcommand in command.commands.iter().rev() {

@@ -33,13 +33,13 @@ pub fn go_arch() -> &'static str {
 pub fn log_settings(raw: &RawSettings, args: &[String]) {
     if raw.get(Flag::ListenClientHttpUrls).is_empty() {
         tracing::warn!(
-            target: log::DEFAULTS,
+            target: log::DEFAULT_SETTINGS_TARGET,
             "Running http and grpc server on single port. This is not recommended for production."
         );
     }
     if raw.get(Flag::Name) == "default" {
         tracing::warn!(
-            target: log::DEFAULTS,
+            target: log::DEFAULT_SETTINGS_TARGET,
             name = "default",
             "it isn't recommended to use default name, please set a value for --name. Note that \
              etcd might run into issue when multiple members have the same default name"
@@ -128,7 +128,7 @@ pub fn log_data_directory(raw: &RawSettings, checked: &ServerSettings) {
     let folder = &checked.config.data_dir;
     let data_dir = folder.display().to_string();
     if raw.get(Flag::DataDir).is_empty() {
-        tracing::warn!(target: log::DEFAULTS, data_dir, "'data-dir' was empty; using default");
+        tracing::warn!(target: log::DEFAULT_SETTINGS_TARGET, data_dir, "'data-dir' was empty; using default");
     }
     let mut has_member = false;
     // If the directory does not exist, it is created later.

@@ -26,7 +26,7 @@ impl StateMachine {
         request: &InternalRaftRequest,
         has_waiting_client: impl FnOnce() -> bool,
     ) -> Result<Reply, Failure> {
-        let auth_info = permission::proposer(request);
+        let auth_info = permission::auth_info_of(request);
         permission::check_admin(&self.auth, auth_info, request)?;
         if self.alarms.is_active(AlarmType::Corrupt) && quota::is_rejected_if_corrupt(request) {
             return Err(Error::Corrupt.into());
@@ -122,7 +122,7 @@ impl StateMachine {
             self.auth.check_login(&login.name)?;
         }
         // `reads_users` is also true for a login. Neither a read nor a login changes the auth store.
-        if permission::reads_users(request) {
+        if permission::is_login_or_auth_read(request) {
             return Ok(true);
         }
         let (auth, store) = (Arc::make_mut(&mut self.auth), &mut self.store);

@@ -13,7 +13,7 @@
 mod names;
 
 use crate::Op;
-use crate::permission::{needs_admin, reads_users};
+use crate::permission::{is_login_or_auth_read, needs_admin};
 use crate::v2_requests;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare, InternalRaftRequest, RequestHeader, RequestOp, TxnRequest};
@@ -167,7 +167,8 @@ pub fn encode_request(request: &InternalRaftRequest) -> Bytes {
     // Searching for escaped names costs a copy, so most requests skip it. This member only proposes such names in the
     // header, and in requests about users and roles. For each of those requests, `needs_admin` or `reads_users` is
     // true.
-    let may_have_escaped_names = !user.is_ascii() || needs_admin(request) || reads_users(request);
+    let may_have_escaped_names =
+        !user.is_ascii() || needs_admin(request) || is_login_or_auth_read(request);
     let unescaped = if may_have_escaped_names { names::unescape(&data) } else { None };
     unescaped.unwrap_or(data).into()
 }

@@ -86,7 +86,7 @@ pub(crate) fn put(
         value = if request.ignore_value { &previous_kv.value } else { value };
         lease = if request.ignore_lease { previous_kv.lease } else { lease };
     }
-    operations.put(request, value.len());
+    operations.count_put(request, value.len());
     let revision = txn.put(request.key.clone(), value, lease);
     let prev_kv = previous_kv.filter(|_| returns_previous);
     Ok(PutResponse { header: header(revision), prev_kv })

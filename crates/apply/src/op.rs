@@ -109,7 +109,7 @@ impl Operations {
 
     /// Counts a put. `value_bytes` is the size of the stored value, which with `ignore_value` is the previous value and
     /// not the one in the request.
-    pub(crate) fn put(&mut self, put: &api::etcdserverpb::PutRequest, value_bytes: usize) {
+    pub(crate) fn count_put(&mut self, put: &api::etcdserverpb::PutRequest, value_bytes: usize) {
         self.puts += 1;
         self.put_bytes += (put.key.len() + value_bytes) as u64;
     }

@@ -31,7 +31,7 @@ pub struct Permissions<'a> {
 }
 
 /// Returns the user and the auth revision in the header of a request. Without a header, the user name is empty.
-pub(crate) fn proposer(request: &InternalRaftRequest) -> AuthInfo<'_> {
+pub(crate) fn auth_info_of(request: &InternalRaftRequest) -> AuthInfo<'_> {
     let header = request.header.as_ref();
     header.map_or_else(AuthInfo::default, |header| AuthInfo {
         username: &header.username,
@@ -71,7 +71,7 @@ pub(crate) fn check_admin(
 }
 
 /// Returns true if the request is a login, or only reads users, roles or the state of authentication.
-pub(crate) fn reads_users(request: &InternalRaftRequest) -> bool {
+pub(crate) fn is_login_or_auth_read(request: &InternalRaftRequest) -> bool {
     request.auth_status.is_some()
         || request.authenticate.is_some()
         || request.auth_user_get.is_some()
@@ -90,7 +90,7 @@ impl<'a> Permissions<'a> {
     /// Returns the permissions of the user `auth_info`, without any checks of leases. This is enough for requests that
     /// only read. For a request that uses or revokes a lease, the caller must check the lease's keys itself.
     #[must_use]
-    pub fn for_reads(auth: &'a AuthStore, auth_info: AuthInfo<'a>) -> Self {
+    pub fn without_lease_checks(auth: &'a AuthStore, auth_info: AuthInfo<'a>) -> Self {
         Self { auth, lessor: None, auth_info }
     }
 

@@ -39,12 +39,12 @@ impl StateMachine {
     }
 
     pub(crate) fn add_member(&mut self, member: &member::Member) {
-        assert_eq!(self.propose_member(member).rejected, None);
+        assert_eq!(self.try_add_member(member).rejected, None);
     }
 
     /// Applies and commits a membership change that adds `member`. Unlike `add_member`, allows the change to be
     /// rejected.
-    pub(crate) fn propose_member(&mut self, member: &member::Member) -> ConfChangeResult {
+    pub(crate) fn try_add_member(&mut self, member: &member::Member) -> ConfChangeResult {
         let change = ConfChange {
             id: None,
             r#type: Some(ConfChangeType::ConfChangeAddNode.into()),

@@ -256,7 +256,7 @@ impl Compactor {
     /// that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
     fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<Segment>>> {
         // Only the files before the segment with the last synced checkpoint may be rewritten.
-        let checkpoint_segment = self.shared.checkpointed();
+        let checkpoint_segment = self.shared.last_checkpoint_segment();
         let state = self.shared.snapshot();
         let files: Vec<_> =
             state.files().filter(|file| file.name.last < checkpoint_segment).collect();
@@ -315,7 +315,7 @@ impl Compactor {
             .then_some(compacted_to);
         }
         let target = self.sweep?;
-        let next = files.iter().position(|file| file.is_unswept(target));
+        let next = files.iter().position(|file| file.needs_sweep(target));
         if next.is_none() {
             (self.sweep, self.swept_to) = (None, target);
         }

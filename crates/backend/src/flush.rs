@@ -256,7 +256,7 @@ impl Flusher {
         }
         tail.file.write_parts_at(&parts, offset)?;
         self.unsynced_bytes += bytes;
-        self.shared.written(frames.len(), tail, offset + bytes);
+        self.shared.remove_written_frames(frames.len(), tail, offset + bytes);
         Ok(())
     }
 

@@ -14,7 +14,7 @@
 //! delete one. Key and value of a revision are those of etcd's bucket `key`. Byte 11 is reserved for flags,
 //! and must be 0.
 
-use crate::revision::PLAIN_BYTES;
+use crate::revision::PUT_KEY_BYTES;
 use crate::{Bucket, KeyValue, Revision, RevisionKey};
 
 /// Position of a record. It is valid until the store is opened again or the record is removed. It stays valid if
@@ -32,11 +32,11 @@ pub struct Location {
 
 impl Location {
     /// Returns the size of the record's value, which is an encoded `mvccpb.KeyValue`. The record must be a revision
-    /// that is not a tombstone. Only then is the record's key, an encoded revision number, `PLAIN_BYTES` long: a
+    /// that is not a tombstone. Only then is the record's key, an encoded revision number, `PUT_KEY_BYTES` long: a
     /// tombstone's key has an additional marker byte.
     #[must_use]
     pub fn value_len(self) -> usize {
-        (self.len as usize).saturating_sub(HEAD_BYTES + PLAIN_BYTES)
+        (self.len as usize).saturating_sub(HEAD_BYTES + PUT_KEY_BYTES)
     }
 }
 

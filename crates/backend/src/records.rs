@@ -14,7 +14,7 @@
 use crate::frame::usize_of;
 use crate::read_group::first_group;
 use crate::record::decode_trusted;
-use crate::revision::PLAIN_BYTES;
+use crate::revision::PUT_KEY_BYTES;
 use crate::segment::Segment;
 use crate::shared::{RecordSource, Shared, State, UnwrittenFrame};
 use crate::store::ENCODED_HERE;
@@ -172,8 +172,8 @@ impl Records {
             Source::Frame(_) => decode_trusted(bytes).expect(ENCODED_HERE).value,
             Source::File(segment) => {
                 let record = segment.check_record(at.offset, bytes, at.len as usize)?;
-                // The key of a put is an encoded revision of `PLAIN_BYTES`. The key of a deletion has one more byte.
-                if record.key.len() != PLAIN_BYTES {
+                // The key of a put is an encoded revision of `PUT_KEY_BYTES`. The key of a deletion has one more byte.
+                if record.key.len() != PUT_KEY_BYTES {
                     let found = "a record with another key";
                     return Err(segment.corrupt(u64::from(at.offset), "a put", found));
                 }

@@ -26,7 +26,7 @@ pub struct RevisionKey {
 }
 
 /// Length of a key without the `t` of a deletion.
-pub(crate) const PLAIN_BYTES: usize = 17;
+pub(crate) const PUT_KEY_BYTES: usize = 17;
 const TOMBSTONE_BYTES: usize = 18;
 
 impl RevisionKey {
@@ -40,9 +40,9 @@ impl RevisionKey {
         let mut bytes = [0; TOMBSTONE_BYTES];
         bytes[..8].copy_from_slice(&revision.main.to_be_bytes());
         bytes[8] = b'_';
-        bytes[9..PLAIN_BYTES].copy_from_slice(&revision.sub.to_be_bytes());
-        bytes[PLAIN_BYTES] = if tombstone { b't' } else { 0 };
-        let len = if tombstone { TOMBSTONE_BYTES } else { PLAIN_BYTES };
+        bytes[9..PUT_KEY_BYTES].copy_from_slice(&revision.sub.to_be_bytes());
+        bytes[PUT_KEY_BYTES] = if tombstone { b't' } else { 0 };
+        let len = if tombstone { TOMBSTONE_BYTES } else { PUT_KEY_BYTES };
         Self { bytes, len: u8::try_from(len).expect("a key has at most 18 bytes") }
     }
 
@@ -57,8 +57,8 @@ impl RevisionKey {
     #[inline]
     pub fn parse(bytes: &[u8]) -> Option<(Revision, bool)> {
         let tombstone = match bytes.len() {
-            PLAIN_BYTES => false,
-            TOMBSTONE_BYTES if bytes[PLAIN_BYTES] == b't' => true,
+            PUT_KEY_BYTES => false,
+            TOMBSTONE_BYTES if bytes[PUT_KEY_BYTES] == b't' => true,
             _ => return None,
         };
         let number = |at: usize| {

@@ -251,7 +251,7 @@ impl Segment {
 
     /// Returns true if a sweep up to `revision` must rewrite this file. A sweep rewrites all files with unused records,
     /// oldest first, so that kept tombstones can be removed ([`crate::compact`]).
-    pub(crate) fn is_unswept(&self, revision: i64) -> bool {
+    pub(crate) fn needs_sweep(&self, revision: i64) -> bool {
         let has_unused = self.unused_bytes() + self.kept_tombstone_bytes() > 0;
         has_unused && self.cleaned_to.load(Ordering::Relaxed) < revision
     }

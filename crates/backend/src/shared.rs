@@ -187,7 +187,7 @@ impl Shared {
 
     /// Removes the first `frames` frames from the overlay, after they were written to `segment`. `end` is the end of
     /// the last written frame in the file.
-    pub(crate) fn written(&self, frames: usize, segment: &Segment, end: u64) {
+    pub(crate) fn remove_written_frames(&self, frames: usize, segment: &Segment, end: u64) {
         let mut state = self.write();
         segment.set_frames_end(end);
         let bytes: usize = state.overlay.drain(..frames).map(|frame| frame.bytes.len()).sum();
@@ -285,7 +285,7 @@ impl Shared {
     /// Returns the last segment whose checkpoint (a copy of the small buckets) is certain to survive a crash. Earlier
     /// segments are not needed to restore the small buckets. The result is never after the segment in which an
     /// unfinished commit starts, because the next start after a crash would remove the later segments.
-    pub(crate) fn checkpointed(&self) -> u32 {
+    pub(crate) fn last_checkpoint_segment(&self) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
         // The first frame of a segment is its checkpoint. While only the head is synced, the checkpoint of the previous
         // segment is the last synced one.

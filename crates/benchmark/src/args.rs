@@ -20,7 +20,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) common: Common,
     #[command(subcommand)]
-    pub(crate) load: Load,
+    pub(crate) load: SubCommand,
 }
 
 /// Flags of every sub-command.
@@ -62,7 +62,7 @@ pub(crate) struct Common {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Load {
+pub(crate) enum SubCommand {
     /// Benchmark put
     Put(Put),
     /// Benchmark range

@@ -28,7 +28,7 @@ pub(crate) trait Load {
     }
 
     /// Processes the response to a [`CallKind::Counted`] call, of which only the length is known.
-    fn counted_response(&mut self, slot: usize, bytes: u64) -> Step {
+    fn response_length(&mut self, slot: usize, bytes: u64) -> Step {
         let _ = (slot, bytes);
         Step::Done
     }
@@ -97,7 +97,7 @@ pub(crate) enum CallKind {
     /// A call with one request message. The load processes each response message.
     Call,
     /// Like `Call`, but the load only receives the length of each response message.
-    Counted,
+    LengthOnly,
     /// A stream for this request only. The client cancels the stream after the first response.
     Once,
     /// A stream of the slot, which stays open for its next requests.
@@ -157,7 +157,7 @@ pub(crate) struct Outcome {
     pub(crate) cost: Cost,
     /// The number of operations that succeeded during the measurement, even if they were due before it. If the server
     /// is too slow for an open load, this is less than the number of operations that were due.
-    pub(crate) in_time: u64,
+    pub(crate) succeeded_in_window: u64,
     /// The error of the first lost connection.
     pub(crate) connection_error: Option<Failure>,
 }
@@ -247,7 +247,7 @@ pub(crate) fn run(
     };
     let cost = meter.cost(first_reading, last_reading, operations)?;
     let connection_error = run.pool.connection_error().cloned();
-    Ok(Outcome { seconds, cost, in_time: run.succeeded_in_window, connection_error })
+    Ok(Outcome { seconds, cost, succeeded_in_window: run.succeeded_in_window, connection_error })
 }
 
 /// The state of a run.
@@ -455,7 +455,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let (conn, method) = (slot.conn, slot.call.method);
         match (slot.call.kind, slot.stream) {
             (CallKind::Call, _) => self.pool.start(conn, token, method, &self.message, false),
-            (CallKind::Counted, _) => self.pool.start(conn, token, method, &self.message, true),
+            (CallKind::LengthOnly, _) => self.pool.start(conn, token, method, &self.message, true),
             (CallKind::Stream, Some(stream)) => self.pool.send(stream, &self.message),
             (CallKind::Once | CallKind::Stream, _) => {
                 slot.stream = self.pool.open(conn, token, method, &self.message);
@@ -481,7 +481,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 }
                 EventKind::Counted(bytes) => {
                     let slot = &mut self.slots[token as usize];
-                    let step = self.groups[slot.group].load.counted_response(slot.number, *bytes);
+                    let step = self.groups[slot.group].load.response_length(slot.number, *bytes);
                     slot.next = Some((step, Vec::new()));
                 }
                 EventKind::Ended(outcome) => self.end_call(token, at, outcome),
@@ -499,7 +499,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let step = load.response(slot.number, response, &mut self.message);
         match slot.call.kind {
             // The next step starts when the call has ended.
-            CallKind::Call | CallKind::Counted => {
+            CallKind::Call | CallKind::LengthOnly => {
                 let continues = matches!(step, Step::Continue(_));
                 slot.next = Some((step, if continues { self.message.clone() } else { Vec::new() }));
             }

@@ -26,7 +26,7 @@ impl Rng {
     }
 
     /// Returns a number in `0.0..1.0`.
-    pub(crate) fn share(&mut self) -> f64 {
+    pub(crate) fn fraction(&mut self) -> f64 {
         // An `f64` has a precision of 53 bits, so the other 11 bits are dropped.
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -57,7 +57,7 @@ pub(crate) fn key(prefix: &str, size: usize, number: u64) -> Bytes {
 }
 
 /// Returns the least size of a key, in bytes and without the prefix, that has space for every number below `count`.
-pub(crate) fn key_bytes(count: u64) -> usize {
+pub(crate) fn min_key_size(count: u64) -> usize {
     key("", 0, count.saturating_sub(1)).len()
 }
 
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(key("p", 4, 100), [b'p', 0xc8, 1, 0, 0][..]);
         assert_eq!(key("", 1, 100_000), [0xc0, 0x9a, 0x0c][..]);
         // One byte has space for the numbers 0 to 63, besides the sign bit and the continuation bit.
-        assert_eq!((key_bytes(1), key_bytes(64), key_bytes(65)), (1, 1, 2));
+        assert_eq!((min_key_size(1), min_key_size(64), min_key_size(65)), (1, 1, 2));
     }
 
     #[test]
@@ -101,6 +101,6 @@ mod tests {
         let mut rng = Rng::new(1);
         let mut same_seed = Rng::new(1);
         assert_eq!(rng.bytes(13), same_seed.bytes(13));
-        assert!(rng.share() < 1.0 && rng.below(3) < 3);
+        assert!(rng.fraction() < 1.0 && rng.below(3) < 3);
     }
 }

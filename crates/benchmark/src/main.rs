@@ -21,7 +21,7 @@ mod values;
 mod wire;
 
 use anyhow::Result;
-use args::{Cli, Load};
+use args::{Cli, SubCommand};
 use bench::Bench;
 use clap::Parser as _;
 use std::process::ExitCode;
@@ -39,28 +39,30 @@ fn main() -> ExitCode {
 fn run(cli: &Cli) -> Result<()> {
     let start = |name: &str| Bench::start(name, &cli.common);
     match &cli.load {
-        Load::Put(flags) => loads::put::run(start("put")?, flags),
-        Load::Range(flags) => loads::range::run(start("range")?, flags),
-        Load::TxnPut(flags) => loads::txn::run_put(start("txn-put")?, flags),
-        Load::TxnMixed(flags) => loads::txn::run_mixed(start("txn-mixed")?, flags),
-        Load::Stm(flags) => loads::stm::run(start("stm")?, flags),
-        Load::LeaseKeepalive(flags) => loads::lease::run(start("lease-keepalive")?, flags),
-        Load::K8s(flags) => loads::k8s::run(start("k8s")?, flags),
-        Load::Watch(flags) => loads::watch::run(start("watch")?, flags),
-        Load::WatchLatency(flags) => loads::watch_latency::run(start("watch-latency")?, flags),
-        Load::WatchGet(flags) => loads::watch_latency::run_get(start("watch-get")?, flags),
-        Load::List(flags) => loads::list::run(start("list")?, flags),
-        Load::LeaseStorm(flags) => loads::lease_storm::run(start("lease-storm")?, flags),
-        Load::WatchFanout(flags) => loads::watch::run_fanout(start("watch-fanout")?, flags),
-        Load::ReadUnderWrite(flags) => {
+        SubCommand::Put(flags) => loads::put::run(start("put")?, flags),
+        SubCommand::Range(flags) => loads::range::run(start("range")?, flags),
+        SubCommand::TxnPut(flags) => loads::txn::run_put(start("txn-put")?, flags),
+        SubCommand::TxnMixed(flags) => loads::txn::run_mixed(start("txn-mixed")?, flags),
+        SubCommand::Stm(flags) => loads::stm::run(start("stm")?, flags),
+        SubCommand::LeaseKeepalive(flags) => loads::lease::run(start("lease-keepalive")?, flags),
+        SubCommand::K8s(flags) => loads::k8s::run(start("k8s")?, flags),
+        SubCommand::Watch(flags) => loads::watch::run(start("watch")?, flags),
+        SubCommand::WatchLatency(flags) => {
+            loads::watch_latency::run(start("watch-latency")?, flags)
+        }
+        SubCommand::WatchGet(flags) => loads::watch_latency::run_get(start("watch-get")?, flags),
+        SubCommand::List(flags) => loads::list::run(start("list")?, flags),
+        SubCommand::LeaseStorm(flags) => loads::lease_storm::run(start("lease-storm")?, flags),
+        SubCommand::WatchFanout(flags) => loads::watch::run_fanout(start("watch-fanout")?, flags),
+        SubCommand::ReadUnderWrite(flags) => {
             loads::concurrent::run_reads(start("read-under-write")?, flags)
         }
-        Load::CompactUnderLoad(flags) => {
+        SubCommand::CompactUnderLoad(flags) => {
             loads::concurrent::run_compaction(start("compact-under-load")?, flags)
         }
-        Load::RwHeatmaps(flags) => heatmaps::run(&cli.common, flags),
-        Load::Restart(flags) => loads::process::run_restart(&cli.common, flags),
-        Load::Idle(flags) => loads::process::run_idle(&cli.common, flags),
-        Load::EmptyServer(flags) => empty_server::run(flags),
+        SubCommand::RwHeatmaps(flags) => heatmaps::run(&cli.common, flags),
+        SubCommand::Restart(flags) => loads::process::run_restart(&cli.common, flags),
+        SubCommand::Idle(flags) => loads::process::run_idle(&cli.common, flags),
+        SubCommand::EmptyServer(flags) => empty_server::run(flags),
     }
 }

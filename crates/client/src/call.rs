@@ -285,7 +285,7 @@ impl Caller {
 
     /// Handles the error of a failed stream: discards an invalid token, so that the next stream logs in again. Returns
     /// true if the error concerns the authentication and the next stream can succeed.
-    pub(crate) fn renew_token(&self, error: &Error) -> bool {
+    pub(crate) fn prepare_auth_retry(&self, error: &Error) -> bool {
         let needs_new_token = error.is_invalid_token() && self.login.can_renew();
         if needs_new_token {
             self.login.discard_current();

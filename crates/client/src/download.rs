@@ -50,7 +50,9 @@ impl Download {
             let can_repeat = std::mem::take(&mut self.can_repeat);
             match message {
                 // `renew_token` discards an invalid token, and returns true if a new call can pass the authentication.
-                Err(error) if can_repeat && self.caller.renew_token(&error) => self.call = None,
+                Err(error) if can_repeat && self.caller.prepare_auth_retry(&error) => {
+                    self.call = None
+                }
                 message => return message,
             }
         }

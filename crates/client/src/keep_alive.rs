@@ -287,7 +287,7 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
             let is_retryable = caller.is_stream_retryable(&error)
                 || matches!(error, Error::Refused(api::Error::NotSupportedForLearner));
             // `renew_token` discards an invalid token, and returns true if a new stream can pass the authentication.
-            if !caller.renew_token(&error) && !is_retryable {
+            if !caller.prepare_auth_retry(&error) && !is_retryable {
                 leases.end_all(&error);
             }
         }
@@ -459,7 +459,7 @@ pub(crate) async fn renew_once(caller: &Caller, lease: i64) -> Result<LeaseKeepA
                 };
             }
             Ok(None) => {}
-            Err(error) if caller.renew_token(&error) || caller.is_retryable(&error) => {}
+            Err(error) if caller.prepare_auth_retry(&error) || caller.is_retryable(&error) => {}
             Err(error) => return Err(error),
         }
         sleep(jittered(RENEWAL_RETRY_DELAY.get())).await;

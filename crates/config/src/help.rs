@@ -39,7 +39,7 @@ pub fn help() -> String {
         // Writing to a string cannot fail, here and below.
         let _ = write!(text, "\n{group}:\n");
         for flag in flags {
-            let _ = writeln!(text, "  --{:width$}  {}", flag.name(), line(*flag));
+            let _ = writeln!(text, "  --{:width$}  {}", flag.name(), flag_help(*flag));
             if *flag == Flag::FeatureGates {
                 for gate in Gates::help() {
                     let _ = writeln!(text, "    {:width$}  {gate}", "");
@@ -51,7 +51,7 @@ pub fn help() -> String {
 }
 
 /// Returns the description of a flag, followed by its default in brackets, and by a note if the flag has no effect.
-pub(super) fn line(flag: Flag) -> String {
+pub(super) fn flag_help(flag: Flag) -> String {
     let row = flag.row();
     let default = match row.default {
         "" => String::new(),

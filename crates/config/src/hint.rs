@@ -63,7 +63,7 @@ fn flag_description(name: &str) -> Option<String> {
 }
 
 fn help_line(flag: Flag) -> String {
-    format!("--{flag}: {}", help::line(flag))
+    format!("--{flag}: {}", help::flag_help(flag))
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub(super) fn tls(
     let (client_auto, peer_auto) = (on(Flag::AutoTls), on(Flag::PeerAutoTls));
     for url in client_urls.iter().filter(|url| url.address.secure) {
         // `is_empty` means that neither a certificate nor a key is configured.
-        if client.is_empty() && !client_auto {
+        if client.lacks_cert_and_key() && !client_auto {
             let reason = format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {} with HTTPS scheme",
                 url.text
@@ -82,7 +82,7 @@ pub(super) fn tls(
         client.check().map_err(|error| start_error(Flag::CertFile, &error.to_string()))?;
     }
     for url in peer_urls.iter().filter(|url| url.address.secure) {
-        if peer.is_empty() && !peer_auto {
+        if peer.lacks_cert_and_key() && !peer_auto {
             let reason = format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 url.address.authority()

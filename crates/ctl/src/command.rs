@@ -158,7 +158,7 @@ pub(crate) fn accepted_flags(path: &[&'static Command]) -> impl Iterator<Item = 
 }
 
 /// Returns the full name of a command, as in `quoratectl endpoint health`.
-pub(crate) fn title(program: &str, path: &[&'static Command]) -> String {
+pub(crate) fn full_name(program: &str, path: &[&'static Command]) -> String {
     let names = path.iter().skip(1).map(|command| command.name);
     std::iter::once(program).chain(names).collect::<Vec<_>>().join(" ")
 }
@@ -307,7 +307,7 @@ impl Call {
     /// If the format does not exist.
     pub fn read_format(&mut self) -> Result<(), Exit> {
         let format = Format::of(self.text("write-out"));
-        self.format = format.ok_or_else(|| Exit::bad_feature("unsupported output format"))?;
+        self.format = format.ok_or_else(|| Exit::bad_flag_value("unsupported output format"))?;
         Ok(())
     }
 
@@ -323,7 +323,7 @@ impl Call {
     pub fn show(&mut self, response: &impl Printable) -> Result<(), Exit> {
         // `has` checks that the command defines `--hex`, because `switch` would otherwise panic.
         let output = TextOutput::new(self.flags.has("hex") && self.switch("hex"), self.values_only);
-        let formatted = self.format.show(response, output)?;
+        let formatted = self.format.render(response, output)?;
         self.io.print(formatted)
     }
 }

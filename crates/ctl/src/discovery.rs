@@ -14,7 +14,7 @@ pub async fn discover(
     suffix: &str,
     allow_insecure: bool,
 ) -> Result<Vec<String>, Exit> {
-    let lookup = Service::of_clients(domain, suffix, allow_insecure).await;
+    let lookup = Service::look_up_client_endpoints(domain, suffix, allow_insecure).await;
     let found = lookup.map_err(|error| Exit::error(error.to_string()))?;
     let url = |(scheme, service): &(_, Service)| format!("{scheme}://{}", service.authority());
     Ok(found.iter().map(url).collect())

@@ -51,7 +51,7 @@ impl Exit {
     }
 
     /// Creates an error for an invalid value of a flag. The name comes from etcdctl's `ExitBadFeature`.
-    pub fn bad_feature(text: impl Into<String>) -> Exit {
+    pub fn bad_flag_value(text: impl Into<String>) -> Exit {
         Exit::new(4, text)
     }
 

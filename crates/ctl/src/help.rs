@@ -3,7 +3,7 @@
 //! In this file, `program` is the name under which the program was started, and a `path` lists the commands from the
 //! root (`path[0]`) to the command that the page describes. The flags of the root are the global flags.
 
-use crate::command::{Command, accepted_flags, title};
+use crate::command::{Command, accepted_flags, full_name};
 use crate::flag::{Flag, Kind};
 use crate::parse::subcommands;
 use std::fmt::Write as _;
@@ -48,7 +48,7 @@ pub(crate) fn usage(program: &str, path: &[&'static Command]) -> String {
         (true, "") => String::new(),
         (true, synopsis) => format!(" {synopsis}"),
     };
-    let mut page = format!("Usage:\n  {}{synopsis} [flags]\n", title(program, path));
+    let mut page = format!("Usage:\n  {}{synopsis} [flags]\n", full_name(program, path));
     if path.len() == 1 {
         for (topic, names) in command.topics {
             push(&mut page, format_args!("\n{topic}:\n"));

@@ -168,7 +168,7 @@ impl Program {
                 Err(Exit::error(format!("{text}\n{}", help::usage(program, &path))))
             }
             Parsed::InvalidArguments(path, text) => {
-                let title = command::title(program, &path);
+                let title = command::full_name(program, &path);
                 Err(Exit::error(format!(
                     "{text}\nRun '{title} --help' for the flags and arguments of the command."
                 )))

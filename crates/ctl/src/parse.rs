@@ -8,7 +8,7 @@
 //!
 //! Source: `github.com/spf13/cobra` and `github.com/spf13/pflag`, as etcdctl uses them.
 
-use crate::command::{Command, ParsedCommand, Word, accepted_flags, is_etcd_program, title};
+use crate::command::{Command, ParsedCommand, Word, accepted_flags, full_name, is_etcd_program};
 use crate::flag::{Flag, Flags, Kind, Value};
 use crate::typography::{mistyped_flag, unusual_character};
 use strsim::{damerau_levenshtein, levenshtein};
@@ -154,7 +154,7 @@ fn find_subcommand(program: &str, group: &Command, name: &str) -> Option<&'stati
 fn unknown_command(program: &str, path: &[&'static Command], word: &[u8]) -> String {
     let group = path[path.len() - 1];
     let similar = suggestions(program, group, &String::from_utf8_lossy(word));
-    let (word, title) = (go::quote(word), go::quote(title(program, path)));
+    let (word, title) = (go::quote(word), go::quote(full_name(program, path)));
     format!("unknown command {word} for {title}{similar}")
 }
 
@@ -310,7 +310,7 @@ impl ParsedCommand {
         if let Some(word) = self.args.first().filter(|_| !command.choices.is_empty())
             && command.choices.iter().all(|choice| choice.as_bytes() != word)
         {
-            let title = go::quote(title(program, &self.path));
+            let title = go::quote(full_name(program, &self.path));
             return Some(format!("invalid argument {} for {title}", go::quote(word)));
         }
         let is_missing = |flag: &&Flag| flag.is_required && !self.flags.is_set(flag.name);

@@ -39,7 +39,7 @@ impl Stop {
             let signal = stop.wait().await;
             if !IS_HANDLED.load(Ordering::Relaxed) {
                 clean_up();
-                std::process::exit(Stop::end(signal).code.into());
+                std::process::exit(Stop::exit_by_signal(signal).code.into());
             }
         }));
     }
@@ -82,7 +82,7 @@ impl Stop {
     /// Ends the process as the signal would have done without a handler. Unlike after a normal exit, the shell can then
     /// see that the command was interrupted, and also ends the script that runs it. Returns only if the signal does not
     /// end the process.
-    pub(crate) fn end(signal: SignalKind) -> Exit {
+    pub(crate) fn exit_by_signal(signal: SignalKind) -> Exit {
         let signal = signal.as_raw_value();
         drop(signal_hook::low_level::emulate_default_handler(signal));
         // Shells report a signal with the exit code 128 plus the number of the signal.

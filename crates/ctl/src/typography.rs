@@ -47,7 +47,7 @@ pub(crate) fn unusual_character(word: &[u8]) -> Option<&'static str> {
 
 /// Returns a hint for a rejected line that contains one of [`DASHES`], [`QUOTES`] or [`SPACES`], because such a line
 /// can look correct. Returns `None` for other lines.
-pub(crate) fn replaced_character(line: &[u8]) -> Option<String> {
+pub(crate) fn typography_hint(line: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(line).ok()?;
     let is_typographic = |letter: &char| [&DASHES[..], &QUOTES, &SPACES].concat().contains(letter);
     let code_point = u32::from(text.chars().find(is_typographic)?);
@@ -90,9 +90,8 @@ mod tests {
             assert_eq!(unusual_character(word.as_bytes()), None, "{word}");
         }
         assert!(
-            replaced_character("put\u{a0}a 1".as_bytes())
-                .is_some_and(|hint| hint.contains("U+00A0"))
+            typography_hint("put\u{a0}a 1".as_bytes()).is_some_and(|hint| hint.contains("U+00A0"))
         );
-        assert_eq!(replaced_character(b"put a 1"), None);
+        assert_eq!(typography_hint(b"put a 1"), None);
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! Source: gofail `runtime/http.go`.
 
-use crate::points::{NAMES, disable, enable_and, status};
+use crate::points::{NAMES, disable, enable_and_respond, status};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -53,7 +53,7 @@ fn handle(stream: TcpStream) -> std::io::Result<()> {
     let mut stream = stream;
     let mut send = || stream.write_all(response.as_bytes());
     match terms_to_enable {
-        Some(terms) => enable_and(name, &terms, send).map_err(std::io::Error::other)?,
+        Some(terms) => enable_and_respond(name, &terms, send).map_err(std::io::Error::other)?,
         None => send(),
     }
 }

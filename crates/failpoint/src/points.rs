@@ -83,13 +83,13 @@ fn find(name: &str) -> Result<&'static str, String> {
 
 /// Enables a failpoint with the terms in `text`. Replaces its previous terms, and resets its count.
 pub(crate) fn enable(name: &str, text: &str) -> Result<(), String> {
-    enable_and(name, text, || ())
+    enable_and_respond(name, text, || ())
 }
 
 /// Enables a failpoint, then calls `respond`, which sends the response to the client. The lock is held until `respond`
 /// returns, so no other thread can start an action before that. Otherwise, the action `panic` could stop the process
 /// before the client has the response.
-pub(crate) fn enable_and<T>(
+pub(crate) fn enable_and_respond<T>(
     name: &str,
     text: &str,
     respond: impl FnOnce() -> T,

@@ -28,7 +28,7 @@ impl Deadlines {
     ///
     /// If the heap now has too many deadlines of ended calls ([`STALE_DEADLINES_MAX`]), removes all of them. `is_open`
     /// must return true for the open calls, whose deadlines are kept.
-    pub(crate) fn call_ended(&mut self, is_open: impl Fn(Key) -> bool) {
+    pub(crate) fn release_deadline(&mut self, is_open: impl Fn(Key) -> bool) {
         self.live -= 1;
         if self.heap.len() > 2 * self.live + STALE_DEADLINES_MAX.get() {
             self.heap.retain(|Reverse((_, key))| is_open(*key));
@@ -68,7 +68,7 @@ mod tests {
         for (calls, expected_next) in [(2, Some(start)), (3, None)] {
             let mut deadlines = Deadlines::default();
             (0..calls).for_each(|id| deadlines.insert(start, Key { slot: id, id }));
-            (0..calls).for_each(|_| deadlines.call_ended(|_| false));
+            (0..calls).for_each(|_| deadlines.release_deadline(|_| false));
             assert_eq!(deadlines.next(), expected_next, "after {calls} calls");
         }
     }
@@ -90,7 +90,7 @@ mod tests {
                 } else if !open.is_empty() {
                     // A call ends before its deadline.
                     open.swap_remove(rng.below(open.len()));
-                    deadlines.call_ended(|key| open.iter().any(|call| call.1 == key));
+                    deadlines.release_deadline(|key| open.iter().any(|call| call.1 == key));
                 }
                 while let Some(expired) = deadlines.pop_expired(now) {
                     if let Some(index) = open.iter().position(|call| call.1 == expired) {
@@ -98,7 +98,7 @@ mod tests {
                             open.swap_remove(index).0 <= now,
                             "a call expired before its deadline"
                         );
-                        deadlines.call_ended(|key| open.iter().any(|call| call.1 == key));
+                        deadlines.release_deadline(|key| open.iter().any(|call| call.1 == key));
                     }
                 }
                 let next = open.iter().map(|call| call.0).min();
@@ -120,7 +120,7 @@ mod tests {
             deadlines.insert(start + Duration::from_millis(u64::from(id)), Key { slot: 0, id });
             // Only the first call stays open.
             if id > 0 {
-                deadlines.call_ended(|key| key.id == 0);
+                deadlines.release_deadline(|key| key.id == 0);
             }
             assert!(deadlines.heap.len() <= 2 + STALE_DEADLINES_MAX.get());
         }

@@ -36,7 +36,7 @@ where
     }
     // Without `release`, dropping the responder resets the stream. So a panic of the service, which skips this line,
     // resets the stream.
-    responder.release();
+    responder.mark_status_handled();
 }
 
 async fn send_response<M, B>(

@@ -108,7 +108,7 @@ impl<M: ResponseMessage> Responder<M> {
 
     /// Records that the call needs no status from any of its handles, because it ends in another way. Dropping the last
     /// handle then does not end the call with an error.
-    pub(crate) fn release(&mut self) {
+    pub(crate) fn mark_status_handled(&mut self) {
         self.status_handled = true;
     }
 }

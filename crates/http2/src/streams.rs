@@ -39,7 +39,7 @@ pub(crate) struct Key {
 pub(crate) struct Stream<T> {
     pub(crate) id: u32,
     /// The state that the connection's driver (`driver/`) keeps for the stream. It is not the payload of DATA frames.
-    pub(crate) data: T,
+    pub(crate) driver_state: T,
     /// A cancellation before this time, and before `head_sent`, counts as a rapid reset: the client did not wait for a
     /// response. Too many rapid resets close the connection (`connection/flood.rs`).
     pub(crate) rapid_until: Instant,
@@ -208,7 +208,7 @@ mod tests {
     fn stream(id: u32) -> Stream<u32> {
         Stream {
             id,
-            data: id * 2,
+            driver_state: id * 2,
             rapid_until: Instant::now(),
             request_ended: false,
             head_sent: false,
@@ -250,7 +250,7 @@ mod tests {
                     let index = usize::from(step) % model.len();
                     let (&id, &key) = model.iter().nth(index).unwrap();
                     model.remove(&id);
-                    prop_assert_eq!(streams.remove(key).map(|stream| stream.data), Some(id * 2));
+                    prop_assert_eq!(streams.remove(key).map(|stream| stream.driver_state), Some(id * 2));
                     prop_assert!(streams.remove(key).is_none());
                     prop_assert!(streams.get_mut(key).is_none());
                 }

@@ -190,7 +190,7 @@ impl Expiry {
 
     /// Records that a checkpoint was applied. `remaining_ttl` is in seconds if positive, a term checkpoint if negative,
     /// and 0 for the full time. Only the next leader uses it: the deadline does not change. Unknown ids are ignored.
-    pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Duration) {
+    pub fn checkpoint_applied(&mut self, id: i64, remaining_ttl: i64, now: Duration) {
         let Some(state) = self.leases.get_mut(&id) else { return };
         state.applied_remaining_ttl = remaining_ttl;
         // If a different checkpoint is in flight, it will replace this one, so keep its value in `state.remaining_ttl`.
@@ -420,7 +420,7 @@ impl Expiry {
 
     /// Returns the ids of all leases, ordered by deadline if this member is the leader, and otherwise by id.
     #[must_use]
-    pub fn by_expiry(&self) -> Vec<i64> {
+    pub fn ids_by_deadline(&self) -> Vec<i64> {
         let mut order = self.deadlines();
         order.sort_unstable();
         order.into_iter().map(|(_, id)| id).collect()

@@ -39,7 +39,7 @@ pub enum Error {
 impl Error {
     /// Returns true if the store could not read a record because a compaction has removed it. Returns false for
     /// [`Error::Compacted`], which concerns the requested revision.
-    pub(crate) fn is_compacted(&self) -> bool {
+    pub(crate) fn is_record_removed(&self) -> bool {
         matches!(self, Self::Backend(error) if error.is_compacted())
     }
 }

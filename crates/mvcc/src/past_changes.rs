@@ -159,7 +159,7 @@ impl FirstChanges {
                 key,
                 revision: item.revision(),
                 tombstone: item.is_tombstone(),
-                create_revision: item.create(),
+                create_revision: item.create_revision(),
                 version: item.version(),
                 location: item.location(),
                 previous: previous.map(|item| item.location()),

@@ -137,7 +137,7 @@ impl RangeQuery {
             (max == 0 || revision <= max) && (min == 0 || revision >= min)
         };
         within(item.main(), self.min_mod_revision, self.max_mod_revision)
-            && within(item.create(), self.min_create_revision, self.max_create_revision)
+            && within(item.create_revision(), self.min_create_revision, self.max_create_revision)
     }
 }
 
@@ -172,7 +172,7 @@ pub struct RangeMemory {
     /// this.
     ///
     /// [`View::locate_range`]: crate::View::locate_range
-    pub part_bytes: Option<u64>,
+    pub bytes_if_read_in_parts: Option<u64>,
 }
 
 /// The input of a read: an index and its readable revisions.
@@ -222,7 +222,7 @@ impl Matches {
         // largest record counts twice.
         let part_bytes =
             query.can_be_read_in_parts().then_some(located_bytes + 2 * self.record_bytes_max);
-        RangeMemory { complete_bytes, part_bytes }
+        RangeMemory { complete_bytes, bytes_if_read_in_parts: part_bytes }
     }
 }
 
@@ -369,7 +369,7 @@ fn visit_matches(
 pub(crate) fn key_value<'a>(key: &'a [u8], item: &Item) -> KeyValue<'a> {
     KeyValue {
         key,
-        create_revision: item.create(),
+        create_revision: item.create_revision(),
         mod_revision: item.main(),
         version: item.version(),
         ..KeyValue::default()
@@ -395,7 +395,7 @@ fn parse(hit: &Hit) -> Result<KeyValue<'_>> {
 fn sort_by_item<T>(hits: &mut [T], query: &RangeQuery, item: impl Fn(&T) -> &Item) {
     let field: fn(&Item) -> i64 = match query.sort_target {
         SortTarget::Version => Item::version,
-        SortTarget::Create => Item::create,
+        SortTarget::Create => Item::create_revision,
         SortTarget::Mod => Item::main,
         SortTarget::Key | SortTarget::Value => {
             // No two keys are equal, so reversing the hits gives the same result as a descending sort.

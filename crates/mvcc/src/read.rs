@@ -148,7 +148,7 @@ pub trait Read {
 impl Meta {
     fn of(item: &crate::index::Item) -> Self {
         Self {
-            create_revision: item.create(),
+            create_revision: item.create_revision(),
             mod_revision: item.main(),
             version: item.version(),
             location: item.location(),

@@ -39,7 +39,7 @@ impl Txn<'_> {
         // receive as `prev_kv`, is its state before the transaction. Each is `None` if the key does not exist then.
         let current = history.and_then(|history| history.at(revision.main));
         let (create, version) =
-            current.map_or((revision.main, 1), |item| (item.create(), item.version() + 1));
+            current.map_or((revision.main, 1), |item| (item.create_revision(), item.version() + 1));
         let previous =
             history.and_then(|history| history.at(self.start_revision)).map(Item::location);
         let record = KeyValue {

@@ -166,7 +166,7 @@ impl View {
     pub(crate) fn read_error(&self, error: Error) -> Error {
         let has_later_compaction =
             self.views.snapshot().compact_revision > self.snapshot.compact_revision;
-        if error.is_compacted() && has_later_compaction { Error::Compacted } else { error }
+        if error.is_record_removed() && has_later_compaction { Error::Compacted } else { error }
     }
 }
 

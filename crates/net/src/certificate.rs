@@ -3,7 +3,7 @@
 //! `x509-parser` parses the certificates. This file adds the checks that Go's library performs while it parses.
 
 use crate::Error;
-use crate::der::{element, without_zeros};
+use crate::der::{element, without_leading_zeros};
 use crate::pem::{self, pem_blocks};
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
@@ -99,7 +99,7 @@ impl Certificate {
             subject: tbs.subject.as_raw().to_vec(),
             issuer: tbs.issuer.as_raw().to_vec(),
             common_name: common_name.unwrap_or_default().to_owned(),
-            serial: without_zeros(parsed.raw_serial()).to_vec(),
+            serial: without_leading_zeros(parsed.raw_serial()).to_vec(),
             not_before: tbs.validity.not_before.timestamp(),
             not_after: tbs.validity.not_after.timestamp(),
             is_v3: parsed.version() == X509Version::V3,
@@ -212,7 +212,7 @@ pub(crate) fn read_certificates(path: &Path, file: &[u8]) -> Result<Vec<Certific
         }
     }
     if certificates.is_empty() {
-        let description = pem::content(file, &blocks);
+        let description = pem::describe_content(file, &blocks);
         let reason =
             format!("tls: failed to find any PEM data in certificate input ({description})");
         return Err(content_error(reason));

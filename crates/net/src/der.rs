@@ -17,7 +17,7 @@ pub(crate) fn element(input: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Returns a big-endian integer without its leading zero bytes.
-pub(crate) fn without_zeros(number: &[u8]) -> &[u8] {
+pub(crate) fn without_leading_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]
 }

@@ -74,7 +74,7 @@ impl Dialer {
     /// Sets the source address of TCP connections. An IPv4 source address is ignored for an IPv6 destination, and vice
     /// versa.
     #[must_use]
-    pub fn from_address(self, local_address: Option<IpAddr>) -> Dialer {
+    pub fn with_local_address(self, local_address: Option<IpAddr>) -> Dialer {
         Dialer { local_address, ..self }
     }
 
@@ -106,7 +106,7 @@ impl Dialer {
         let verifier = Arc::new(Verifier::new(options, algorithms)?);
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         // `is_empty` means that `cert_file` and `key_file` are not set, regardless of the other options.
-        let mut config = match options.is_empty() {
+        let mut config = match options.lacks_cert_and_key() {
             true => builder.with_no_client_auth(),
             false => {
                 // The server's certificate and key are read only to report errors in them. The dialer presents the

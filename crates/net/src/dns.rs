@@ -63,7 +63,7 @@ impl Service {
     ///
     /// # Errors
     /// If no endpoint is found.
-    pub async fn of_clients(
+    pub async fn look_up_client_endpoints(
         domain: &str,
         suffix: &str,
         allow_insecure: bool,
@@ -146,7 +146,7 @@ fn no_such_host() -> io::Error {
 
 /// Returns the records of a fully qualified name, or an empty list if the name does not exist. The caller is in a TLS
 /// handshake, so the timeout and the attempts of `conf` are capped. `crypto` generates the random IDs of the queries.
-pub(crate) async fn records(
+pub(crate) async fn records_for_handshake(
     conf: ResolvConf,
     query: Query<'_>,
     crypto: &CryptoProvider,

@@ -138,7 +138,7 @@ fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
             _ => continue,
         });
     }
-    let description = pem::content(file, &blocks);
+    let description = pem::describe_content(file, &blocks);
     Err(format!("tls: failed to find any PEM data in key input ({description})"))
 }
 

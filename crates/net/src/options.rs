@@ -86,7 +86,7 @@ impl TlsOptions {
     /// Returns true if neither `cert_file` nor `key_file` is set, regardless of the other options. A server then uses
     /// no TLS.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub fn lacks_cert_and_key(&self) -> bool {
         self.cert_file.is_none() && self.key_file.is_none()
     }
 
@@ -128,7 +128,7 @@ impl TlsOptions {
     /// # Errors
     /// [`Error::Options`].
     pub fn check(&self) -> Result<(), Error> {
-        if !self.is_empty() {
+        if !self.lacks_cert_and_key() {
             self.server_pair()?;
             self.client_pair()?;
         }

@@ -78,7 +78,7 @@ pub fn pem_blocks(file: &[u8]) -> Result<Vec<PemBlock>, String> {
 
 /// Describes what a file contains instead of the expected block, for an error message. `blocks` are the blocks of
 /// `file`.
-pub(crate) fn content(file: &[u8], blocks: &[PemBlock]) -> String {
+pub(crate) fn describe_content(file: &[u8], blocks: &[PemBlock]) -> String {
     let text = String::from_utf8_lossy(file);
     let is_malformed_begin_line =
         |line: &str| !line.starts_with('#') && line.contains("BEGIN ") && !line.contains(BEGIN);
@@ -221,7 +221,7 @@ mod tests {
     fn files_without_a_usable_block_are_described_by_their_content() {
         let check = |file: &[u8], want: &str| {
             let blocks = pem_blocks(file).expect("the file has no damaged block");
-            let text = content(file, &blocks);
+            let text = describe_content(file, &blocks);
             assert!(text.contains(want), "{text}");
         };
         check(b" \n", "the file is empty");

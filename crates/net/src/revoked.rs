@@ -6,7 +6,7 @@
 
 use crate::Error;
 use crate::certificate::Certificate;
-use crate::der::without_zeros;
+use crate::der::without_leading_zeros;
 use crate::pem::{self, PemBlock, pem_blocks};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ pub(crate) fn check_file(path: &Path) -> Result<(), Error> {
 /// Returns the serial numbers from all lists in a file, without leading zeros.
 fn parse_serials(file: &[u8]) -> Result<BTreeSet<Vec<u8>>, String> {
     let blocks = pem_blocks(file)?;
-    let malformed = || format!("x509: malformed crl ({})", pem::content(file, &blocks));
+    let malformed = || format!("x509: malformed crl ({})", pem::describe_content(file, &blocks));
     // A file in DER results in one block with an empty label.
     let is_list = |block: &&PemBlock| matches!(&*block.label, "X509 CRL" | "");
     let mut lists: Vec<&[u8]> = blocks.iter().filter(is_list).map(|block| &*block.der).collect();
@@ -85,7 +85,7 @@ fn parse_serials(file: &[u8]) -> Result<BTreeSet<Vec<u8>>, String> {
     for list in lists {
         let (_, list) = CertificateRevocationList::from_der(list).map_err(|_| malformed())?;
         let revoked = list.iter_revoked_certificates();
-        serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
+        serials.extend(revoked.map(|revoked| without_leading_zeros(revoked.raw_serial()).to_vec()));
     }
     Ok(serials)
 }

@@ -2,7 +2,7 @@
 //!
 //! Go supports keys from 1024 bits on, so certificates from an etcd cluster can have such keys.
 
-use crate::der::{element, without_zeros};
+use crate::der::{element, without_leading_zeros};
 use rustls::pki_types::PrivateKeyDer;
 use std::ops::RangeInclusive;
 
@@ -31,7 +31,7 @@ pub(crate) fn check_public(algorithm: &[u8], key: &[u8]) -> Result<(), String> {
 fn check(modulus: Option<&[u8]>) -> Result<(), String> {
     // Leading zero bytes and leading zero bits do not count towards the size.
     let bits = modulus
-        .map(without_zeros)
+        .map(without_leading_zeros)
         .and_then(|modulus| Some(modulus.len() * 8 - modulus.first()?.leading_zeros() as usize));
     match bits {
         Some(bits) if !BITS.contains(&bits) => Err(format!(

@@ -6,7 +6,7 @@
 use crate::local::{PEER_URLS, RAFT_TO, SERVER_FROM};
 use crate::raft::Traffic;
 use crate::receive::rejection_reason;
-use crate::request_body::{read_body, read_envelope, snapshot_body};
+use crate::request_body::{read_body, read_snapshot_message, snapshot_body};
 use crate::response::{
     PLAIN_TEXT, ResponseBody, body, http_error, http_response, method_not_allowed, no_content,
 };
@@ -134,15 +134,15 @@ impl Transport {
         let mut body = request.into_body();
         let idle_timeout = self.shared.settings.read_timeout;
         let permits = &self.shared.large_message_permits;
-        let (message, database_start) = match read_envelope(&mut body, idle_timeout, permits).await
-        {
-            Ok(read) => read,
-            Err(why) => {
-                warn!(why, "failed to read a snapshot's message");
-                let text = format!("failed to decode raft message ({why})");
-                return http_error(StatusCode::BAD_REQUEST, &text);
-            }
-        };
+        let (message, database_start) =
+            match read_snapshot_message(&mut body, idle_timeout, permits).await {
+                Ok(read) => read,
+                Err(why) => {
+                    warn!(why, "failed to read a snapshot's message");
+                    let text = format!("failed to decode raft message ({why})");
+                    return http_error(StatusCode::BAD_REQUEST, &text);
+                }
+            };
         if message.r#type() != MessageType::MsgSnap {
             return http_error(StatusCode::BAD_REQUEST, "wrong raft message type");
         }

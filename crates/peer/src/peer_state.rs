@@ -118,12 +118,12 @@ impl PeerState {
     /// Counts a message as dropped, and reports the peer as unreachable to raft, which would otherwise wait for a
     /// response. If the message is a snapshot, also reports its failure.
     pub(crate) fn drop_message(&self, message: &Message) {
-        self.drop_messages(1, message.r#type() == MessageType::MsgSnap);
+        self.report_lost_messages(1, message.r#type() == MessageType::MsgSnap);
     }
 
     /// Same as [`Self::drop_message`], for several messages. `count` is 0 if it is unknown whether messages were lost.
     /// `with_snapshot` is true if one of them was a snapshot.
-    pub(crate) fn drop_messages(&self, count: u64, with_snapshot: bool) {
+    pub(crate) fn report_lost_messages(&self, count: u64, with_snapshot: bool) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
         if count > 0 {
             self.report_traffic(Traffic::SendFailed { messages: count });

@@ -67,12 +67,12 @@ pub(crate) async fn run_pipeline(peer: Arc<PeerState>, mut queue: mpsc::Receiver
 /// a response which says that this member was removed.
 async fn post_and_report(peer: Arc<PeerState>, message: Message) {
     let is_snapshot = message.r#type() == MessageType::MsgSnap;
-    let Some(url) = peer.pick_url() else { return peer.drop_messages(1, is_snapshot) };
+    let Some(url) = peer.pick_url() else { return peer.report_lost_messages(1, is_snapshot) };
     let body = Bytes::from(message.encode_to_vec());
     let bytes = body.len() as u64;
     let Ok(result) = timeout(PIPELINE_POST_TIMEOUT.get(), post(&peer, &url, body)).await else {
         // The request has timed out. The peer may still respond on other connections, so it is not marked as inactive.
-        return peer.drop_messages(1, is_snapshot);
+        return peer.report_lost_messages(1, is_snapshot);
     };
     match result {
         Ok(()) => {
@@ -84,7 +84,7 @@ async fn post_and_report(peer: Arc<PeerState>, message: Message) {
         }
         Err(error) => {
             peer.set_inactive(&url, &error);
-            peer.drop_messages(1, is_snapshot);
+            peer.report_lost_messages(1, is_snapshot);
             if matches!(error, PostError::Removed) {
                 peer.raft.removed();
             }

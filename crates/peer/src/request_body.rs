@@ -54,7 +54,7 @@ pub(crate) async fn read_body(
 /// Reads the raft message at the start of a snapshot's body, after the 8 bytes with the length of the message. Also
 /// returns the first bytes of the database, if they arrived together with the message. The limits of [`read_body`]
 /// apply to the message.
-pub(crate) async fn read_envelope(
+pub(crate) async fn read_snapshot_message(
     body: &mut impl PostedBody,
     idle_timeout: Duration,
     permits: &Semaphore,
@@ -156,7 +156,8 @@ mod tests {
             let mut body = BytesMut::new();
             codec::message::encode(&mut body, &message);
             body.extend_from_slice(b"snapshot");
-            let read = read_envelope(&mut Full::new(body.freeze()), IDLE_TIMEOUT, &permits).await;
+            let read =
+                read_snapshot_message(&mut Full::new(body.freeze()), IDLE_TIMEOUT, &permits).await;
             let expected = if fits {
                 Ok((message, Bytes::from_static(b"snapshot")))
             } else {
@@ -182,7 +183,7 @@ mod tests {
         for _ in 0..2 {
             let read = read_body(body(), IDLE_TIMEOUT, &permits).now_or_never();
             assert_eq!(read, Some(Ok(encoded.clone())));
-            let read = read_envelope(&mut body(), IDLE_TIMEOUT, &permits).now_or_never();
+            let read = read_snapshot_message(&mut body(), IDLE_TIMEOUT, &permits).now_or_never();
             assert_eq!(read, Some(Ok((message.clone(), Bytes::new()))));
         }
     }

@@ -37,8 +37,12 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
         let members = if domain.is_empty() {
             endpoints.iter().map(|text| Member::of_endpoint(text)).collect::<Result<_, _>>()?
         } else {
-            let found =
-                Service::of_clients(domain, suffix, call.switch("insecure-discovery")).await;
+            let found = Service::look_up_client_endpoints(
+                domain,
+                suffix,
+                call.switch("insecure-discovery"),
+            )
+            .await;
             let found = found.map_err(|error| Exit::error(error.to_string()))?;
             found.iter().map(|(_, service)| Member::of_service(service)).collect::<Vec<_>>()
         };

@@ -141,7 +141,7 @@ pub enum Origin {
     /// Unknown, for example because a program that embeds the member serves its API with its own HTTP server.
     Unknown,
     /// On this machine: in this process, or connected through a unix socket.
-    UnixSocket,
+    Local,
     /// At a network address.
     Address(SocketAddr),
 }
@@ -169,7 +169,7 @@ impl Connection {
     /// process.
     #[must_use]
     pub fn from(remote: Option<SocketAddr>) -> Self {
-        let origin = remote.map_or(Origin::UnixSocket, Origin::Address);
+        let origin = remote.map_or(Origin::Local, Origin::Address);
         Self { origin, ..Self::default() }
     }
 
@@ -238,7 +238,7 @@ pub struct MemoryShare(Arc<ShareState>);
 
 impl MemoryShare {
     /// Records that the response is ready to be sent. From this time on, its client must read it.
-    pub(crate) fn prepared(&self) {
+    pub(crate) fn mark_prepared(&self) {
         self.0.prepared();
     }
 

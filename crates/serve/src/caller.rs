@@ -31,7 +31,7 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns the value through which the caller's requests are recorded in the audit log, or `None` if the connection
     /// has no audit log.
-    pub(crate) fn audited(&self) -> Option<Requester> {
+    pub(crate) fn audit_requester(&self) -> Option<Requester> {
         let client = Arc::clone(self.connection.audit.as_ref()?);
         Some(Requester { client, credentials: self.credentials.clone() })
     }
@@ -86,7 +86,7 @@ impl Caller {
 
     /// Adds the line of a new or rejected watcher to the audit log.
     pub(crate) fn audit_watch(&self, options: &WatchOptions, error: Option<&Error>) {
-        if let Some(requester) = self.audited() {
+        if let Some(requester) = self.audit_requester() {
             let status = error.map(|error| crate::grpc::status::status(error.clone()));
             requester.watch(options, status.as_ref());
         }

@@ -366,7 +366,7 @@ mod tests {
             let connection = Arc::<Connection>::default();
             let share =
                 budget.reserve(&connection, need).await.expect("the budget has free memory");
-            share.prepared();
+            share.mark_prepared();
             let (mut client, server) = duplex(1);
             let mut stream = ClientStream::new(server.into(), Arc::clone(&connection));
             let slow_response = async {

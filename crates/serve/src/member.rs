@@ -143,7 +143,7 @@ impl Opened {
         if let Some(audit) = &audit {
             metrics.add_audit_log(Arc::clone(audit));
             // From now on, the audit log also records expired leases.
-            audit.observe(&server);
+            audit.attach_server(&server);
         }
         let span_exporter = tracer_and_exporter.map(|(tracer, exporter)| {
             metrics.requests.trace(tracer);

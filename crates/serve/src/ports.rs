@@ -84,7 +84,9 @@ impl Ports {
         let client_urls =
             [&settings.client_urls[..], &settings.http_urls, &console_urls[..]].concat();
         let client_tls = client_options(tls, &settings.config.data_dir, &client_urls)?;
-        if client_tls.is_empty() && !any_secure(&client_urls) && any_secure(&settings.metrics_urls)
+        if client_tls.lacks_cert_and_key()
+            && !any_secure(&client_urls)
+            && any_secure(&settings.metrics_urls)
         {
             // Compat: etcd has this separate error text for the case that only a metrics URL needs the missing
             // certificate.
@@ -223,7 +225,7 @@ fn any_secure(urls: &[Url]) -> bool {
 /// Returns the TLS options of the peer ports, with a self-signed certificate if auto TLS is enabled and no certificate
 /// is configured. Logs warnings about settings without effect.
 fn peer_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, Error> {
-    let options = match (tls.peer_auto, tls.peer.is_empty()) {
+    let options = match (tls.peer_auto, tls.peer.lacks_cert_and_key()) {
         (true, true) => generated_options(
             &tls.peer,
             tls.self_signed_years,
@@ -244,12 +246,12 @@ fn peer_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, 
             "setting has no effect"
         );
     }
-    if !options.is_empty() {
+    if !options.lacks_cert_and_key() {
         let (tls_info, cipher_suites) = (describe(&options), options.cipher_suites.join(","));
         tracing::info!(tls_info, cipher_suites, "starting with peer TLS");
     }
     for Url { text: peer_url, .. } in urls.iter().filter(|url| url.text.starts_with("http:")) {
-        if !options.is_empty() {
+        if !options.lacks_cert_and_key() {
             tracing::warn!(
                 peer_url,
                 "scheme is HTTP while key and cert files are present; ignoring key and cert files"
@@ -268,7 +270,7 @@ fn peer_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, 
 /// Returns the TLS options of the client ports, with a self-signed certificate if auto TLS is enabled and no
 /// certificate is configured. Logs warnings about settings without effect.
 fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions, Error> {
-    let options = match (tls.client_auto, tls.client.is_empty()) {
+    let options = match (tls.client_auto, tls.client.lacks_cert_and_key()) {
         (true, true) => generated_options(
             &tls.client,
             tls.self_signed_years,
@@ -290,7 +292,7 @@ fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions
         );
     }
     for Url { text: client_url, .. } in urls.iter().filter(|url| !url.address.secure) {
-        if !options.is_empty() {
+        if !options.lacks_cert_and_key() {
             tracing::warn!(
                 client_url,
                 "scheme is http or unix while key and cert files are present; ignoring key and cert files"
@@ -303,7 +305,7 @@ fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions
             );
         }
     }
-    if !options.is_empty() {
+    if !options.lacks_cert_and_key() {
         let (tls_info, cipher_suites) = (describe(&options), options.cipher_suites.join(","));
         tracing::info!(tls_info, cipher_suites, "starting with client TLS");
     }
@@ -313,7 +315,7 @@ fn client_options(tls: &Tls, data_dir: &Path, urls: &[Url]) -> Result<TlsOptions
 /// Returns true if ports with these options verify the certificates of their clients. Otherwise, a revocation list has
 /// no effect. Compat: an ineffective list is not an error, because etcd starts with one too.
 fn verifies_clients(options: &TlsOptions) -> bool {
-    !options.is_empty() && options.requests_client_certificates()
+    !options.lacks_cert_and_key() && options.requests_client_certificates()
 }
 
 /// Returns options with the self-signed certificate in `folder`. If there is none yet, generates one that is valid for

@@ -151,7 +151,7 @@ impl SlowRequestLog {
         let remote = match self.origin {
             // Compat: the text of etcd.
             Origin::Unknown => "No remote client info.".to_owned(),
-            Origin::UnixSocket => "@".to_owned(),
+            Origin::Local => "@".to_owned(),
             Origin::Address(address) => address.to_string(),
         };
         let details = details();

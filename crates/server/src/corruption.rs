@@ -62,7 +62,7 @@ pub(crate) enum HashError {
 
 /// Returns true if member `id`, which has the hash `local`, may serve clients. Returns false if another member with the
 /// same compact revision reports a different hash. Logs all differences.
-pub(crate) fn has_same_keys(id: u64, local: KeyHash, peers: &[PeerHash]) -> bool {
+pub(crate) fn may_serve_clients(id: u64, local: KeyHash, peers: &[PeerHash]) -> bool {
     let mut is_same = true;
     for other in peers {
         let message = match other.reply {

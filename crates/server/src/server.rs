@@ -3,7 +3,7 @@
 
 use crate::Fatal;
 use crate::boot::removed_data;
-use crate::requests::renewal_queue::Renewals;
+use crate::requests::renewal_queue::RenewalQueue;
 use crate::shared::Shared;
 use crate::stages::inputs::StoreRequest;
 use crate::stages::stage::lock;
@@ -26,7 +26,7 @@ pub struct Server {
     pub(crate) peer_runtime: Handle,
     pub(crate) watches: Watches,
     /// The queue of lease renewals that this member forwards to the leader.
-    pub(crate) renewals: Arc<Renewals>,
+    pub(crate) renewals: Arc<RenewalQueue>,
     /// `None` once [`Server::stop`] has taken the value, and in handles from [`Server::clone_for_task`].
     pub(crate) running: Arc<Mutex<Option<Running>>>,
     /// The error that has stopped the member; `None` while there is none.

@@ -323,7 +323,7 @@ impl Member {
             }
             // The hub serves the watches. `take` processes its queue; `None` means that no input was dequeued before.
             Stage::Watch => {
-                self.parts.hub.take(None);
+                self.parts.hub.process_inputs(None);
             }
             // The hub reads the latest view of the keys, which can include changes that are still in its queue.
             Stage::CatchUp => {
@@ -503,7 +503,7 @@ impl Member {
 
     /// Starts a linearizable read: calls the waiter once this member has all writes acknowledged before this call.
     pub fn confirm(&self, waiter: Waiter) {
-        self.shared().confirm(waiter);
+        self.shared().submit_linearizable_read(waiter);
     }
 
     /// Returns the keys in their present state.
@@ -534,7 +534,7 @@ impl Member {
     /// Proposes a remaining time of 0, which removes a lease's checkpoint, so that no later leader undoes a renewal.
     pub fn remove_checkpoint(&self, id: i64, waiter: Waiter) {
         if planted::is(Bug::CheckpointRemovedLocally) {
-            self.shared().expiry().checkpoint(id, 0, self.shared().now());
+            self.shared().expiry().checkpoint_applied(id, 0, self.shared().now());
             return waiter(Outcome::at_once(Ok(Reply::Done)));
         }
         self.shared().submit(tasks::checkpoints([(id, 0)]), waiter);

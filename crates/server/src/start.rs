@@ -12,7 +12,7 @@ use crate::corruption::{self, InitialCheck};
 use crate::metrics::Metrics;
 use crate::peer_api::{PeerPaths, WithFallback};
 use crate::peers::network::{self, NetworkPeers, RaftThread};
-use crate::requests::renewal_queue::Renewals;
+use crate::requests::renewal_queue::RenewalQueue;
 use crate::requests::renewals;
 use crate::server::Running;
 use crate::shared::Clock;
@@ -51,7 +51,7 @@ impl Server {
             field: "peer-cert-file",
             reason: error.to_string(),
         })?;
-        let dialer = dialer.from_address(config.local_address);
+        let dialer = dialer.with_local_address(config.local_address);
         let metrics = Arc::<Metrics>::default();
         let dirs = Dirs::new(&config, &metrics);
         let is_restart = tokio::task::spawn_blocking({
@@ -123,7 +123,7 @@ impl Server {
             store,
             (parts.receivers, task_ports.store.clone()),
         ));
-        let (renewals, renewal_queue) = Renewals::channel();
+        let (renewals, renewal_queue) = RenewalQueue::channel();
         let server = Server {
             shared: Arc::clone(&shared),
             transport,

@@ -2,7 +2,7 @@
 //! separates fields with one or two spaces, depending on the build. This module always writes one space.
 
 use crate::to_json::low_32_bits;
-use crate::wire::{Fields, WireValue, varint};
+use crate::wire::{Fields, WireValue, read_varint};
 use crate::{DEPTH_MAX, Malformed};
 use api::schema::{Field, Kind, MESSAGES, Message};
 use std::fmt::Write as _;
@@ -58,7 +58,7 @@ fn write_message(
                 if !matches!(field.kind, Kind::Message(_) | Kind::String | Kind::Bytes) =>
             {
                 while !packed.is_empty() {
-                    write_value(WireValue::Number(varint(&mut packed)?))?;
+                    write_value(WireValue::Number(read_varint(&mut packed)?))?;
                 }
             }
             value => write_value(value)?,

@@ -1,6 +1,6 @@
 //! Converts encoded messages to JSON.
 
-use crate::wire::{Fields, WireValue, varint};
+use crate::wire::{Fields, WireValue, read_varint};
 use crate::{DEPTH_MAX, Malformed};
 use api::schema::{Field, Kind, MESSAGES, Message};
 use base64::Engine as _;
@@ -72,7 +72,7 @@ fn write_object(
                 let mut separator: &[u8] = b"";
                 while !packed.is_empty() {
                     out.extend(separator);
-                    write_number(kind, varint(&mut packed)?, out)?;
+                    write_number(kind, read_varint(&mut packed)?, out)?;
                     separator = b",";
                 }
             }

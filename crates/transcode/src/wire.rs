@@ -33,17 +33,17 @@ impl<'a> Fields<'a> {
     /// Returns the next field that the schema knows, with its value, or `None` at the end of the message.
     pub(crate) fn next(&mut self) -> Result<Option<(&'static Field, WireValue<'a>)>, Malformed> {
         while !self.remaining.is_empty() {
-            let tag = varint(&mut self.remaining)?;
+            let tag = read_varint(&mut self.remaining)?;
             let number = u32::try_from(tag >> 3).map_err(|_| Malformed)?;
             // The lowest three bits are the wire type: 0 is a varint, and 2 is a length followed by that many bytes.
             let value = match tag & 7 {
-                0 => WireValue::Number(varint(&mut self.remaining)?),
+                0 => WireValue::Number(read_varint(&mut self.remaining)?),
                 // Types 1 and 5 are numbers of 8 and 4 bytes. In the schema, only `Double` has such a type, and is
                 // converted below. In a valid message, any other field of these types is unknown, and is skipped.
                 1 => WireValue::Bytes(self.take(8)?),
                 2 => {
-                    let len =
-                        usize::try_from(varint(&mut self.remaining)?).map_err(|_| Malformed)?;
+                    let len = usize::try_from(read_varint(&mut self.remaining)?)
+                        .map_err(|_| Malformed)?;
                     WireValue::Bytes(self.take(len)?)
                 }
                 5 => WireValue::Bytes(self.take(4)?),
@@ -81,7 +81,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Reads a varint, and advances `bytes` past it.
-pub(crate) fn varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
+pub(crate) fn read_varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first().ok_or(Malformed)?;

@@ -74,7 +74,7 @@ impl Client {
         state.prefix_hash = hash;
         let ids = state.ids(connection.id);
         // The prefix has changed. The table of prefixes gets the work now; the client and the user get it later.
-        state.pending.count_of_sender(work, ids.prefix);
+        state.pending.count_for_sender(work, ids.prefix);
         clients.tables.prefixes.count_in_prefix(hash, prefix, work, ids);
     }
 }
@@ -262,7 +262,7 @@ impl Clients {
     }
 
     /// Adds the figures that the connections have collected to the tables.
-    pub(crate) fn add_pending(&self) {
+    pub(crate) fn flush_pending(&self) {
         for connection in self.connections().open.values() {
             connection.state().add_pending(connection.id, self);
         }
@@ -270,7 +270,7 @@ impl Clients {
 
     /// Starts a new period: moves the `recent` figures of all connections and rows to their `older` figures.
     pub(crate) fn start_period(&self) {
-        self.add_pending();
+        self.flush_pending();
         self.tables.start_period();
         for connection in self.connections().open.values() {
             let state = &mut *connection.state();

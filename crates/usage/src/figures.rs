@@ -168,7 +168,7 @@ impl Figures {
     /// missing until the caller calls [`Figures::set_sender`].
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
-    pub(crate) fn count_of_sender<const N: usize>(&mut self, work: Work<N>, prefix: u32) {
+    pub(crate) fn count_for_sender<const N: usize>(&mut self, work: Work<N>, prefix: u32) {
         self.counters.add(work);
         self.prefix.merge(Vote { id: prefix, votes: votes(work) });
     }

@@ -69,7 +69,7 @@ impl Usage {
     #[must_use]
     pub fn activity(&self, group: Group, only_recent: bool, limit: usize) -> ActivityResponse {
         let tables = &self.clients.tables;
-        self.clients.add_pending();
+        self.clients.flush_pending();
         let mut selection = Selection::new(limit);
         let mut add = |row: &Row| selection.add(row, only_recent, Figures::load);
         // `visit` returns an error bound: the maximum load that a row can lack, because tables have a limited size.
@@ -102,7 +102,7 @@ impl Usage {
     #[must_use]
     pub fn most_written_prefixes(&self, limit: usize) -> Vec<(Box<[u8]>, u64)> {
         let tables = &self.clients.tables;
-        self.clients.add_pending();
+        self.clients.flush_pending();
         let (mut since_start, mut growing) = (Selection::new(limit), Selection::new(limit));
         tables.prefixes.visit(|_, row| {
             let written = row.recent.written_bytes() + row.older.written_bytes();
@@ -127,7 +127,7 @@ impl Usage {
     /// Returns the written bytes of all prefixes since the start of the member.
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
-        self.clients.add_pending();
+        self.clients.flush_pending();
         let mut sum = 0;
         self.clients.tables.prefixes.visit(|_, row| {
             sum += row.recent.written_bytes() + row.older.written_bytes();

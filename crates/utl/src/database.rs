@@ -276,11 +276,11 @@ pub(crate) fn with_remedy(path: &Path, error: FileError) -> Exit {
 impl Database {
     /// Opens a file, or the database of a data directory.
     pub(crate) fn open(call: &Call, path: &Path) -> Result<Database, Exit> {
-        Self::open_plain(call, path).map_err(|error| with_remedy(path, error))
+        Self::open_without_remedy(call, path).map_err(|error| with_remedy(path, error))
     }
 
     /// Like [`Self::open`], but errors contain no remedy.
-    pub(crate) fn open_plain(call: &Call, path: &Path) -> Result<Database, FileError> {
+    pub(crate) fn open_without_remedy(call: &Call, path: &Path) -> Result<Database, FileError> {
         if is_quorate_dir(path) {
             // `None` selects the default directory of the log, `member/wal`.
             let open = || StoppedMember::open(path, None);
@@ -303,11 +303,11 @@ impl Database {
 
     /// Converts an error from reading this database. If the database is damaged, the error contains a remedy.
     pub(crate) fn error_exit(&self, error: &bolt::Error) -> Exit {
-        with_remedy(&self.path, self.plain_error(error))
+        with_remedy(&self.path, self.error_without_remedy(error))
     }
 
     /// Like [`Self::error_exit`], but the error contains no remedy.
-    pub(crate) fn plain_error(&self, error: &bolt::Error) -> FileError {
+    pub(crate) fn error_without_remedy(&self, error: &bolt::Error) -> FileError {
         database_error(&self.path, error)
     }
 

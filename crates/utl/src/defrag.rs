@@ -4,7 +4,7 @@ use crate::database::{
     check_exists, error_exit, etcd_database_path, is_quorate_dir, open_file, wait_for_server,
     with_remedy,
 };
-use crate::log::{log, text};
+use crate::log::{log, quoted};
 use crate::restore::progress_logger;
 use ctl::{Call, Exit, path};
 use server::offline::clean_up_on_signals;
@@ -52,7 +52,7 @@ fn rewrite(call: &mut Call, data_dir: &str) -> Result<(), Exit> {
 /// Logs the result. `before` and `after` are the sizes of the database in bytes.
 fn log_finished(call: &mut Call, path: &Path, before: u64, after: u64) {
     let fields = [
-        ("path", text(path.to_string_lossy())),
+        ("path", quoted(path.to_string_lossy())),
         ("current-db-size-bytes-diff", (i128::from(after) - i128::from(before)).to_string()),
         ("current-db-size-bytes", after.to_string()),
     ];

@@ -4,7 +4,7 @@
 //! and prints no page numbers.
 
 use crate::database::{Database, check_exists, error_exit};
-use crate::status::revision;
+use crate::status::parse_revision_key;
 use backend::KeyValue;
 use bolt::Source;
 use crc32c::crc32c_append;
@@ -132,7 +132,7 @@ pub(crate) fn scan(call: &mut Call) -> Result<(), Exit> {
     let from_revision = go::parse_int(&call.args[1], 10).map_err(Exit::error)?;
     let mut printed = Ok(());
     let visited = database.visit(b"key", &mut |key, value| {
-        if revision(key)?.0.main >= from_revision {
+        if parse_revision_key(key)?.0.main >= from_revision {
             printed = format_record(key, value).and_then(|line| call.io.print(line + "\n"));
         }
         if printed.is_err() {
@@ -152,7 +152,7 @@ fn format_raw(key: &[u8], value: &[u8]) -> String {
 
 /// Formats an item of the bucket `key`: a revision and its `KeyValue`.
 fn format_record(key: &[u8], value: &[u8]) -> Result<String, Exit> {
-    let (revision, is_deletion) = revision(key).map_err(|error| error_exit(&error))?;
+    let (revision, is_deletion) = parse_revision_key(key).map_err(|error| error_exit(&error))?;
     let record = KeyValue::parse(value);
     let record =
         record.ok_or_else(|| Exit::error(format!("invalid record: {}", format_raw(key, value))))?;
@@ -203,7 +203,7 @@ fn format_decoded(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<String, Exi
             format!("user={}, roles=[{}], option={options}", go::quote(&user.name), roles.join(" "))
         }
         (b"meta", b"scheduledCompactRev" | b"finishedCompactRev") => {
-            let revision = revision(value).map_err(|error| error_exit(&error))?.0;
+            let revision = parse_revision_key(value).map_err(|error| error_exit(&error))?.0;
             with_value(format!("{{{} {}}}", revision.main, revision.sub))
         }
         _ => format_raw(key, value),

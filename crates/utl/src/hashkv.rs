@@ -6,7 +6,7 @@
 //! Source: etcd `server/storage/mvcc/hash.go`.
 
 use crate::database::{Database, check_exists};
-use crate::status::revision;
+use crate::status::parse_revision_key;
 use backend::{KeyValue, Revision};
 use bolt::Source as _;
 use crc32c::crc32c_append;
@@ -37,7 +37,7 @@ fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
     let mut compacted = -1;
     let visited = database.visit(b"meta", &mut |key, value| {
         if matches!(key, b"finishedCompactRev" | b"scheduledCompactRev") {
-            compacted = compacted.max(revision(value)?.0.main);
+            compacted = compacted.max(parse_revision_key(value)?.0.main);
         }
         Ok(())
     });
@@ -45,7 +45,7 @@ fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
     // A new store has revision 1.
     let mut latest = compacted.max(1);
     let visited = database.visit(b"key", &mut |key, _| {
-        latest = latest.max(revision(key)?.0.main);
+        latest = latest.max(parse_revision_key(key)?.0.main);
         Ok(())
     });
     visited.map_err(|error| database.error_exit(&error))?;
@@ -59,7 +59,7 @@ fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
     let kept = kept(database, at).map_err(|error| database.error_exit(&error))?;
     let mut hash = crc32c_append(0, b"key");
     let visited = database.visit(b"key", &mut |key, value| {
-        let (revision, is_deletion) = revision(key)?;
+        let (revision, is_deletion) = parse_revision_key(key)?;
         // The last compaction may not have removed all of its records yet, and the hash must not depend on its
         // progress. So up to the compact revision, only the records in `kept` are hashed. Compat: if `kept` is empty,
         // only the deletions at the compact revision are left out.
@@ -80,7 +80,7 @@ fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
 fn kept(database: &mut Database, at: i64) -> bolt::Result<HashSet<Revision>> {
     let mut last: HashMap<Vec<u8>, Revision> = HashMap::new();
     database.visit(b"key", &mut |key, value| {
-        let (revision, is_deletion) = revision(key)?;
+        let (revision, is_deletion) = parse_revision_key(key)?;
         if revision.main <= at
             && let Some(record) = KeyValue::parse(value)
         {

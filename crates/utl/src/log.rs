@@ -16,6 +16,6 @@ pub(crate) fn log(call: &mut Call, level: &str, message: &str, fields: Fields<'_
 }
 
 /// Quotes a string as Go does, for use as the value of a field.
-pub(crate) fn text(text: impl AsRef<str>) -> String {
+pub(crate) fn quoted(text: impl AsRef<str>) -> String {
     go::quote(text.as_ref())
 }

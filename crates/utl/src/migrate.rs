@@ -9,7 +9,7 @@ use crate::database::{
     check_exists, database_error, error_exit, etcd_database_path, is_quorate_dir, open_file,
     with_remedy,
 };
-use crate::log::{log, text};
+use crate::log::{log, quoted};
 use crate::restore::progress_logger;
 use bolt::{ItemCallback, Reader, Source};
 use ctl::{Call, Exit, path};
@@ -50,7 +50,7 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
         return Err(Exit::error("missing term information"));
     };
     if current == target {
-        let version = text(major_minor_text(target));
+        let version = quoted(major_minor_text(target));
         log(call, "info", "storage version up-to-date", &[("storage-version", version)]);
         return Ok(());
     }
@@ -58,7 +58,7 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
         Ok(()) => false,
         Err(exit) if !call.switch("force") => return Err(exit),
         Err(exit) => {
-            let fields = [("error", text(exit.text))];
+            let fields = [("error", quoted(exit.text))];
             log(call, "info", "normal migrate failed, trying with force", &fields);
             true
         }
@@ -69,10 +69,10 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
     let written =
         server::offline::replace_database(&db, &mut source, used_bytes, &mut progress_logger(call));
     written.map_err(|error| error_exit(&error))?;
-    let forced_fields = [("storage-version", text(major_minor_text(target)))];
+    let forced_fields = [("storage-version", quoted(major_minor_text(target)))];
     match is_forced {
         false => {
-            let fields = [("new-storage-version", text(target.to_string()))];
+            let fields = [("new-storage-version", quoted(target.to_string()))];
             log(call, "info", "updated storage version", &fields);
         }
         true if target < V3_6 => log(call, "warn", "forcefully cleared storage version", &[]),

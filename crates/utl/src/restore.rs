@@ -1,7 +1,7 @@
 //! `snapshot restore`. `server::offline` does the work.
 
 use crate::database::{error_exit, system_call_error};
-use crate::log::{log, text};
+use crate::log::{log, quoted};
 use ctl::{Call, Exit, path};
 use member::InitialCluster;
 use server::offline::{
@@ -50,9 +50,9 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
         dir => Some(dir.to_owned()),
     };
     let paths = [
-        ("path", text(snapshot.to_string_lossy())),
-        ("wal-dir", text(wal_dir.clone().unwrap_or_else(|| format!("{data_dir}/member/wal")))),
-        ("data-dir", text(&data_dir)),
+        ("path", quoted(snapshot.to_string_lossy())),
+        ("wal-dir", quoted(wal_dir.clone().unwrap_or_else(|| format!("{data_dir}/member/wal")))),
+        ("data-dir", quoted(&data_dir)),
     ];
     log(call, "info", "restoring snapshot", &paths);
     clean_up_on_signals().map_err(|error| error_exit(&error))?;
@@ -71,10 +71,10 @@ pub(crate) fn restore(call: &mut Call) -> Result<(), Exit> {
     let RestoredMember { member_id, revision, .. } =
         restored.map_err(|error| error_exit(&error))?;
     for (name, urls) in members(&cluster) {
-        let fields = [("added-peer-name", text(name)), ("added-peer-peer-urls", text(urls))];
+        let fields = [("added-peer-name", quoted(name)), ("added-peer-peer-urls", quoted(urls))];
         log(call, "info", "added member", &fields);
     }
-    let results = [("local-member-id", text(member_id)), ("revision", revision.to_string())];
+    let results = [("local-member-id", quoted(member_id)), ("revision", revision.to_string())];
     log(call, "info", "restored snapshot", &[&paths[..], &results].concat());
     Ok(())
 }

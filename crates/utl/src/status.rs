@@ -47,11 +47,11 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
         // Compat: etcd's text. The number is always 1, because the check stops at the first error.
         let text =
             |why: &str| format!("snapshot file integrity check failed. 1 errors found.\n{why}");
-        database.plain_error(&error).map_text(text)
+        database.error_without_remedy(&error).map_text(text)
     })?;
     let mut status = Status { bytes, ..Status::default() };
     let mut live = HashSet::new();
-    let names = database.buckets().map_err(|error| database.plain_error(&error))?;
+    let names = database.buckets().map_err(|error| database.error_without_remedy(&error))?;
     for name in names {
         status.hash = crc32c_append(status.hash, &name);
         let (is_key_bucket, is_meta_bucket) = (name == b"key", name == b"meta");
@@ -64,7 +64,7 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
                 status.index = value.try_into().map_or(0, u64::from_be_bytes);
             }
             if is_key_bucket {
-                let (revision, is_deletion) = revision(key)?;
+                let (revision, is_deletion) = parse_revision_key(key)?;
                 status.revision = revision.main;
                 let record = KeyValue::parse(value);
                 let record = record.ok_or_else(|| parse_error("value", key))?;
@@ -80,7 +80,7 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
             let name = go::quote(&name);
             let text =
                 |why: &str| format!("error during bucket key iteration, name: {name} err: {why}");
-            database.plain_error(&error).map_text(text)
+            database.error_without_remedy(&error).map_text(text)
         })?;
     }
     status.keys = live.len();
@@ -88,7 +88,7 @@ pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
 }
 
 /// Parses a key of the bucket `key`. Returns the revision of the record, and true if it is a deletion.
-pub(crate) fn revision(key: &[u8]) -> bolt::Result<(backend::Revision, bool)> {
+pub(crate) fn parse_revision_key(key: &[u8]) -> bolt::Result<(backend::Revision, bool)> {
     RevisionKey::parse(key).ok_or_else(|| parse_error("revision key", key))
 }
 

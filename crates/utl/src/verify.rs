@@ -32,7 +32,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     // The consistent index of the database, if the database can be read.
     let mut index = None;
     // Unlike `open`, `open_plain` does not add the remedy to its errors; `report` prints it.
-    let read = Database::open_plain(call, &path).and_then(|mut database| {
+    let read = Database::open_without_remedy(call, &path).and_then(|mut database| {
         check_hash(&path)?;
         status::read(&mut database)
     });
@@ -87,7 +87,7 @@ fn check_received(call: &Call, file: &Path) -> Result<String, FileError> {
     if let Ok(Some(why)) = not_a_database(file) {
         return Err(damage(&why));
     }
-    let mut database = Database::open_plain(call, file)?;
+    let mut database = Database::open_without_remedy(call, file)?;
     status::read(&mut database).map(|status| summarize(&status))
 }
 

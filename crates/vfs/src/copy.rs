@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 limits::limit! {
     /// Size in bytes of the parts in which `copy_remains` copies a file. A part with only zeros is not written.
-    const ASIDE_COPY_BYTES: usize = 1 << 20, random_min 1;
+    const COPY_PART_BYTES: usize = 1 << 20, random_min 1;
 }
 
 /// Copies `file` from offset `from` to its end into the new file `to`. Syncs the content of the copy, but not its
-/// directory. A part (`ASIDE_COPY_BYTES`) with only zeros takes no space in the copy. Returns false, and keeps no copy,
+/// directory. A part (`COPY_PART_BYTES`) with only zeros takes no space in the copy. Returns false, and keeps no copy,
 /// if there are only zeros.
 ///
 /// # Errors
@@ -63,7 +63,7 @@ pub fn unused_name(fs: &dyn Fs, path: &Path) -> Result<PathBuf> {
 
 fn copy(fs: &dyn Fs, file: &dyn File, from: u64, to: &Path) -> Result<bool> {
     let copy = fs.open(to, OpenMode::Truncate)?;
-    let (mut bytes, mut at, mut has_data) = (vec![0; ASIDE_COPY_BYTES.get()], from, false);
+    let (mut bytes, mut at, mut has_data) = (vec![0; COPY_PART_BYTES.get()], from, false);
     loop {
         let read = file.read_at(&mut bytes, at)?;
         if read == 0 {
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_copy_skips_parts_that_contain_only_zeros() {
-        let _limit = ASIDE_COPY_BYTES.set(4);
+        let _limit = COPY_PART_BYTES.set(4);
         let (fs, to) = (MemFs::new(), Path::new("/f.broken"));
         let file = fs.open(Path::new("/f"), OpenMode::CreateNew).unwrap();
         file.write_at(b"-abcd\0\0\0\0ef", 0).unwrap();

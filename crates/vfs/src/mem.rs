@@ -151,7 +151,7 @@ impl Fs for MemFs {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>> {
         let failed = |kind: io::ErrorKind| Error::new(Operation::Open, path, kind.into());
         let mut disk = self.lock();
-        let (dir, name) = disk.split(path).map_err(failed)?;
+        let (dir, name) = disk.parent_and_name(path).map_err(failed)?;
         let found = disk.dir(dir).live.get(&name).copied();
         if found.is_some_and(|id| matches!(disk.nodes[&id], Node::Dir(_))) {
             return Err(failed(io::ErrorKind::IsADirectory));
@@ -162,13 +162,13 @@ impl Fs for MemFs {
                 return Err(failed(io::ErrorKind::NotFound));
             }
             (Some(id), OpenMode::Truncate) => {
-                disk.count(Operation::Open, path)?;
+                disk.count_or_fail(Operation::Open, path)?;
                 disk.file(id).change(Change::SetLen(0));
                 id
             }
             (Some(id), _) => id,
             (None, _) => {
-                disk.count(Operation::Open, path)?;
+                disk.count_or_fail(Operation::Open, path)?;
                 let id = disk.add(Node::File(FileNode::default()));
                 disk.dir(dir).change(EntryChange::Link(name, id));
                 id
@@ -195,10 +195,10 @@ impl Fs for MemFs {
                     return Err(Error::new(Operation::CreateDir, path, kind.into()));
                 }
                 None => {
-                    disk.count(Operation::CreateDir, path)?;
+                    disk.count_or_fail(Operation::CreateDir, path)?;
                     let id = disk.add(Node::Dir(DirNode::default()));
                     disk.dir(dir).change(EntryChange::Link(name, id));
-                    disk.count(Operation::SyncDir, path)?;
+                    disk.count_or_fail(Operation::SyncDir, path)?;
                     disk.dir(dir).sync();
                     id
                 }
@@ -216,19 +216,19 @@ impl Fs for MemFs {
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         let failed = |kind: io::ErrorKind| Error::new(Operation::Rename, from, kind.into());
         let mut disk = self.lock();
-        let (from_dir, from_name) = disk.split(from).map_err(failed)?;
-        let (to_dir, to_name) = disk.split(to).map_err(failed)?;
+        let (from_dir, from_name) = disk.parent_and_name(from).map_err(failed)?;
+        let (to_dir, to_name) = disk.parent_and_name(to).map_err(failed)?;
         let Some(id) = disk.dir(from_dir).live.get(&from_name).copied() else {
             return Err(failed(io::ErrorKind::NotFound));
         };
-        disk.count(Operation::Rename, from)?;
+        disk.count_or_fail(Operation::Rename, from)?;
         if from_dir == to_dir {
             disk.dir(to_dir).change(EntryChange::Rename(from_name, to_name));
         } else {
             disk.dir(to_dir).change(EntryChange::Link(to_name, id));
             disk.dir(from_dir).change(EntryChange::Unlink(from_name));
         }
-        disk.count(Operation::SyncDir, to)?;
+        disk.count_or_fail(Operation::SyncDir, to)?;
         disk.dir(to_dir).sync();
         disk.dir(from_dir).sync();
         Ok(())
@@ -245,7 +245,7 @@ impl Fs for MemFs {
     fn sync_dir(&self, path: &Path) -> Result<()> {
         let mut disk = self.lock();
         let dir = disk.find_dir(Operation::SyncDir, path)?;
-        disk.count(Operation::SyncDir, path)?;
+        disk.count_or_fail(Operation::SyncDir, path)?;
         disk.dir(dir).sync();
         Ok(())
     }
@@ -260,7 +260,7 @@ impl MemFs {
     fn unlink(&self, path: &Path, expects_dir: bool) -> Result<()> {
         let failed = |kind: io::ErrorKind| Error::new(Operation::Remove, path, kind.into());
         let mut disk = self.lock();
-        let (dir, name) = disk.split(path).map_err(failed)?;
+        let (dir, name) = disk.parent_and_name(path).map_err(failed)?;
         let id = disk.dir(dir).live.get(&name).copied();
         match id.map(|id| matches!(disk.nodes[&id], Node::Dir(_))) {
             None => return Err(failed(io::ErrorKind::NotFound)),
@@ -269,7 +269,7 @@ impl MemFs {
             }
             Some(_) => {}
         }
-        disk.count(Operation::Remove, path)?;
+        disk.count_or_fail(Operation::Remove, path)?;
         disk.dir(dir).change(EntryChange::Unlink(name));
         Ok(())
     }
@@ -307,7 +307,7 @@ impl MemFile {
         };
         self.record_access(operation, offset_and_bytes);
         let mut disk = self.fs.lock();
-        let result = disk.count(operation, &self.path);
+        let result = disk.count_or_fail(operation, &self.path);
         match (result.is_ok(), change, &disk.fault) {
             (true, change, _) => disk.file(self.id).change(change),
             (false, Change::Write(offset, mut bytes), Fault::Once { .. }) => {
@@ -326,7 +326,7 @@ impl MemFile {
     fn sync(&self) -> Result<()> {
         self.record_access(Operation::Sync, (0, 0));
         let mut disk = self.fs.lock();
-        disk.count(Operation::Sync, &self.path)?;
+        disk.count_or_fail(Operation::Sync, &self.path)?;
         disk.file(self.id).sync();
         Ok(())
     }

@@ -42,7 +42,10 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
                         rw_ratio: *ratio,
                     };
                     // Runs the load of `txn-mixed` on new connections, and adds `[reads, writes]` per second.
-                    rates.push(txn::rates(Bench::start("rw-heatmaps", &common)?, &mixed)?);
+                    rates.push(txn::measure_mixed_rates(
+                        Bench::start("rw-heatmaps", &common)?,
+                        &mixed,
+                    )?);
                 }
                 let (connections, value_size) = (*connections as u64, *value_size as u64);
                 let cell = Cell { ratio: *ratio, connections, value_size, rates };

@@ -164,7 +164,7 @@ impl K8s {
         let revision = self.revisions[object];
         // `share` returns a random number in `0.0..1.0`. An outdated update compares with a revision that is one too
         // low, which forces a conflict.
-        let is_outdated = !self.creating && self.rng.share() * 100.0 < self.flags.conflicts;
+        let is_outdated = !self.creating && self.rng.fraction() * 100.0 < self.flags.conflicts;
         let key = self.key(object);
         let compare = Compare {
             result: CompareResult::Equal.into(),
@@ -243,7 +243,7 @@ impl Load for K8s {
             let object = usize::try_from(context.number).unwrap_or_default();
             return self.update(slot, object, message);
         }
-        let share = self.rng.share() * 100.0;
+        let share = self.rng.fraction() * 100.0;
         if share < self.flags.lists {
             let kind = self.rng.below(self.flags.kinds);
             self.operations[slot] = Operation::List { kind, revision: 0, found: 0 };

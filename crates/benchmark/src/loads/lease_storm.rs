@@ -65,7 +65,7 @@ pub(crate) fn run(mut bench: Bench, flags: &LeaseStorm) -> Result<()> {
     bench.show_cost(&crate::engine::Outcome {
         seconds,
         cost,
-        in_time: recorders[0].count(),
+        succeeded_in_window: recorders[0].count(),
         connection_error: None,
     })?;
     bench.finish()

@@ -7,7 +7,7 @@
 use crate::args::{Consistency, List, Put};
 use crate::bench::Bench;
 use crate::engine::{Call, CallKind, Load, RequestContext, Step};
-use crate::keys::{key_bytes, prefix_end};
+use crate::keys::{min_key_size, prefix_end};
 use crate::loads::put::Puts;
 use crate::loads::range::KVS;
 use crate::scan;
@@ -75,7 +75,7 @@ const BATCH: u64 = 100;
 /// Puts the keys.
 fn fill(bench: &mut Bench, flags: &List) -> Result<()> {
     let put = Put {
-        key_size: key_bytes(flags.keys),
+        key_size: min_key_size(flags.keys),
         val_size: flags.val_size,
         rate: 0.0,
         total: flags.keys,
@@ -120,7 +120,7 @@ impl Load for Lists {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
         message.extend_from_slice(&self.request);
         // For a `Counted` call, the engine passes only the length of the response, to `counted_response`.
-        let kind = if self.is_large { CallKind::Counted } else { CallKind::Call };
+        let kind = if self.is_large { CallKind::LengthOnly } else { CallKind::Call };
         Call { method: Method::Range, recorder: 0, kind }
     }
 
@@ -133,7 +133,7 @@ impl Load for Lists {
         }
     }
 
-    fn counted_response(&mut self, _: usize, bytes: u64) -> Step {
+    fn response_length(&mut self, _: usize, bytes: u64) -> Step {
         let has_similar_length = bytes.abs_diff(self.bytes) <= HEADER_DIFFERENCE_BYTES;
         if has_similar_length {
             Step::Done
@@ -171,10 +171,10 @@ mod tests {
 
         let from_other_member = response_bytes(1 << 63, 3);
         assert_ne!(from_other_member, bytes);
-        assert!(matches!(lists.counted_response(0, from_other_member), Step::Done));
+        assert!(matches!(lists.response_length(0, from_other_member), Step::Done));
 
         let without_one_key = response_bytes(1 << 62, 2);
-        assert!(matches!(lists.counted_response(0, without_one_key), Step::Failed(_)));
+        assert!(matches!(lists.response_length(0, without_one_key), Step::Failed(_)));
     }
 
     #[test]

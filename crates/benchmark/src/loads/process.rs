@@ -67,8 +67,12 @@ pub(crate) fn run_idle(common: &Common, _: &Idle) -> Result<()> {
     sleep(length)?;
     let to = meter.read()?;
     let seconds = to.at.duration_since(from.at).as_secs_f64();
-    let outcome =
-        Outcome { seconds, cost: meter.cost(from, to, 1)?, in_time: 0, connection_error: None };
+    let outcome = Outcome {
+        seconds,
+        cost: meter.cost(from, to, 1)?,
+        succeeded_in_window: 0,
+        connection_error: None,
+    };
     crate::bench::print_cost(&outcome.cost);
     let figures = json!({"load": "idle", "seconds": seconds, "cost": outcome.cost});
     write_json(common, &figures)
@@ -132,7 +136,7 @@ fn write_json(common: &Common, figures: &serde_json::Value) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::run_restart;
-    use crate::args::{Cli, Load};
+    use crate::args::{Cli, SubCommand};
     use clap::Parser as _;
     use std::io::Write as _;
     use std::net::TcpListener;
@@ -150,7 +154,7 @@ mod tests {
         });
         let arguments = ["", &endpoint, "restart", "--patience=1s", "--", "sleep", "100"];
         let cli = Cli::parse_from(arguments);
-        let Load::Restart(flags) = cli.load else { unreachable!() };
+        let SubCommand::Restart(flags) = cli.load else { unreachable!() };
         let started_at = Instant::now();
         let error = run_restart(&cli.common, &flags).unwrap_err();
         assert_eq!(error.to_string(), "the server does not respond in time");

@@ -190,7 +190,7 @@ fn format_size(bytes: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Load as _, Puts, RequestContext, TxnRequest, format_size};
-    use crate::args::{Cli, Load};
+    use crate::args::{Cli, SubCommand};
     use clap::Parser as _;
     use prost::Message as _;
     use std::time::Instant;
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn batch_sizes_repeat_after_the_total_is_reached() {
         let flags = Cli::parse_from(["", "put", "--total=150", "--batch=100"]);
-        let Load::Put(flags) = flags.load else { unreachable!() };
+        let SubCommand::Put(flags) = flags.load else { unreachable!() };
         let mut puts = Puts::new(&flags);
         let sizes = [0, 1, 2, 3].map(|number| {
             let (slot, due, mut message) = (0, Instant::now(), Vec::new());

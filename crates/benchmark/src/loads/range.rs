@@ -88,7 +88,7 @@ impl RangeLoad {
             kind: if is_single_key || self.flags.paginate {
                 CallKind::Call
             } else {
-                CallKind::Counted
+                CallKind::LengthOnly
             },
         }
     }
@@ -170,7 +170,7 @@ mod tests {
     fn with_count_only_the_count_shows_whether_a_key_exists() {
         let words = ["benchmark", "range", "--key-space-size=10", "--count-only"];
         let cli = Cli::try_parse_from(words).expect("the flags are valid");
-        let args::Load::Range(flags) = cli.load else { panic!("the sub-command is `range`") };
+        let args::SubCommand::Range(flags) = cli.load else { panic!("the sub-command is `range`") };
         let mut load = RangeLoad::new(&flags);
         for (count, is_done) in [(1, true), (0, false)] {
             let response = RangeResponse { count, ..RangeResponse::default() }.encode_to_vec();

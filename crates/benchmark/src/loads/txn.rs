@@ -50,7 +50,7 @@ pub(crate) fn run_mixed(mut bench: Bench, flags: &TxnMixed) -> Result<()> {
 }
 
 /// Runs the load of `txn-mixed`, and returns `[reads, writes]` per second. Returns an error if a request fails.
-pub(crate) fn rates(mut bench: Bench, flags: &TxnMixed) -> Result<[f64; 2]> {
+pub(crate) fn measure_mixed_rates(mut bench: Bench, flags: &TxnMixed) -> Result<[f64; 2]> {
     let value = Rng::new(VALUE_SEED).bytes(flags.val_size);
     let mut load = Mixed { flags: flags.clone(), value, rng: Rng::new(OPERATION_SEED) };
     let mut recorders = [bench.recorder("read"), bench.recorder("write")];
@@ -122,7 +122,7 @@ impl Load for Mixed {
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call {
         let ratio = self.flags.rw_ratio;
         // `ratio` is the number of reads per write, and `share` returns a random number in `0.0..1.0`.
-        let is_read = self.rng.share() < ratio / (1.0 + ratio);
+        let is_read = self.rng.fraction() < ratio / (1.0 + ratio);
         let op = if is_read {
             // The range starts at the first possible key. Without `--end-key`, it has no end.
             let end = self.flags.end_key.as_bytes();

@@ -420,7 +420,7 @@ impl Conn {
         }
         let data = remove_padding(flags, payload)?;
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
-        stream.data(data, at, events); // Adds an event for each complete message.
+        stream.handle_data(data, at, events); // Adds an event for each complete message.
         if flags & END_STREAM != 0 {
             // A gRPC response must end with trailers, not with a DATA frame.
             let text = "server closed the stream without sending trailers";
@@ -448,7 +448,7 @@ impl Conn {
     ) -> Result<(), ProtocolError> {
         let headers = self.decoder.block(block).map_err(|malformed| ProtocolError(malformed.0))?;
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
-        stream.head(&headers); // Stores an error status, which `outcome` returns below.
+        stream.handle_headers(&headers); // Stores an error status, which `outcome` returns below.
         if flags & END_STREAM != 0 {
             let mut stream = self.streams.remove(&id).expect("the stream exists");
             if stream.open {

@@ -45,7 +45,7 @@ impl Stream {
     }
 
     /// Processes the content of a DATA frame that was received at `at`. Adds an event for each complete message.
-    pub(super) fn data(&mut self, data: &[u8], at: Instant, events: &mut Events) {
+    pub(super) fn handle_data(&mut self, data: &[u8], at: Instant, events: &mut Events) {
         match &mut self.reader {
             MessageReader::Keep(partial) if partial.is_empty() => {
                 let used = report_messages(self.token, data, at, events);
@@ -83,7 +83,7 @@ impl Stream {
     }
 
     /// Processes response headers or trailers: records a failure if the HTTP or gRPC status is not OK.
-    pub(super) fn head(&mut self, head: &Head) {
+    pub(super) fn handle_headers(&mut self, head: &Head) {
         if let Some(http) = head.http.filter(|http| *http != 200) {
             let text = format!("unexpected HTTP status code {http}");
             self.failure = Some(Failure::new(Code::Unknown, text));
@@ -134,8 +134,8 @@ mod tests {
             let mut kept = Stream::new(1, 0, false, false);
             let mut counted = Stream::new(2, 0, false, true);
             for piece in DATA.chunks(size) {
-                kept.data(piece, Instant::now(), &mut events);
-                counted.data(piece, Instant::now(), &mut events);
+                kept.handle_data(piece, Instant::now(), &mut events);
+                counted.handle_data(piece, Instant::now(), &mut events);
             }
             let (mut texts, mut lengths) = (Vec::new(), Vec::new());
             for event in events.list() {
@@ -154,7 +154,7 @@ mod tests {
     fn a_failed_call_has_the_error_text_of_grpc_go() {
         let mut stream = Stream::new(1, 0, false, false);
         let message = "etcdserver: no%20space%2".into();
-        stream.head(&Head { http: Some(200), grpc: Some(8), message });
+        stream.handle_headers(&Head { http: Some(200), grpc: Some(8), message });
         let failure = stream.outcome().unwrap_err();
         let text = "rpc error: code = ResourceExhausted desc = etcdserver: no space%2";
         assert_eq!(failure.to_string(), text);

@@ -140,7 +140,7 @@ impl OwnedKeys {
 
     /// Marks the key as watched for release requests of other clients. Returns true if it was not watched before. The
     /// caller must then start the task that watches it.
-    pub(super) fn start_watch(&mut self, key: &Bytes) -> bool {
+    pub(super) fn mark_watched(&mut self, key: &Bytes) -> bool {
         let entry = self.entries.entry(key.clone()).or_default();
         !std::mem::replace(&mut entry.is_watched, true)
     }

@@ -137,7 +137,7 @@ async fn run(caller: Caller, commands: Commands) {
         tracing::debug!(%error, "the stream of watches ended");
         // If the token was rejected, `renew_token` discards it, so that the next stream logs in again. It returns true
         // after an authentication error that a new stream can resolve.
-        if !caller.renew_token(&error) && !caller.is_stream_retryable(&error) {
+        if !caller.prepare_auth_retry(&error) && !caller.is_stream_retryable(&error) {
             watches.end_all(&error);
         }
         if has_response {
@@ -340,7 +340,7 @@ impl Watches {
             return Ok(());
         }
         // This response is newer than the start of the watch, so all further progress responses are valid for it.
-        entry.progress_filter.clear();
+        entry.progress_filter.stop_ignoring();
         let (mut joined, mut total_bytes) = (response, bytes);
         if let Some((mut earlier, bytes_before)) = entry.fragments.take() {
             earlier.events.append(&mut joined.events);

@@ -67,7 +67,7 @@ impl ProgressFilter {
 
     /// Stops ignoring progress responses. Called after a response that is newer than the start of the watch, such as an
     /// event: the responses to all earlier progress requests have arrived by then.
-    pub(super) fn clear(&mut self) {
+    pub(super) fn stop_ignoring(&mut self) {
         self.pending = 0;
     }
 
@@ -76,7 +76,7 @@ impl ProgressFilter {
     pub(super) fn allows(&mut self, revision: i64) -> bool {
         // A response with a revision after the start of the watch was created after that start.
         if revision > self.start_revision {
-            self.clear();
+            self.stop_ignoring();
         }
         let is_valid = self.pending == 0;
         self.pending = self.pending.saturating_sub(1);
@@ -130,7 +130,7 @@ mod tests {
         assert!(filter.allows(8), "the revision is later than the start of the watch");
         let mut filter = ProgressFilter::new(&requests);
         filter.start(7);
-        filter.clear();
+        filter.stop_ignoring();
         assert!(filter.allows(7), "the watch had an event");
     }
 }

@@ -48,7 +48,7 @@ pub(super) fn discovery(raw: &RawSettings) -> Result<Option<Discovery>, ConfigEr
             duration(raw, Flag::DiscoveryKeepaliveTime)?,
             duration(raw, Flag::DiscoveryKeepaliveTimeout)?,
         ),
-        files: [Flag::DiscoveryCert, Flag::DiscoveryKey, Flag::DiscoveryCacert].map(text),
+        tls_files: [Flag::DiscoveryCert, Flag::DiscoveryKey, Flag::DiscoveryCacert].map(text),
         insecure_transport: raw.is_on(Flag::DiscoveryInsecureTransport),
         insecure_skip_verify: raw.is_on(Flag::DiscoveryInsecureSkipTlsVerify),
         user: (text(Flag::DiscoveryUser), text(Flag::DiscoveryPassword)),

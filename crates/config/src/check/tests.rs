@@ -387,7 +387,7 @@ fn discovery_flags_configure_the_discovery_service_or_the_srv_lookup() {
         dial_timeout: Duration::from_secs(1),
         request_timeout: Duration::from_secs(2),
         keepalive: (Duration::from_secs(3), Duration::from_secs(4)),
-        files: ["cert", "key", "ca"].map(str::to_owned),
+        tls_files: ["cert", "key", "ca"].map(str::to_owned),
         insecure_transport: false,
         insecure_skip_verify: true,
         user: ("name".into(), "secret".into()),

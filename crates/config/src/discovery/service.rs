@@ -30,7 +30,7 @@ pub struct Service {
     /// The time between two pings, and the timeout of a ping.
     pub keepalive: (Duration, Duration),
     /// The paths of the client certificate, its key, and the CA certificates for the service. Each is empty if unset.
-    pub files: [String; 3],
+    pub tls_files: [String; 3],
     /// Whether endpoints without a scheme are used without TLS. It has no effect if `files` contains a path or
     /// `insecure_skip_verify` is set: such endpoints then use TLS.
     pub insecure_transport: bool,
@@ -59,13 +59,13 @@ limits::limit! {
 
 impl Service {
     fn connect(&self) -> client::Result<Client> {
-        let [cert, key, cacert] = &self.files;
+        let [cert, key, cacert] = &self.tls_files;
         // The ping interval is at least 5 seconds, because servers close a connection with more frequent pings.
         let mut config = Config::new(&self.endpoints)
             .connect_timeout(self.dial_timeout)
             .timeout(self.request_timeout)
             .keep_alive(self.keepalive.0.max(Duration::from_secs(5)), self.keepalive.1);
-        let has_files = self.files.iter().any(|file| !file.is_empty());
+        let has_files = self.tls_files.iter().any(|file| !file.is_empty());
         if has_files || !self.insecure_transport || self.insecure_skip_verify {
             let mut tls = Tls::default();
             if !cert.is_empty() {

@@ -26,7 +26,7 @@ impl Line<'_> {
     /// Returns true for the lines that a terminal shows by default: warnings and above, except those about default
     /// settings.
     pub(super) fn is_notable(&self) -> bool {
-        self.level >= Severity::Warn && self.target != super::DEFAULTS
+        self.level >= Severity::Warn && self.target != super::DEFAULT_SETTINGS_TARGET
     }
 
     /// Returns the formatted line with its timestamp and a final line break. Hides user names and passwords in URLs.
@@ -247,7 +247,7 @@ mod tests {
             (Severity::Info, "", false),
             (Severity::Warn, "", true),
             (Severity::Error, "", true),
-            (Severity::Warn, crate::log::DEFAULTS, false),
+            (Severity::Warn, crate::log::DEFAULT_SETTINGS_TARGET, false),
         ] {
             let line = Line { level, target, ..line(Vec::new()) };
             assert_eq!(line.is_notable(), expected, "{level:?} {target}");

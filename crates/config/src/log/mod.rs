@@ -217,7 +217,7 @@ pub fn notice(text: &str) {
 }
 
 /// The `tracing` target of warnings about default settings. A terminal shows them only if the user has set a log level.
-pub const DEFAULTS: &str = "quorate::defaults";
+pub const DEFAULT_SETTINGS_TARGET: &str = "quorate::defaults";
 
 /// Makes a panic in any thread end the process, after a last line in the log. The other threads could not work
 /// correctly without the one that has failed.

@@ -28,7 +28,7 @@ fn level_for_load<T: Copy>(call: &Call, levels: [T; 4]) -> Result<T, Exit> {
         "m" | "medium" => 1,
         "l" | "large" => 2,
         "xl" | "xLarge" => 3,
-        wrong => return Err(Exit::bad_feature(format!("unknown load option {wrong}"))),
+        wrong => return Err(Exit::bad_flag_value(format!("unknown load option {wrong}"))),
     };
     Ok(levels[at])
 }
@@ -94,7 +94,7 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
         key_len: 256,
         value_len: 1024,
         // The interval between two puts, counted across all writers.
-        pause: Some(SECOND / rate),
+        put_interval: Some(SECOND / rate),
         count,
     };
     let stop = Stop::new()?;
@@ -112,7 +112,7 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
     if let Some(signal) = stop.received() {
         // The cleanup is finished. `Stop::end` terminates the process with the signal, or returns an exit status if
         // that fails.
-        return Err(Stop::end(signal));
+        return Err(Stop::exit_by_signal(signal));
     }
     let (lines, has_passed) = evaluate(&outcome, f64::from(rate));
     call.io.print(lines)?;
@@ -184,7 +184,8 @@ async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(),
         "Start data scale check for work load [{count} key-value pairs, 1024 bytes per key-value, \
          {writers} concurrent clients].\n"
     ))?;
-    let load = Load { prefix: prefix.clone(), key_len: 512, value_len: 512, pause: None, count };
+    let load =
+        Load { prefix: prefix.clone(), key_len: 512, value_len: 512, put_interval: None, count };
     let stop = Stop::new()?;
     let outcome = put_all(load, clients, &stop).await;
     // If `memory_usage` fails, the keys must still be deleted. So its error is returned only after the cleanup.
@@ -192,7 +193,7 @@ async fn check_memory(call: &mut Call, count: u64, writers: usize) -> Result<(),
     let deleted = client.delete(&prefix[..]).prefix().await?;
     compact_and_defragment(call, &client, deleted.header.unwrap_or_default().revision).await?;
     if let Some(signal) = stop.received() {
-        return Err(Stop::end(signal));
+        return Err(Stop::exit_by_signal(signal));
     }
     let used = (after? - before) / f64::from(1 << 20);
     let failed = errors(&outcome);

@@ -6,7 +6,7 @@
 use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
 use crate::exit::Exit;
-use crate::output::{AddedMember, MemberList, Summary};
+use crate::output::{AddedMember, MemberList, Preformatted};
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{AlarmResponse, ResponseHeader};
 use go::parse_uint;
@@ -72,7 +72,7 @@ pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
     let id = member_id(one_argument(call, "member ID is not provided")?)?;
     let response = call.connect().await?.member_remove(id).await?;
     let text = member_sentence(id, "removed from", response.header);
-    call.show(&Summary { text, response, has_hex_ids: true })
+    call.show(&Preformatted { text, response, has_hex_ids: true })
 }
 
 pub(crate) async fn update(call: &mut Call) -> Result<(), Exit> {
@@ -80,14 +80,14 @@ pub(crate) async fn update(call: &mut Call) -> Result<(), Exit> {
     let urls = peer_urls(call)?;
     let response = call.connect().await?.member_update(id, urls).await?;
     let text = member_sentence(id, "updated in", response.header);
-    call.show(&Summary { text, response, has_hex_ids: true })
+    call.show(&Preformatted { text, response, has_hex_ids: true })
 }
 
 pub(crate) async fn promote(call: &mut Call) -> Result<(), Exit> {
     let id = member_id(one_argument(call, "member ID is not provided")?)?;
     let response = call.connect().await?.member_promote(id).await?;
     let text = member_sentence(id, "promoted in", response.header);
-    call.show(&Summary { text, response, has_hex_ids: true })
+    call.show(&Preformatted { text, response, has_hex_ids: true })
 }
 
 pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
@@ -128,7 +128,7 @@ pub(crate) async fn move_leader(call: &mut Call) -> Result<(), Exit> {
         if status.header.unwrap_or_default().member_id == from {
             let response = client.move_leader(to).await?;
             let text = format!("Leadership transferred from {from:x} to {to:x}\n");
-            return call.show(&Summary { text, response, has_hex_ids: false });
+            return call.show(&Preformatted { text, response, has_hex_ids: false });
         }
     }
     Err(Exit::bad_args(format!("no leader endpoint given at [{}]", endpoints.join(" "))))
@@ -150,7 +150,7 @@ pub(crate) async fn downgrade(call: &mut Call, action: DowngradeAction) -> Resul
     };
     let response = call.connect().await?.downgrade(action, version).await?;
     let text = format!("Downgrade {verb} success, cluster version {}\n", response.version);
-    call.show(&Summary { text, response, has_hex_ids: false })
+    call.show(&Preformatted { text, response, has_hex_ids: false })
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ pub(crate) async fn undo(call: &mut Call) -> Result<(), Exit> {
     let key = Bytes::copy_from_slice(one_argument(call, "undo requires one key")?);
     let revision = call.number("revision");
     if revision <= 0 {
-        return Err(Exit::bad_feature("--revision must be at least 1"));
+        return Err(Exit::bad_flag_value("--revision must be at least 1"));
     }
     let (key, range_end) = match call.switch("prefix") {
         true if key.is_empty() => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
@@ -93,7 +93,7 @@ fn limit(call: &Call) -> Result<i64, Exit> {
     match call.number("limit") {
         0 => Ok(i64::MAX),
         limit @ 1.. => Ok(limit),
-        _ => Err(Exit::bad_feature("--limit must not be negative")),
+        _ => Err(Exit::bad_flag_value("--limit must not be negative")),
     }
 }
 

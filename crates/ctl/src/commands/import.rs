@@ -64,7 +64,7 @@ struct Import {
 
 impl Import {
     async fn add(&mut self, line: usize, key: Vec<u8>, value: Vec<u8>) -> Result<(), Exit> {
-        if !self.batch.has_space_for(&key, &value) {
+        if !self.batch.can_add(&key, &value) {
             self.send().await?;
         }
         self.batch.add(key, value);

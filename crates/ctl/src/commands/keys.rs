@@ -11,7 +11,7 @@ use go::{parse_int, quote};
 use std::time::Duration;
 
 pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
-    let request = range(call)?;
+    let request = get_request(call)?;
     let client = call.connect().await?;
     let response = if call.switch("stream") {
         let mut stream = client.range_stream(request).await?;
@@ -39,7 +39,7 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Returns the request of `get`.
-pub(super) fn range(call: &Call) -> Result<pb::RangeRequest, Exit> {
+pub(super) fn get_request(call: &Call) -> Result<pb::RangeRequest, Exit> {
     // Arguments after the key and the range end are an error, except `true` and `false`, which scripts write after
     // boolean flags.
     let has_surplus = call.args.iter().skip(2).any(|word| !super::is_switch_value(word));
@@ -77,7 +77,9 @@ pub(super) fn range(call: &Call) -> Result<pb::RangeRequest, Exit> {
     let bounds = |min_flag: &str, max_flag: &str, name: &str| {
         let (from, to) = (call.number(min_flag), call.number(max_flag));
         if to > 0 && from > to {
-            return Err(Exit::bad_feature(format!("getMin{name}(={from}) > getMax{name}(={to})")));
+            return Err(Exit::bad_flag_value(format!(
+                "getMin{name}(={from}) > getMax{name}(={to})"
+            )));
         }
         Ok((from.max(0), to.max(0)))
     };
@@ -98,7 +100,7 @@ pub(super) fn is_serializable(call: &Call) -> Result<bool, Exit> {
             let is_member_list = call.path.len() > 2;
             let reported = if is_member_list { "l" } else { invalid };
             let reported = quote(reported);
-            Err(Exit::bad_feature(format!("unknown consistency flag {reported}")))
+            Err(Exit::bad_flag_value(format!("unknown consistency flag {reported}")))
         }
     }
 }
@@ -108,7 +110,7 @@ fn sort_flags(call: &Call) -> Result<(SortOrder, SortTarget), Exit> {
         "" => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
-        _ => return Err(Exit::bad_feature(format!("bad sort order {}", call.text("order")))),
+        _ => return Err(Exit::bad_flag_value(format!("bad sort order {}", call.text("order")))),
     };
     let target = match &*call.text("sort-by").to_uppercase() {
         "" | "KEY" => SortTarget::Key,
@@ -116,7 +118,7 @@ fn sort_flags(call: &Call) -> Result<(SortOrder, SortTarget), Exit> {
         "MODIFY" => SortTarget::Mod,
         "VALUE" => SortTarget::Value,
         "VERSION" => SortTarget::Version,
-        _ => return Err(Exit::bad_feature(format!("bad sort target {}", call.text("sort-by")))),
+        _ => return Err(Exit::bad_flag_value(format!("bad sort target {}", call.text("sort-by")))),
     };
     Ok((order, target))
 }
@@ -199,7 +201,7 @@ fn in_quotes(words: &[Word]) -> String {
 }
 
 pub(crate) async fn del(call: &mut Call) -> Result<(), Exit> {
-    let (request, warning) = deletion(call)?;
+    let (request, warning) = delete_request(call)?;
     if let Some(warning) = warning {
         call.io.print_error(&warning);
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -209,7 +211,9 @@ pub(crate) async fn del(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Returns the request of `del`, and a warning if a second argument makes it delete a range without `--range`.
-pub(super) fn deletion(call: &Call) -> Result<(pb::DeleteRangeRequest, Option<String>), Exit> {
+pub(super) fn delete_request(
+    call: &Call,
+) -> Result<(pb::DeleteRangeRequest, Option<String>), Exit> {
     let (key, end): (&Word, Option<&Word>) = match &call.args[..] {
         [key] => (key, None),
         [key, end] => (key, Some(end)),

@@ -95,7 +95,7 @@ impl Mirror {
             let mut batch = PutBatch::new(self.ops_max.min(KEYS_MAX));
             for kv in &page.kvs {
                 let key = self.destination_key(&kv.key);
-                if !batch.has_space_for(&key, &kv.value) {
+                if !batch.can_add(&key, &kv.value) {
                     self.copy_batch(&mut batch).await?;
                 }
                 batch.add(key, kv.value.to_vec());

@@ -27,7 +27,7 @@ impl PutBatch {
 
     /// Returns false if the batch must be sent before this key is added: it would exceed a limit, or already has the
     /// key. An empty batch accepts a key and value of any size.
-    pub(super) fn has_space_for(&self, key: &[u8], value: &[u8]) -> bool {
+    pub(super) fn can_add(&self, key: &[u8], value: &[u8]) -> bool {
         let has_space =
             || self.puts.len() < self.keys_max && self.bytes + key.len() + value.len() <= BYTES_MAX;
         // Servers reject a transaction that sets a key twice.

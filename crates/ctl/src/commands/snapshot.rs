@@ -59,7 +59,7 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
         signal = stop.wait() => {
             drop(std::fs::remove_file(&part));
             // `Stop::end` terminates the process with the signal, and normally does not return.
-            return Err(Stop::end(signal));
+            return Err(Stop::exit_by_signal(signal));
         }
     };
     let (name, part_name) = (file.display(), part.display());

@@ -3,14 +3,14 @@
 //! The input has three lists of lines: the conditions, the requests for success, and the requests for failure. An empty
 //! line ends each list.
 
-use super::keys::{deletion, put_request, range};
+use super::keys::{delete_request, get_request, put_request};
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::io::Io;
 use crate::lines::words;
 use crate::parse::{Parsed, parse};
 use crate::table::requests::TXN_COMMANDS;
-use crate::typography::replaced_character;
+use crate::typography::typography_hint;
 use api::etcdserverpb as pb;
 use client::Kv as _;
 use go::{parse_int, quote, unquote};
@@ -54,7 +54,7 @@ fn prompt_if_interactive(call: &mut Call, text: &str) -> Result<(), Exit> {
 /// Adds a probable cause to an error that has none, if `line` contains a typographic character such as a curved quote.
 /// Such characters often come from text that was copied from a web page.
 fn with_hint(exit: Exit, line: &[u8]) -> Exit {
-    Exit { cause: exit.cause.or_else(|| replaced_character(line)), ..exit }
+    Exit { cause: exit.cause.or_else(|| typography_hint(line)), ..exit }
 }
 
 /// The name of the last list. The end of the input can replace the empty line after this list.
@@ -116,9 +116,9 @@ fn parse_operation(call: &mut Call, line: &[u8]) -> Result<pb::RequestOp, Exit> 
     let command = parsed.path.last().map(|command| command.name);
     let mut operation_call = Call::new(call.program, parsed, Vec::new(), Io::none());
     let request = match command {
-        Some("get") => Request::RequestRange(range(&operation_call)?),
+        Some("get") => Request::RequestRange(get_request(&operation_call)?),
         // `deletion` also returns a warning about deleting a range, which is not printed in a transaction.
-        Some("del") => Request::RequestDeleteRange(deletion(&operation_call)?.0),
+        Some("del") => Request::RequestDeleteRange(delete_request(&operation_call)?.0),
         _ => Request::RequestPut(put_request(&mut operation_call)?),
     };
     Ok(pb::RequestOp { request: Some(request) })

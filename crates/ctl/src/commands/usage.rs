@@ -1,6 +1,6 @@
 //! `usage`: shows how much space in the store the keys with each prefix use, as `du` does for folders.
 
-use super::top::reason;
+use super::top::usage_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::output::StorageList;
@@ -20,7 +20,7 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     };
     let (depth, limit) = (call.number("depth"), call.number("limit"));
     if depth < 0 || limit < 1 {
-        return Err(Exit::bad_feature("--limit must be at least 1, and --depth at least 0"));
+        return Err(Exit::bad_flag_value("--limit must be at least 1, and --depth at least 0"));
     }
     let client = call.connect().await?;
     let mut request = StorageRequest { prefix, limit, depth };
@@ -36,7 +36,7 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
         request.prefix = common;
         response = request_storage(&client, &request).await;
     }
-    let response = response.map_err(|error| Exit::error(reason(&error)))?;
+    let response = response.map_err(|error| Exit::error(usage_error_text(&error)))?;
     call.show(&StorageList(response))
 }
 

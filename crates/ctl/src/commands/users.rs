@@ -3,7 +3,7 @@
 use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, is_etcd_program};
 use crate::exit::Exit;
-use crate::output::{Confirmation, RolePermissions, Summary};
+use crate::output::{Confirmation, Preformatted, RolePermissions};
 use client::{Client, Error, EtcdError};
 
 pub(crate) async fn enable(call: &mut Call) -> Result<(), Exit> {
@@ -68,7 +68,7 @@ pub(crate) async fn status(call: &mut Call) -> Result<(), Exit> {
     let response = call.connect().await?.auth_status().await?;
     let (enabled, revision) = (response.enabled, response.auth_revision);
     let text = format!("Authentication Status: {enabled}\nAuthRevision: {revision}\n");
-    call.show(&Summary { text, response, has_hex_ids: false })
+    call.show(&Preformatted { text, response, has_hex_ids: false })
 }
 
 /// `user add`. The argument is split into `name:password` only without `--no-password` and `--new-user-password`.
@@ -144,7 +144,7 @@ pub(crate) async fn get(call: &mut Call) -> Result<(), Exit> {
     if !call.switch("detail") {
         let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
         let text = format!("User: {user}\nRoles:{roles}\n");
-        return call.show(&Summary { text, response, has_hex_ids: false });
+        return call.show(&Preformatted { text, response, has_hex_ids: false });
     }
     call.io.print(format!("User: {user}\n"))?;
     for role in &response.roles {
@@ -159,7 +159,7 @@ pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "user list command requires no arguments")?;
     let response = call.connect().await?.user_list().await?;
     let text = response.users.iter().map(|user| format!("{user}\n")).collect();
-    call.show(&Summary { text, response, has_hex_ids: false })
+    call.show(&Preformatted { text, response, has_hex_ids: false })
 }
 
 pub(crate) async fn password(call: &mut Call) -> Result<(), Exit> {

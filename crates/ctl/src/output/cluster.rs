@@ -14,7 +14,7 @@ use prost::Message;
 
 /// A response for which the command has prepared the output in the format `simple`. It does not support the formats
 /// `fields` and `table`.
-pub(crate) struct Summary<M> {
+pub(crate) struct Preformatted<M> {
     /// The output in the format `simple`. It is written unchanged, so it must include its final newline.
     pub(crate) text: String,
     pub(crate) response: M,
@@ -22,7 +22,7 @@ pub(crate) struct Summary<M> {
     pub(crate) has_hex_ids: bool,
 }
 
-impl<M: Message + Value> Printable for Summary<M> {
+impl<M: Message + Value> Printable for Preformatted<M> {
     fn simple(&self, out: &mut TextOutput) {
         out.part(format_args!("{}", self.text));
     }

@@ -27,7 +27,7 @@ impl TextOutput {
 impl Printable for pb::RangeResponse {
     fn simple(&self, out: &mut TextOutput) {
         for kv in &self.kvs {
-            out.pair(kv);
+            out.key_and_value(kv);
         }
     }
 
@@ -54,7 +54,7 @@ impl Printable for pb::PutResponse {
     fn simple(&self, out: &mut TextOutput) {
         out.line(format_args!("OK"));
         if let Some(kv) = &self.prev_kv {
-            out.pair(kv);
+            out.key_and_value(kv);
         }
     }
 
@@ -79,7 +79,7 @@ impl Printable for pb::DeleteRangeResponse {
     fn simple(&self, out: &mut TextOutput) {
         out.line(format_args!("{}", self.deleted));
         for kv in &self.prev_kvs {
-            out.pair(kv);
+            out.key_and_value(kv);
         }
     }
 
@@ -144,9 +144,9 @@ impl Printable for WatchEvents<'_> {
         for event in &self.0.events {
             out.line(format_args!("{}", event.r#type().as_str_name()));
             if let Some(previous) = &event.prev_kv {
-                out.pair(previous);
+                out.key_and_value(previous);
             }
-            out.pair(event.kv.as_ref().unwrap_or(&KeyValue::default()));
+            out.key_and_value(event.kv.as_ref().unwrap_or(&KeyValue::default()));
         }
     }
 

@@ -14,7 +14,7 @@ mod usage;
 mod users;
 
 pub(crate) use cluster::{
-    AddedMember, HashList, Health, HealthList, MemberList, StatusList, Summary,
+    AddedMember, HashList, Health, HealthList, MemberList, Preformatted, StatusList,
 };
 pub(crate) use columns::align;
 pub(crate) use explore::{EntryList, UndoneChanges};
@@ -63,7 +63,7 @@ impl Format {
 
     /// Returns the formatted response without printing it, or an error if the response does not support this format.
     /// `out` must be empty, and has the options `hex` and `values_only`.
-    pub(crate) fn show(
+    pub(crate) fn render(
         self,
         response: &impl Printable,
         mut out: TextOutput,
@@ -83,7 +83,7 @@ impl Format {
             Format::Table => response.rows().map(|rows| rows.draw().into_bytes()),
         };
         let name = Format::ALL.iter().find(|(format, _)| *format == self).map_or("", |(_, n)| n);
-        output.ok_or_else(|| Exit::bad_feature(format!("{name} not supported as output format")))
+        output.ok_or_else(|| Exit::bad_flag_value(format!("{name} not supported as output format")))
     }
 }
 
@@ -163,7 +163,7 @@ impl TextOutput {
     }
 
     /// Writes a key and its value on a line each. With `values_only`, omits the key.
-    fn pair(&mut self, kv: &KeyValue) {
+    fn key_and_value(&mut self, kv: &KeyValue) {
         if !self.values_only {
             self.bytes(&kv.key);
         }

@@ -29,7 +29,7 @@ fn flags_are_accepted_before_and_after_the_command() {
         "-w=json get --limit 5 -- a",
     ] {
         let Parsed::Run(found) = parsed(line) else { panic!("{line}") };
-        assert_eq!(title("etcdctl", &found.path), "etcdctl get", "{line}");
+        assert_eq!(full_name("etcdctl", &found.path), "etcdctl get", "{line}");
         assert_eq!(found.args, words("a"), "{line}");
         assert_eq!(found.flags.value("limit"), &Value::Int(5), "{line}");
         assert_eq!(found.flags.value("write-out"), &Value::Text("json".into()), "{line}");

@@ -92,7 +92,7 @@ impl<T: StreamData> Connection<T> {
         let id = head.id;
         let Some(mut stream) = self.closing.take_half_closed(id) else {
             // The frame has no effect. Too many such frames close the connection.
-            self.flood.idle_frame(self.now)?;
+            self.flood.record_idle_frame(self.now)?;
             if self.shutdown.accepts(id) && !self.closing.ignores(id) {
                 self.put_reset(id, Reason::STREAM_CLOSED);
             }

@@ -55,13 +55,13 @@ impl Flood {
     pub(super) fn reset_received(&mut self, now: Instant) -> Result<(), Violation> {
         match self.cancellable.checked_sub(1) {
             Some(remaining) => self.cancellable = remaining,
-            None => self.idle_frame(now)?,
+            None => self.record_idle_frame(now)?,
         }
         Ok(())
     }
 
     /// Records a frame without a useful effect.
-    pub(super) fn idle_frame(&mut self, now: Instant) -> Result<(), Violation> {
+    pub(super) fn record_idle_frame(&mut self, now: Instant) -> Result<(), Violation> {
         let is_allowed = self.idle_frames.increase(now);
         is_allowed.then_some(()).ok_or(Violation::excessive_load("frames without a request"))
     }
@@ -73,7 +73,7 @@ impl Flood {
 
     /// Records a rapid reset by the client, or a request that the server has reset because it was invalid or exceeded a
     /// limit.
-    pub(super) fn useless_request(&mut self, now: Instant) -> Result<(), Violation> {
+    pub(super) fn record_useless_request(&mut self, now: Instant) -> Result<(), Violation> {
         let is_allowed = self.useless_requests.increase(now);
         is_allowed.then_some(()).ok_or(Violation::excessive_load("too many cancelled requests"))
     }
@@ -116,19 +116,19 @@ mod tests {
         let options = Options { cancelled_max: 3, idle_frames_max: 2, ..Options::default() };
         let mut flood = Flood::new(&options, start);
         for _ in 0..3 {
-            assert!(flood.useless_request(start).is_ok());
+            assert!(flood.record_useless_request(start).is_ok());
         }
         flood.response_completed();
-        assert!(flood.useless_request(start).is_ok());
-        assert!(flood.useless_request(start).is_err());
+        assert!(flood.record_useless_request(start).is_ok());
+        assert!(flood.record_useless_request(start).is_err());
         // The count is 4. It decreases by 2 in 2 ms, which leaves space for one request.
         let later = start + Duration::from_millis(2);
-        assert!(flood.useless_request(later).is_ok());
-        assert!(flood.useless_request(later).is_err());
-        assert!(flood.idle_frame(start).is_ok() && flood.idle_frame(start).is_ok());
+        assert!(flood.record_useless_request(later).is_ok());
+        assert!(flood.record_useless_request(later).is_err());
+        assert!(flood.record_idle_frame(start).is_ok() && flood.record_idle_frame(start).is_ok());
         flood.useful_frame();
-        assert!(flood.idle_frame(start).is_ok() && flood.idle_frame(start).is_ok());
-        assert!(flood.idle_frame(start).is_err());
+        assert!(flood.record_idle_frame(start).is_ok() && flood.record_idle_frame(start).is_ok());
+        assert!(flood.record_idle_frame(start).is_err());
     }
 
     #[test]

@@ -98,7 +98,7 @@ impl<T: StreamData> Connection<T> {
             // (`closing.rs`).
             if self.closing.ignores(id) {
                 // `idle_frame` counts a frame without effect. It is unrelated to the stream state "idle" of the RFC.
-                self.flood.idle_frame(self.now)?;
+                self.flood.record_idle_frame(self.now)?;
                 if end {
                     self.closing.remove(id);
                 }
@@ -110,14 +110,14 @@ impl<T: StreamData> Connection<T> {
         if !self.shutdown.accepts(id) {
             // The server is shutting down. The client knows from the GOAWAY that it must retry the request on another
             // connection.
-            self.flood.idle_frame(self.now)?;
+            self.flood.record_idle_frame(self.now)?;
             return Ok(None);
         }
         self.last_id = id;
         match self.check_request(end) {
             Ok(content_length) => Ok(Some(self.open_stream(id, end, content_length))),
             Err(reason) => {
-                self.flood.useless_request(self.now)?;
+                self.flood.record_useless_request(self.now)?;
                 self.put_reset(id, reason);
                 if !end {
                     self.closing.add_reset(id);
@@ -142,7 +142,7 @@ impl<T: StreamData> Connection<T> {
             stream.request_ended = true;
             return Ok(Some(Event::Trailers { key }));
         };
-        self.flood.useless_request(self.now)?;
+        self.flood.record_useless_request(self.now)?;
         self.reset(key, reason);
         Ok(None)
     }
@@ -173,7 +173,7 @@ impl<T: StreamData> Connection<T> {
         self.timeouts.call_started();
         let key = self.streams.insert(Stream {
             id,
-            data: T::default(),
+            driver_state: T::default(),
             // A cancellation before this time is a "rapid reset": the client causes work without waiting for the
             // response. Too many of them close the connection (`flood.rs`).
             rapid_until: self.now + RAPID_RESET_TIME.get(),

@@ -263,7 +263,7 @@ impl<T: StreamData> Connection<T> {
 
     /// Returns the driver's data for an open stream.
     pub(crate) fn stream_data(&mut self, key: Key) -> Option<&mut T> {
-        self.streams.get_mut(key).map(|stream| &mut stream.data)
+        self.streams.get_mut(key).map(|stream| &mut stream.driver_state)
     }
 
     /// Records the timeout of a call, so that its cancellation by the client does not count as a
@@ -345,9 +345,9 @@ impl<T: StreamData> Connection<T> {
             Some(_) => self.closing.add_reset(key.id),
             None => self.half_close(key.id, stream.receive_window),
         }
-        self.closed_streams.push(ClosedStream { data: stream.data, reset });
+        self.closed_streams.push(ClosedStream { data: stream.driver_state, reset });
         if self.streams.is_empty() {
-            self.timeouts.calls_ended(self.now);
+            self.timeouts.last_call_ended(self.now);
         }
     }
 

@@ -50,7 +50,7 @@ impl<T: StreamData> Connection<T> {
         payload: &[u8],
     ) -> Result<(), Violation> {
         if kind != frame::RST_STREAM {
-            self.flood.idle_frame(self.now)?;
+            self.flood.record_idle_frame(self.now)?;
         }
         match kind {
             frame::SETTINGS => self.settings(head, payload),
@@ -77,7 +77,7 @@ impl<T: StreamData> Connection<T> {
         payload.advance(content.start);
         let end = head.has(frame::END_STREAM);
         if payload.is_empty() && !end {
-            self.flood.idle_frame(self.now)?;
+            self.flood.record_idle_frame(self.now)?;
         }
         let Some(key) = self.streams.find(head.id) else {
             self.reopen_connection_window(head.len);
@@ -100,7 +100,7 @@ impl<T: StreamData> Connection<T> {
         };
         if let Some(reason) = error {
             self.reopen_connection_window(head.len);
-            self.flood.useless_request(self.now)?;
+            self.flood.record_useless_request(self.now)?;
             self.reset(key, reason);
             return Ok(None);
         }
@@ -223,7 +223,7 @@ impl<T: StreamData> Connection<T> {
             self.schedule(key);
             return Ok(());
         };
-        self.flood.useless_request(self.now)?;
+        self.flood.record_useless_request(self.now)?;
         self.reset(key, reason);
         Ok(())
     }
@@ -249,7 +249,7 @@ impl<T: StreamData> Connection<T> {
         // passed, because the client has then waited for a response. All other cancellations count as rapid resets.
         let is_legitimate = stream.head_sent || stream.rapid_until <= self.now;
         self.remove(key, Some(Reason(frame::read_u32(payload))));
-        if is_legitimate { Ok(()) } else { self.flood.useless_request(self.now) }
+        if is_legitimate { Ok(()) } else { self.flood.record_useless_request(self.now) }
     }
 
     fn go_away(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
@@ -275,7 +275,7 @@ impl<T: StreamData> Connection<T> {
         }
         match self.streams.find(head.id) {
             Some(key) => {
-                self.flood.useless_request(self.now)?;
+                self.flood.record_useless_request(self.now)?;
                 self.reset(key, Reason::FRAME_SIZE_ERROR);
                 Ok(())
             }

@@ -51,7 +51,7 @@ impl<T: StreamData> Connection<T> {
         {
             stream.send_window.send(len);
             self.send_window.send(len);
-            stream.data.sent(len);
+            stream.driver_state.sent(len);
             self.put_frame(FrameHead { len, kind: frame::DATA, flags: 0, id: key.id });
             let before = self.out.len();
             write(&mut self.out);
@@ -101,7 +101,7 @@ impl<T: StreamData> Connection<T> {
         pending_parts: Option<PendingParts>,
     ) {
         let Some(stream) = self.streams.get_mut(key) else { return };
-        stream.data.queued(part.len());
+        stream.driver_state.queued(part.len());
         stream.queued += part.len();
         self.queued += part.len();
         part.drain_into(&mut stream.queue);
@@ -174,7 +174,7 @@ impl<T: StreamData> Connection<T> {
             }
             stream.send_window.send(len);
             self.send_window.send(len);
-            stream.data.sent(len);
+            stream.driver_state.sent(len);
             stream.queued -= len;
             self.queued -= len;
             let ends_stream = stream.queued == 0 && stream.end == ResponseEnd::NoTrailers;

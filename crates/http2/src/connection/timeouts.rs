@@ -67,7 +67,7 @@ impl Timeouts {
     }
 
     /// Records that the last open call has ended.
-    pub(super) fn calls_ended(&mut self, now: Instant) {
+    pub(super) fn last_call_ended(&mut self, now: Instant) {
         self.idle_since = Some(now);
     }
 

@@ -70,11 +70,11 @@ where
             Route::Unary(call) => (call, true),
             Route::Streaming(call) => (call, false),
             Route::Reject(status) => {
-                responder.release();
+                responder.mark_status_handled();
                 return self.reject(key, &Rejection { http: 200, status }, subtype.as_deref());
             }
             Route::Service => {
-                responder.release();
+                responder.mark_status_handled();
                 return self.call_service(key, end, timeout);
             }
         };
@@ -183,7 +183,7 @@ where
 
     /// Handles trailers at the end of a request. gRPC ignores their content.
     pub(super) fn handle_trailers(&mut self, key: Key) {
-        let stream_data = self.connection.stream(key).map(|stream| &stream.data);
+        let stream_data = self.connection.stream(key).map(|stream| &stream.driver_state);
         if let Some(Call::Service(call)) = stream_data {
             call.end_with_trailers(&self.connection.fields);
         } else {
@@ -228,7 +228,7 @@ where
         // The heap counts the deadlines of open calls, and `call_ended` subtracts one: here the expired deadline, and
         // in `remove_closed` each remaining deadline of the call. If the heap has too many deadlines of ended calls,
         // `call_ended` also removes them all. The closure returns true for the open calls, whose deadlines are kept.
-        self.deadlines.call_ended(|key| self.connection.stream(key).is_some());
+        self.deadlines.release_deadline(|key| self.connection.stream(key).is_some());
     }
 
     /// Reopens the windows of all streams whose pause has ended ([`CallState::is_paused`]).
@@ -270,7 +270,7 @@ impl<S, H: Handler, F> Driver<S, H, F> {
             };
             // Each `call_ended` subtracts one from the heap's number of deadlines of open calls (see `expire`).
             for _ in 0..deadline_count {
-                self.deadlines.call_ended(|key| self.connection.stream(key).is_some());
+                self.deadlines.release_deadline(|key| self.connection.stream(key).is_some());
             }
             self.idle_states.add(state);
         }

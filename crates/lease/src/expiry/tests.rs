@@ -82,12 +82,12 @@ fn only_the_leader_expires_and_renews_leases() {
     assert_eq!(expiry.due(s(99), 9), []);
     assert_eq!(expiry.renew(1, s(0)), Err(ExpiryError::NotPrimary));
     assert_eq!(expiry.remaining(1, s(0)), Err(ExpiryError::NotPrimary));
-    assert_eq!(expiry.by_expiry(), [1, 2, 3]);
+    assert_eq!(expiry.ids_by_deadline(), [1, 2, 3]);
     assert_eq!(expiry.next_timer(), None);
     assert!(!expiry.is_primary());
     expiry.promote(EXTENSION, s(100));
     assert!(expiry.is_primary());
-    assert_eq!(expiry.by_expiry(), [2, 3, 1]);
+    assert_eq!(expiry.ids_by_deadline(), [2, 3, 1]);
     assert_eq!(expiry.due(s(111), 1), [2], "`due` returns the earlier of two expired leases");
     assert_eq!(expiry.due(s(111), 1), [3]);
     expiry.demote();
@@ -98,9 +98,9 @@ fn only_the_leader_expires_and_renews_leases() {
 fn a_new_leader_uses_checkpoints_and_extends_leases() {
     let mut expiry = Expiry::new(Options::default());
     expiry.load([lease(1, 100)]);
-    expiry.checkpoint(1, 40, s(0));
+    expiry.checkpoint_applied(1, 40, s(0));
     // A checkpoint for an unknown lease, such as a revoked one, is ignored.
-    expiry.checkpoint(2, 40, s(0));
+    expiry.checkpoint_applied(2, 40, s(0));
     expiry.promote(EXTENSION, s(0));
     assert_eq!(expiry.remaining(1, s(0)), Ok(TimeToLive { granted: 100, remaining: 41 }));
 }
@@ -110,9 +110,9 @@ fn a_renewal_first_removes_the_checkpoint() {
     let mut expiry = leader(false);
     expiry.grant(lease(1, 600), s(0));
     // This leader writes no checkpoints, but an earlier leader with the feature gate `LeaseCheckpoint` wrote this one.
-    expiry.checkpoint(1, 299, s(300));
+    expiry.checkpoint_applied(1, 299, s(300));
     assert_eq!(expiry.renew(1, s(301)), Ok(Renewal::RemoveCheckpointFirst));
-    expiry.checkpoint(1, 0, s(301));
+    expiry.checkpoint_applied(1, 0, s(301));
     assert_eq!(expiry.renew(1, s(301)), Ok(Renewal::Renewed(600)));
     assert_eq!(expiry.remaining(1, s(301)), Ok(TimeToLive { granted: 600, remaining: 600 }));
 }
@@ -129,12 +129,12 @@ fn long_leases_are_checkpointed_every_five_minutes_and_short_ones_never() {
         [],
         "the next interval starts when the checkpoint is applied"
     );
-    expiry.checkpoint(1, 700, s(301));
+    expiry.checkpoint_applied(1, 700, s(301));
     assert_eq!(expiry.due_checkpoints(Duration::from_millis(601_500), 9), [(1, 399)]);
     // Before a renewal, the checkpoint must be removed.
     assert_eq!(expiry.renew(1, s(602)), Ok(Renewal::RemoveCheckpointFirst));
-    expiry.checkpoint(1, 399, s(602));
-    expiry.checkpoint(1, 0, s(602));
+    expiry.checkpoint_applied(1, 399, s(602));
+    expiry.checkpoint_applied(1, 0, s(602));
     assert_eq!(expiry.renew(1, s(602)), Ok(Renewal::Renewed(1000)));
     assert_eq!(expiry.remaining(1, s(602)).unwrap().remaining, 1000);
     assert_eq!(expiry.renew(1, s(902)), Ok(Renewal::Renewed(1000)));
@@ -187,7 +187,7 @@ fn intervals_of_term_checkpoints_double() {
     for millis in (0..61_000).step_by(500) {
         for (id, remaining_ttl) in expiry.due_checkpoints(ms(millis), 9) {
             checkpoints.push(millis);
-            expiry.checkpoint(id, remaining_ttl, ms(millis));
+            expiry.checkpoint_applied(id, remaining_ttl, ms(millis));
         }
     }
     assert_eq!(checkpoints, [500, 1000, 2000, 4000, 8000, 16_000, 32_000]);
@@ -217,7 +217,7 @@ fn a_renewal_first_removes_all_term_checkpoints() {
         Ok(Renewal::RemoveCheckpointFirst),
         "the checkpoint is in flight"
     );
-    expiry.checkpoint(1, first, s(1));
+    expiry.checkpoint_applied(1, first, s(1));
     assert_eq!(
         expiry.renew(1, s(1)),
         Ok(Renewal::RemoveCheckpointFirst),
@@ -225,14 +225,14 @@ fn a_renewal_first_removes_all_term_checkpoints() {
     );
     // A second checkpoint is proposed before the first is removed.
     let second = expiry.due_checkpoints(s(2), 9)[0].1;
-    expiry.checkpoint(1, 0, s(2));
+    expiry.checkpoint_applied(1, 0, s(2));
     assert_eq!(
         expiry.renew(1, s(2)),
         Ok(Renewal::RemoveCheckpointFirst),
         "the second checkpoint is still in flight"
     );
-    expiry.checkpoint(1, second, s(2));
-    expiry.checkpoint(1, 0, s(2));
+    expiry.checkpoint_applied(1, second, s(2));
+    expiry.checkpoint_applied(1, 0, s(2));
     assert_eq!(expiry.renew(1, s(2)), Ok(Renewal::Renewed(10)));
     assert_eq!(expiry.remaining(1, s(2)), Ok(TimeToLive { granted: 10, remaining: 10 }));
 }
@@ -242,14 +242,14 @@ fn a_renewed_lease_does_not_expire_while_its_checkpoint_is_removed() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, []);
     expiry.grant(lease(1, 10), s(0));
     let remaining_ttl = expiry.due_checkpoints(s(6), 9)[0].1;
-    expiry.checkpoint(1, remaining_ttl, s(6));
+    expiry.checkpoint_applied(1, remaining_ttl, s(6));
     assert_eq!(expiry.renew(1, s(9)), Ok(Renewal::RemoveCheckpointFirst));
     assert_eq!(
         expiry.due(s(15), 9),
         [],
         "the renewal counts although the removal is not applied yet"
     );
-    expiry.checkpoint(1, 0, s(16));
+    expiry.checkpoint_applied(1, 0, s(16));
     assert_eq!(expiry.renew(1, s(16)), Ok(Renewal::Renewed(10)));
 }
 
@@ -261,7 +261,7 @@ fn a_renewal_still_requires_a_checkpoint_removal_after_a_failed_proposal() {
     expiry.checkpoints_failed([1, 2], s(1));
     // The proposal has failed, but the log may contain an earlier checkpoint, which a renewal must still remove.
     assert_eq!(expiry.renew(1, s(1)), Ok(Renewal::RemoveCheckpointFirst));
-    expiry.checkpoint(1, 0, s(1));
+    expiry.checkpoint_applied(1, 0, s(1));
     assert_eq!(expiry.renew(1, s(1)), Ok(Renewal::Renewed(10)));
 }
 

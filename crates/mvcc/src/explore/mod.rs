@@ -94,7 +94,7 @@ impl KeyEntry {
     fn new(key: Bytes, item: &Item) -> Self {
         let value_bytes = if item.is_tombstone() { 0 } else { value_bytes(&key, item) };
         Self {
-            create_revision: item.create(),
+            create_revision: item.create_revision(),
             mod_revision: item.main(),
             version: item.version(),
             value_bytes,

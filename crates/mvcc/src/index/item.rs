@@ -67,7 +67,7 @@ impl Item {
 
     /// Returns the revision that created the key, or 0 for a deletion.
     #[must_use]
-    pub fn create(&self) -> i64 {
+    pub fn create_revision(&self) -> i64 {
         self.create
     }
 

@@ -37,7 +37,7 @@ impl Keys {
     }
 
     /// Returns the total length of all keys in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn byte_len(&self) -> usize {
         self.bytes.len()
     }
 
@@ -107,12 +107,12 @@ impl Keys {
     }
 
     /// Returns the number of keys that are less than `key`.
-    pub(crate) fn below(&self, key: &[u8]) -> usize {
+    pub(crate) fn count_below(&self, key: &[u8]) -> usize {
         self.find(key).unwrap_or_else(|index| index)
     }
 
     /// Returns the number of keys that are less than or equal to `key`.
-    pub(crate) fn up_to(&self, key: &[u8]) -> usize {
+    pub(crate) fn count_up_to(&self, key: &[u8]) -> usize {
         self.find(key).map_or_else(|index| index, |index| index + 1)
     }
 
@@ -253,14 +253,14 @@ mod tests {
     fn check(keys: &Keys, model: &[(Vec<u8>, u32)], random: &mut Rng) {
         let found = (0..keys.len()).map(|index| (keys.get(index).to_vec(), keys.number(index)));
         assert!(found.eq(model.iter().cloned()), "{keys:?} {model:?}");
-        assert_eq!(keys.bytes(), model.iter().map(|(key, _)| key.len()).sum::<usize>());
+        assert_eq!(keys.byte_len(), model.iter().map(|(key, _)| key.len()).sum::<usize>());
         let others: Vec<_> = (0..10).map(|_| key(random)).collect();
         for key in model.iter().map(|(key, _)| key).chain(&others) {
             let expected = model.binary_search_by(|(other, _)| other.cmp(key));
             assert_eq!(keys.find(key), expected, "{key:?} in {model:?}");
             let (Ok(index) | Err(index)) = expected;
-            assert_eq!(keys.below(key), index);
-            assert_eq!(keys.up_to(key), index + usize::from(expected.is_ok()));
+            assert_eq!(keys.count_below(key), index);
+            assert_eq!(keys.count_up_to(key), index + usize::from(expected.is_ok()));
         }
     }
 

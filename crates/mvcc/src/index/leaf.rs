@@ -71,14 +71,14 @@ impl Leaf {
     }
 
     /// Returns the number of keys that are less than `key`.
-    pub(crate) fn below(&self, key: &[u8]) -> usize {
-        self.keys.below(key)
+    pub(crate) fn count_below(&self, key: &[u8]) -> usize {
+        self.keys.count_below(key)
     }
 
     /// Returns true if the leaf exceeds a limit, so that it must be split. A leaf exactly at a limit is not full.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn exceeds_limit(&self) -> bool {
         self.len() > LEAF_KEYS_MAX.get()
-            || (self.keys.bytes() > LEAF_KEY_BYTES_MAX.get() && self.len() > 1)
+            || (self.keys.byte_len() > LEAF_KEY_BYTES_MAX.get() && self.len() > 1)
     }
 
     /// Returns true if the leaf should be joined with a neighbor.
@@ -88,7 +88,7 @@ impl Leaf {
 
     /// Returns true if the keys of both leaves fit into one, with space for further keys.
     pub(crate) fn fits(&self, other: &Self) -> bool {
-        let bytes = self.keys.bytes() + other.keys.bytes();
+        let bytes = self.keys.byte_len() + other.keys.byte_len();
         self.len() + other.len() <= LEAF_KEYS_MAX.get() * 3 / 4 && bytes <= LEAF_KEY_BYTES_MAX.get()
     }
 

@@ -171,7 +171,7 @@ impl Index {
         };
         self.visit_unless(
             range,
-            |child, is_inside| child.is_dead(main) || (is_inside && skip_leaf(child)),
+            |child, is_inside| child.has_no_live_keys(main) || (is_inside && skip_leaf(child)),
             |key, history| match history.at(main) {
                 Some(item) => take(key, item),
                 None => ControlFlow::Continue(()),
@@ -212,8 +212,8 @@ fn count(child: &Child, from: Bound<'_>, end: Bound<'_>, main: i64) -> i64 {
     }
     match &child.node {
         Node::Leaf(leaf) => {
-            let first = from.map_or(0, |from| leaf.below(from));
-            let end_index = end.map_or(leaf.len(), |end| leaf.below(end));
+            let first = from.map_or(0, |from| leaf.count_below(from));
+            let end_index = end.map_or(leaf.len(), |end| leaf.count_below(end));
             let live = (first..end_index).filter(|index| leaf.history(*index).at(main).is_some());
             i64_of(live.count())
         }
@@ -241,8 +241,8 @@ fn visit(
     }
     match &child.node {
         Node::Leaf(leaf) => {
-            let first = from.map_or(0, |from| leaf.below(from));
-            let end_index = end.map_or(leaf.len(), |end| leaf.below(end));
+            let first = from.map_or(0, |from| leaf.count_below(from));
+            let end_index = end.map_or(leaf.len(), |end| leaf.count_below(end));
             (first..end_index).try_for_each(|index| take(leaf.key(index), leaf.history(index)))
         }
         Node::Inner(inner) => {

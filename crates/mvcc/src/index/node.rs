@@ -69,7 +69,7 @@ impl Child {
     }
 
     /// Returns true if the counters show that no key is live at revision `main`.
-    pub(crate) fn is_dead(&self, main: i64) -> bool {
+    pub(crate) fn has_no_live_keys(&self, main: i64) -> bool {
         self.live == 0 && self.newest <= main
     }
 
@@ -95,7 +95,7 @@ impl Child {
             Node::Leaf(leaf) => {
                 let leaf = Arc::make_mut(leaf);
                 let delta = leaf.push(key, item);
-                (delta, leaf.is_full().then(|| split_leaf(leaf, key, is_last)))
+                (delta, leaf.exceeds_limit().then(|| split_leaf(leaf, key, is_last)))
             }
             Node::Inner(inner) => Arc::make_mut(inner).push(key, item, is_last),
         };
@@ -183,12 +183,12 @@ impl Inner {
 
     /// Returns the index of the child that can contain `key`.
     pub(crate) fn child_index(&self, key: &[u8]) -> usize {
-        self.seps.up_to(key)
+        self.seps.count_up_to(key)
     }
 
     /// Returns the index of the last child that can contain keys less than `key`.
     pub(crate) fn last_child_below(&self, key: &[u8]) -> usize {
-        self.seps.below(key)
+        self.seps.count_below(key)
     }
 
     /// Returns the child if the node has only one.
@@ -210,7 +210,7 @@ impl Inner {
             self.children.insert(index + 1, right);
         }
         let is_full = self.children.len() > NODE_CHILDREN_MAX.get()
-            || (self.seps.bytes() > NODE_KEY_BYTES_MAX.get() && self.children.len() >= 4);
+            || (self.seps.byte_len() > NODE_KEY_BYTES_MAX.get() && self.children.len() >= 4);
         (delta, is_full.then(|| self.split(is_last)))
     }
 

@@ -322,7 +322,7 @@ fn subtrees_without_live_keys_are_skipped() {
     let _ = index.visit_unless(
         KeyRange::ALL,
         // Skip each subtree that has no live key at this revision.
-        |child, _| child.is_dead(20_000),
+        |child, _| child.has_no_live_keys(20_000),
         |_, _| {
             visited += 1;
             ControlFlow::Continue(())

@@ -370,7 +370,7 @@ fn the_memory_for_parts_is_that_of_the_locations_and_the_largest_record() {
     let part_bytes = |member: &Member, query: &RangeQuery| {
         let outcome = member.views.latest().range_within(query, 0).unwrap();
         let RangeOutcome::NeedsMemory(needs) = outcome else { panic!("it needs some") };
-        needs.part_bytes
+        needs.bytes_if_read_in_parts
     };
     let all = query("0", "\0");
     let by_value = RangeQuery { sort_target: SortTarget::Value, ..all.clone() };

@@ -170,7 +170,7 @@ async fn connections_come_from_the_chosen_local_address() {
     let address = Address { endpoint, secure: false };
     // An IPv6 address does not apply to a connection over IPv4.
     for (local, expected) in [("127.0.0.2", "127.0.0.2"), ("::1", "127.0.0.1")] {
-        let dialer = Dialer::plain().from_address(local.parse().ok());
+        let dialer = Dialer::plain().with_local_address(local.parse().ok());
         let (incoming, dialled) =
             tokio::join!(listener.accept(), dialer.connect(&address, TIMEOUT));
         dialled.expect("it is there");

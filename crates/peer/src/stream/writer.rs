@@ -94,7 +94,7 @@ impl Writer {
                 replacement = connections.recv() => {
                     // The last messages on the previous connection may be lost. Their number is unknown (0), and
                     // streams carry no snapshots (`false`).
-                    self.peer.drop_messages(0, false);
+                    self.peer.report_lost_messages(0, false);
                     replacement
                 }
                 () = self.write(connection) => {
@@ -136,7 +136,7 @@ impl Writer {
                 if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
                     // Count the rest of the batch as dropped, without the messages in the failed buffer. `false`: none
                     // of these messages is a snapshot.
-                    self.peer.drop_messages(messages.count() as u64, false);
+                    self.peer.report_lost_messages(messages.count() as u64, false);
                     return;
                 }
                 self.peer.report_traffic(Traffic::Sent { bytes });
@@ -151,7 +151,7 @@ impl Writer {
             count += 1;
         }
         // Also report the failure if no messages were waiting, because the last written ones may be lost.
-        self.peer.drop_messages(count, false);
+        self.peer.report_lost_messages(count, false);
     }
 }
 

@@ -17,7 +17,7 @@ impl Counters {
 
     /// Counts the responses that sharing saves. If N watches of clients receive one response of a member, `saved` is
     /// N - 1, regardless of the number of events in the response.
-    pub(super) fn add_shared_events(&self, saved: usize) {
+    pub(super) fn add_saved_responses(&self, saved: usize) {
         self.events.fetch_add(saved as u64, Ordering::Relaxed);
     }
 

@@ -114,7 +114,7 @@ impl Client {
 
     /// Opens an HTTP/1 connection to the next reachable member.
     async fn connect(&self) -> Option<SendRequest<Incoming>> {
-        let (stream, _) = self.proxy.members.stream().await?;
+        let (stream, _) = self.proxy.members.connect_http1().await?;
         let (member, connection) = handshake(TokioIo::new(stream)).await.ok()?;
         tokio::spawn(async move {
             // The requests on this connection report the error.

@@ -141,7 +141,7 @@ const CLUSTER_SERVICES: [&str; 5] = [
 /// the methods of `CLUSTER_SERVICES`. This includes the few that the proxy may handle itself, such as `LeaseTimeToLive`
 /// with a namespace, so the caller must check for those first. Returns false for unknown paths, because a member may
 /// serve keys there, as its JSON gateway does.
-pub(super) fn is_of_cluster(path: &str) -> bool {
+pub(super) fn is_cluster_wide_method(path: &str) -> bool {
     let method = path.strip_prefix('/').and_then(Method::by_name);
     method.is_some_and(|Method { name, .. }| {
         *name == "etcdserverpb.KV/Compact"
@@ -171,7 +171,7 @@ async fn call_store<K: Kv>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::locks::is_of_locks;
+    use super::super::locks::is_lock_or_election_method;
     use super::*;
     use api::schema::METHODS;
 
@@ -183,18 +183,19 @@ mod tests {
         let keys = KeyViews { client, call_client, namespace, ordered: None, leasing: None };
         for Method { name, .. } in METHODS {
             let path = format!("/{name}");
-            let uses_namespace =
-                keys.must_parse(&path) || is_of_locks(&path) || path == "/etcdserverpb.Watch/Watch";
+            let uses_namespace = keys.must_parse(&path)
+                || is_lock_or_election_method(&path)
+                || path == "/etcdserverpb.Watch/Watch";
             // A proxy with a namespace rejects the calls of Quorate's own services.
-            let is_rejected = name.starts_with("quoratepb.") && !is_of_cluster(&path);
-            let is_decided = uses_namespace || is_of_cluster(&path) || is_rejected;
+            let is_rejected = name.starts_with("quoratepb.") && !is_cluster_wide_method(&path);
+            let is_decided = uses_namespace || is_cluster_wide_method(&path) || is_rejected;
             assert!(
                 is_decided,
                 "{name}: does it concern keys? Then the namespace must apply to it"
             );
         }
         for path in ["/v3/kv/range", "/etcdserverpb.KV/Range/", "//etcdserverpb.KV/Range", "/"] {
-            assert!(!is_of_cluster(path), "{path}");
+            assert!(!is_cluster_wide_method(path), "{path}");
         }
     }
 }

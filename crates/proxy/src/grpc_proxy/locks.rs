@@ -22,7 +22,7 @@ use prost::Message;
 use std::future::poll_fn;
 
 /// Returns true for a call about locks or elections.
-pub(super) fn is_of_locks(path: &str) -> bool {
+pub(super) fn is_lock_or_election_method(path: &str) -> bool {
     path.starts_with("/v3lockpb.Lock/") || path.starts_with("/v3electionpb.Election/")
 }
 

@@ -186,7 +186,7 @@ impl Members {
     }
 
     /// Connects to the next reachable member, for HTTP/1.
-    pub(super) async fn stream(&self) -> Option<(Stream, Address)> {
+    pub(super) async fn connect_http1(&self) -> Option<(Stream, Address)> {
         for member in self.round_robin() {
             if let Ok(stream) =
                 self.http1_dialer.connect(&member.address, PROXY_CONNECT_TIMEOUT.get()).await
@@ -563,7 +563,7 @@ mod tests {
         let keep_alive = KeepAlive { interval: time, timeout: time, without_calls: false };
         let members = Members::new(addresses.into(), Dialer::plain(), Dialer::plain(), keep_alive);
         for _ in 0..2 {
-            let (_, address) = members.stream().await.expect("one member is reachable");
+            let (_, address) = members.connect_http1().await.expect("one member is reachable");
             assert_eq!(address.to_string(), open);
         }
     }

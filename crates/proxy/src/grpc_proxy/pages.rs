@@ -83,7 +83,7 @@ impl Proxy {
     /// Fetches a page from the next reachable member. Nothing from the client's request is forwarded.
     async fn page_of_member(&self, path: &str) -> io::Result<Response<Bytes>> {
         let (stream, address) =
-            self.members.stream().await.ok_or(io::ErrorKind::ConnectionRefused)?;
+            self.members.connect_http1().await.ok_or(io::ErrorKind::ConnectionRefused)?;
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (mut member, connection) = handshake.map_err(io::Error::other)?;
         let request = Request::get(path).header(header::HOST, address.host_header());

@@ -54,7 +54,7 @@ impl Registry {
 
     /// Returns the encoded response to a request for the member list, with each registered proxy as a member. If none
     /// is registered, the list contains only this proxy.
-    pub(super) fn members(&self) -> Bytes {
+    pub(super) fn member_list_frame(&self) -> Bytes {
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let member = |name: String, url: &str| Member {
             name,

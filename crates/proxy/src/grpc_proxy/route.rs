@@ -1,8 +1,8 @@
 //! Decides for each call whether it is forwarded, or which part of the proxy responds.
 
 use super::call;
-use super::keys::{is_of_cluster, token};
-use super::locks::{self, Prefix, is_of_locks, unknown_method};
+use super::keys::{is_cluster_wide_method, token};
+use super::locks::{self, Prefix, is_lock_or_election_method, unknown_method};
 use super::messages::{self, Messages};
 use super::pages;
 use super::proxy::{Port, Proxy};
@@ -50,11 +50,14 @@ impl Proxy {
             }
         } else if path == "/etcdserverpb.Cluster/MemberList" && !self.registry.address.is_empty() {
             // The response lists the proxies instead of the members.
-            messages::respond(to, Ok(self.registry.members())).await;
-        } else if has_namespace && is_of_locks(&path) {
+            messages::respond(to, Ok(self.registry.member_list_frame())).await;
+        } else if has_namespace && is_lock_or_election_method(&path) {
             let call = locks::Call { members: &self.members, request, to };
             boxed(call.forward(Prefix(&self.keys.namespace))).await;
-        } else if !self.keys.is_exclusive() || is_of_locks(&path) || is_of_cluster(&path) {
+        } else if !self.keys.is_exclusive()
+            || is_lock_or_election_method(&path)
+            || is_cluster_wide_method(&path)
+        {
             call::forward(&self.members, request, to).await;
         } else {
             // The proxy is exclusive, and the method may access keys. If it were forwarded, the client could reach keys

@@ -26,7 +26,7 @@ pub(super) fn member_options(call: &Call) -> Result<TlsOptions, Exit> {
 /// `--insecure-skip-tls-verify` is set.
 pub(super) fn uses_tls(member_options: &TlsOptions) -> bool {
     let TlsOptions { trusted_ca_file, insecure_skip_verify, .. } = member_options;
-    !member_options.is_empty() || trusted_ca_file.is_some() || *insecure_skip_verify
+    !member_options.lacks_cert_and_key() || trusted_ca_file.is_some() || *insecure_skip_verify
 }
 
 /// Parses the TLS flags for connections from clients. With `--auto-tls` and without `--cert-file`, uses a self-signed
@@ -53,7 +53,7 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
     }
     // `is_empty` means that the proxy has neither a certificate nor a key. It would then serve all clients without TLS,
     // although `--trusted-ca-file` requests that their certificates are verified.
-    if options.is_empty() && options.trusted_ca_file.is_some() {
+    if options.lacks_cert_and_key() && options.trusted_ca_file.is_some() {
         return Err(Exit::error(
             "--trusted-ca-file needs a certificate of the proxy: add --cert-file and --key-file, or --auto-tls",
         ));
@@ -67,7 +67,7 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
             "setting has no effect"
         );
     }
-    if !options.is_empty() {
+    if !options.lacks_cert_and_key() {
         let acceptor = Acceptor::new(&options, PortKind::Client).map_err(failed)?;
         return Ok(Security::Tls(Arc::new(acceptor)));
     }

@@ -82,7 +82,7 @@ impl Requester {
         let Some(class) = class(method, request) else { return Ok(None) };
         if class == Class::Change {
             // This checks the state of the audit log, not the client.
-            self.client.check()?;
+            self.client.check_log_writable()?;
         }
         let lease =
             (method == Method::LeaseRevoke).then(|| decode::<LeaseRevokeRequest>(request).id);

@@ -78,7 +78,7 @@ impl AuditLog {
 
     /// Connects the log to the started member. From then on, the log records the leases that expire while this member
     /// is the leader.
-    pub(crate) fn observe(self: &Arc<Self>, server: &Server) {
+    pub(crate) fn attach_server(self: &Arc<Self>, server: &Server) {
         // The log has a strong reference to the server, so the server's callback needs a weak one to avoid a cycle.
         let log = Arc::downgrade(self);
         server.observe_expired_leases(move |lease| {
@@ -178,7 +178,7 @@ impl Requester {
 
 impl AuditedClient {
     /// Returns an error if changes are rejected because the file cannot be written.
-    pub(crate) fn check(&self) -> Result<(), Status> {
+    pub(crate) fn check_log_writable(&self) -> Result<(), Status> {
         self.log.buffer.check()
     }
 }
@@ -307,7 +307,7 @@ mod tests {
         let config = Config { audit_leases: true, ..Config::default() };
         let member = Member::start_with(config).await;
         let test = TestLog::open("log prefix=/s/; skip");
-        test.log.observe(&member.server);
+        test.log.attach_server(&member.server);
         let caller = test.caller();
         let history = |key: &'static str| HistoryRequest { key: key.into(), ..<_>::default() };
         let list = |prefix: &'static str| ListRequest { prefix: prefix.into(), ..<_>::default() };

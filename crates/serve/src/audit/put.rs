@@ -13,13 +13,13 @@ use prost::encoding::decode_varint;
 
 /// The user and the key in the entry of a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct PutNames<'a> {
+pub(super) struct UserAndKey<'a> {
     /// Empty without authentication.
     user: &'a [u8],
     key: &'a [u8],
 }
 
-impl<'a> PutNames<'a> {
+impl<'a> UserAndKey<'a> {
     /// Returns the user and the key in an encoded `InternalRaftRequest`. Returns `None` unless the request starts with
     /// a put, followed by a header with an id, as in the entries that this member proposes.
     pub(super) fn decode(entry: &'a [u8]) -> Option<Self> {
@@ -51,8 +51,8 @@ fn split_field<const N: usize>(message: &[u8], tag: [u8; N]) -> Option<(&[u8], &
 
 impl AuditedClient {
     /// Adds the line of a successful put. `revision` is the revision after it.
-    pub(super) fn put_completed(&self, names: PutNames<'_>, revision: i64) {
-        let PutNames { user, key } = names;
+    pub(super) fn put_completed(&self, names: UserAndKey<'_>, revision: i64) {
+        let UserAndKey { user, key } = names;
         let rules = &self.log.rules;
         // Without rules, every change is logged.
         if !rules.is_empty() && !is_logged(rules, names) {
@@ -74,7 +74,7 @@ impl AuditedClient {
 }
 
 /// Returns true if the rules select a put.
-fn is_logged(rules: &Rules, PutNames { user, key }: PutNames<'_>) -> bool {
+fn is_logged(rules: &Rules, UserAndKey { user, key }: UserAndKey<'_>) -> bool {
     let user = auth::name_from_bytes(user);
     let class = Class::Change;
     let subject = Subject { user: user.as_bytes(), method: "Put", class, is_denied: false };
@@ -112,13 +112,13 @@ mod tests {
             let request =
                 InternalRaftRequest { header: Some(header), put: Some(put), ..<_>::default() };
             let entry = request.encode_to_vec();
-            let expected = PutNames { user: username.as_bytes(), key: &key };
-            assert_eq!(PutNames::decode(&entry), Some(expected), "{entry:?}");
+            let expected = UserAndKey { user: username.as_bytes(), key: &key };
+            assert_eq!(UserAndKey::decode(&entry), Some(expected), "{entry:?}");
         }
         let txn = Some(TxnRequest::default());
         let entry = InternalRaftRequest { id: 7, txn, ..<_>::default() }.encode_to_vec();
-        assert_eq!(PutNames::decode(&entry), None);
-        assert_eq!(PutNames::decode(&[]), None);
+        assert_eq!(UserAndKey::decode(&entry), None);
+        assert_eq!(UserAndKey::decode(&[]), None);
     }
 
     /// User names that were created with etcd 3.6 or older can contain bytes that are not UTF-8.
@@ -127,7 +127,7 @@ mod tests {
         let log = TestLog::open("");
         let names = [&b""[..], b"ann", b"a\"b", "k\u{f6}nig".as_bytes(), b"k\xf6nig"];
         for user in names {
-            log.client().put_completed(PutNames { user, key: b"a" }, 2);
+            log.client().put_completed(UserAndKey { user, key: b"a" }, 2);
         }
         let text = log.text();
         let lines =

@@ -11,7 +11,7 @@
 
 use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;
-use crate::audit::put::PutNames;
+use crate::audit::put::UserAndKey;
 use crate::audit::request::{Class, KeyRange, Subject, add_result, is_denied, may_take_effect};
 use crate::audit::rules::short_name;
 use crate::methods::Method;
@@ -77,7 +77,7 @@ impl AuditedClient {
         let revision =
             |response: &dyn WriteResponse| response.header().map(|header| header.revision);
         if let (Method::Put, Some(revision)) = (method, result.ok().and_then(revision))
-            && let Some(names) = PutNames::decode(entry)
+            && let Some(names) = UserAndKey::decode(entry)
         {
             return self.put_completed(names, revision);
         }

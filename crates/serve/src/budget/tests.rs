@@ -136,7 +136,7 @@ async fn the_stall_timeout_starts_only_when_the_response_is_prepared() {
     let (other, need) = (Arc::default(), MemoryNeed::Whole(1 << 30));
     let prepared = async {
         tokio::time::sleep(Duration::from_millis(5000)).await;
-        shares[1].prepared();
+        shares[1].mark_prepared();
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -157,7 +157,7 @@ async fn a_stalled_connection_must_close_after_the_stall_timeout() {
         .reserve(&stalled, MemoryNeed::Whole(1 << 30))
         .await
         .expect("the budget has free memory");
-    share.prepared();
+    share.mark_prepared();
     let (start, other) = (Instant::now(), Arc::default());
     tokio::select! {
         _ = budget.reserve(&other, MemoryNeed::Whole(1 << 18)) => panic!("there is no free memory"),
@@ -189,7 +189,7 @@ async fn a_stalled_connection_is_closed_for_waiting_responses() {
         .reserve(&stuck, MemoryNeed::Whole(1 << 30))
         .await
         .expect("the budget has free memory");
-    share.prepared();
+    share.mark_prepared();
     let waiting = budget.reserve(&other, MemoryNeed::Whole(1 << 18));
     tokio::pin!(waiting);
     tokio::select! {
@@ -222,7 +222,7 @@ async fn a_client_that_has_read_one_of_two_responses_is_detected_as_stalled() {
         budget.reserve(&stalled, need).await.expect("the budget has free memory"),
         budget.reserve(&stalled, need).await.expect("the budget has free memory"),
     ];
-    shares.iter().for_each(MemoryShare::prepared);
+    shares.iter().for_each(MemoryShare::mark_prepared);
     let [read, unread] = shares;
     drop(read);
     let other = Arc::default();
@@ -249,7 +249,7 @@ async fn a_stalled_client_is_detected_after_it_was_removed_from_the_list() {
     assert_eq!(lock(&budget.shared.holders).len(), 1, "the client has no share");
     drop(in_preparation);
     let share = budget.reserve(&client, need).await.expect("the budget has free memory");
-    share.prepared();
+    share.mark_prepared();
     tokio::select! {
         _ = budget.reserve(&other, need) => panic!("there is no free memory"),
         () = client.must_close() => {}

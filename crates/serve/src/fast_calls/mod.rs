@@ -140,7 +140,7 @@ impl Calls {
             return responder.finish(malformed());
         };
         if let Some(span) = &mut call.span {
-            span.start(request.operation());
+            span.start_inner(request.operation());
         }
         match self.admit(call, serializable(&request)) {
             Ok(admitted) => execute(admitted, request, responder),

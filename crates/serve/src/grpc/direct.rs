@@ -42,7 +42,7 @@ impl InProcessStore {
     }
 
     /// Returns the error `Stopped` if the member is stopping, and `None` otherwise.
-    pub(crate) fn stopped(&self) -> Option<Status> {
+    pub(crate) fn error_if_stopping(&self) -> Option<Status> {
         self.resources.server().is_stopping().then(|| api::Error::Stopped.into())
     }
 }
@@ -84,7 +84,7 @@ impl LeaseStore for InProcessStore {
         // `lease::grant` does not write to the audit log, so this function does, even if the call is rejected.
         let method = Method::LeaseGrant;
         let encoded = request.encode_to_vec().into();
-        let audit = self.caller.audited().map(|requester| requester.call(method, &encoded));
+        let audit = self.caller.audit_requester().map(|requester| requester.call(method, &encoded));
         // Fails if changes are rejected because the audit log cannot be written.
         let audit = audit.transpose().map_err(client_error)?.flatten();
         // `false`: the request is not a serializable range.

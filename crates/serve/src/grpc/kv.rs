@@ -66,7 +66,7 @@ pub(crate) fn txn(
     }
     let slow_log = resources.slow_log(Method::Txn, &caller.connection);
     let serializable = is_serializable(&request);
-    let audit = caller.audited().map(|requester| requester.txn(&request));
+    let audit = caller.audit_requester().map(|requester| requester.txn(&request));
     let done = move |result: Result<_, _>| {
         if let Some(audit) = audit {
             audit.completed(result.as_ref().map(|_| ()));
@@ -89,7 +89,7 @@ pub(crate) fn range(
     }
     let (resources, caller, serializable) = (call.resources(), call.caller(), request.serializable);
     let slow_log = resources.slow_log(Method::Range, &caller.connection);
-    let audit = caller.audited().map(|requester| requester.range(&request));
+    let audit = caller.audit_requester().map(|requester| requester.range(&request));
     let done = move |result: Result<_, _>| {
         if let Some(audit) = audit {
             audit.completed(result.as_ref().map(|_| ()));

@@ -77,7 +77,7 @@ pub(crate) async fn observe(
 ) -> Result<BoxStream<'static, Result<LeaderResponse, Status>>, Status> {
     let store = InProcessStore::new(call);
     let leaders = concurrency::observe(store.clone(), request).map(Ok);
-    let end = stream::once(async move { store.stopped() });
+    let end = stream::once(async move { store.error_if_stopping() });
     let end = end.filter_map(|stopped| ready(stopped.map(Err)));
     Ok(leaders.chain(end).boxed())
 }
@@ -106,7 +106,9 @@ fn convert_error<T>(
     store: &InProcessStore,
     result: Result<T, client::concurrency::Error>,
 ) -> Result<T, Status> {
-    result.map_err(|error| store.stopped().unwrap_or_else(|| concurrency::to_status(&error)))
+    result.map_err(|error| {
+        store.error_if_stopping().unwrap_or_else(|| concurrency::to_status(&error))
+    })
 }
 
 /// Completes when the client has disconnected.

@@ -5,10 +5,10 @@ use crate::budget::{Connection, MemoryNeed, MemoryShare, SMALL_RESPONSE_BYTES};
 use crate::caller::Caller;
 use crate::grpc::count::{range_prefix, sender, visited_keys};
 use crate::grpc::encode::{EncodedRange, range_len};
-use crate::grpc::range_message::{RangeInParts, parts_len};
+use crate::grpc::range_message::{RangeInParts, message_len};
 use crate::grpc::read::Read;
 use crate::grpc::resources::{BudgetedResponse, Resources};
-use crate::grpc::stats::{self, Extent};
+use crate::grpc::stats::{self, RangeResponseSize};
 use crate::grpc::status::{read_status, status};
 use crate::slow_requests::{self, ReadTimer, SlowRequestLog};
 use api::etcdserverpb::RangeRequest;
@@ -90,8 +90,8 @@ impl Read for PendingRange {
                 }
             }
         };
-        let index_bytes = memory.part_bytes.filter(|_| self.in_parts);
-        self.memory = Some(RangeMemory { part_bytes: index_bytes, ..memory });
+        let index_bytes = memory.bytes_if_read_in_parts.filter(|_| self.in_parts);
+        self.memory = Some(RangeMemory { bytes_if_read_in_parts: index_bytes, ..memory });
         let need = match index_bytes {
             Some(index_bytes) => MemoryNeed::Parts { bytes: memory.complete_bytes, index_bytes },
             None => MemoryNeed::Whole(memory.complete_bytes),
@@ -123,7 +123,7 @@ impl Read for PendingRange {
                 resources.runtime.clone().spawn_blocking(move || {
                     let (view, query) =
                         (resources.server.view(), apply::range_query(&self.request));
-                    done(match self.memory.and_then(|memory| memory.part_bytes) {
+                    done(match self.memory.and_then(|memory| memory.bytes_if_read_in_parts) {
                         Some(_) => {
                             let range = view.locate_range(&query);
                             self.complete_in_parts(&resources, &connection, range, share)
@@ -164,7 +164,7 @@ impl PendingRange {
             let bytes = records.iter().map(|record| record.len() as u64).sum();
             (visited_keys(&self.request, records.len(), *count), bytes)
         });
-        let extent = |range: &EncodedRange| Extent {
+        let extent = |range: &EncodedRange| RangeResponseSize {
             records: range.result.records.len(),
             count: range.result.count,
             bytes: range_len(range),
@@ -187,12 +187,12 @@ impl PendingRange {
         });
         let (keys, bytes) = result.as_ref().map_or((0, 0), |range| {
             let keys = visited_keys(&self.request, range.records.len(), range.records.count);
-            (keys, parts_len(range) as u64)
+            (keys, message_len(range) as u64)
         });
-        let extent = |range: &RangeInParts| Extent {
+        let extent = |range: &RangeInParts| RangeResponseSize {
             records: range.records.len(),
             count: range.records.count,
-            bytes: parts_len(range),
+            bytes: message_len(range),
         };
         self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), extent);
         result.map(RangeReply::Parts)
@@ -218,7 +218,7 @@ impl PendingRange {
         connection: &Connection,
         (keys, bytes): (u64, u64),
         result: Result<&T, &Status>,
-        extent: impl Fn(&T) -> Extent,
+        extent: impl Fn(&T) -> RangeResponseSize,
     ) {
         let (server, elapsed) = (&resources.server, self.timer.elapsed());
         let (sender, prefix) = (sender(connection, &self.identity), range_prefix(&self.request));
@@ -234,7 +234,7 @@ impl PendingRange {
         // `--warning-unary-request-duration`.
         slow_requests::log_read(server, elapsed.total, "read-only range ", error, || {
             let sizes = result.map(|range| {
-                let Extent { records, bytes, .. } = extent(range);
+                let RangeResponseSize { records, bytes, .. } = extent(range);
                 format!("range_response_count:{records} size:{bytes}")
             });
             (describe::range(&self.request), sizes.unwrap_or_default())

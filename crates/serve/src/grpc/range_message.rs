@@ -44,7 +44,7 @@ impl RangeMessage {
         let RangeInParts { header, records, share } = range;
         if let Some(share) = &share {
             // The response is ready. From now on, the budget may close the connection if its client does not read.
-            share.prepared();
+            share.mark_prepared();
         }
         let (mut head, mut end) = (Vec::new(), Vec::new());
         put_header(&header, &mut head);
@@ -96,7 +96,7 @@ impl http2::Parts for RangeMessage {
 }
 
 /// Returns the same length as [`RangeMessage::len`], without creating the message.
-pub(crate) fn parts_len(range: &RangeInParts) -> usize {
+pub(crate) fn message_len(range: &RangeInParts) -> usize {
     let RangeInParts { header, records, .. } = range;
     let (mut head, mut end) = (Vec::new(), Vec::new());
     put_header(header, &mut head);

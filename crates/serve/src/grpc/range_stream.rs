@@ -30,7 +30,7 @@ pub(crate) async fn range_stream(
     let chunk_bytes = server.config().max_request_bytes;
     let mut chunks = server.view().stream(apply::range_query(&request), chunk_bytes);
     // Read the first chunk now, so that an error such as a compacted revision fails the call before a stream exists.
-    let share = call.resources().reserve(chunks.next_bytes(), &caller.connection).await?;
+    let share = call.resources().reserve_if_large(chunks.next_bytes(), &caller.connection).await?;
     let first = chunks.next_chunk().map_err(|error| read_status(&error))?;
     let (resources, connection) = (call.resources().clone(), Arc::clone(&caller.connection));
     let prefix = request.key.slice_ref(range_prefix(&request));
@@ -71,8 +71,10 @@ impl ChunkStream {
                 // Release the old share first: streams that keep a share while they wait for the next one could block
                 // each other.
                 self.share = None;
-                self.share =
-                    self.resources.reserve(self.chunks.next_bytes(), &self.connection).await?;
+                self.share = self
+                    .resources
+                    .reserve_if_large(self.chunks.next_bytes(), &self.connection)
+                    .await?;
                 self.chunks.next_chunk().map_err(|error| read_status(&error))?
             }
         };
@@ -83,7 +85,7 @@ impl ChunkStream {
         }
         if let Some(share) = &self.share {
             // The chunk is ready. From now on, the budget may close the connection if its client does not read.
-            share.prepared();
+            share.mark_prepared();
         }
         // The permissions can change while a slow client reads. It must not receive keys that it may no longer read.
         // So any change of users or roles ends the stream of an authenticated user.

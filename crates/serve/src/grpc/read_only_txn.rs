@@ -38,7 +38,8 @@ impl ReadOnlyTxn {
     ) -> Result<TxnResponse, Status> {
         let (server, request) = (&resources.server, self.request);
         if server.is_auth_enabled() {
-            apply::Permissions::for_reads(&server.auth(), identity.info()).check_txn(&request)?;
+            apply::Permissions::without_lease_checks(&server.auth(), identity.info())
+                .check_txn(&request)?;
         }
         let mut operations = Operations::default();
         let mut response = apply::read(&server.view(), &request, &mut operations);

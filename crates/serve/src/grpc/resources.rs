@@ -88,7 +88,7 @@ impl Resources {
     ) -> Result<PreparedCall, Status> {
         let identity = self.server.identify(&caller.credentials).await.map_err(status)?;
         let bytes = request.response_bytes(&self.server, &identity);
-        let Some(share) = self.reserve(bytes, &caller.connection).await? else {
+        let Some(share) = self.reserve_if_large(bytes, &caller.connection).await? else {
             return Ok((None, identity));
         };
         // Users and permissions can have changed while the response waited for memory.
@@ -98,7 +98,7 @@ impl Resources {
 
     /// Reserves memory for a response of `bytes` bytes, and waits if the budget is exhausted. Returns `None` for a
     /// small response, which needs no reservation.
-    pub(crate) async fn reserve(
+    pub(crate) async fn reserve_if_large(
         &self,
         bytes: u64,
         connection: &Arc<Connection>,
@@ -136,7 +136,7 @@ mod tests {
         for (bytes, needs_share) in [(100, false), (101, true)] {
             let share = member
                 .resources()
-                .reserve(bytes, &Arc::default())
+                .reserve_if_large(bytes, &Arc::default())
                 .await
                 .expect("the budget has free memory");
             assert_eq!(share.is_some(), needs_share, "{bytes} bytes");

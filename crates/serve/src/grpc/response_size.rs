@@ -37,8 +37,11 @@ impl ResponseSize for DeleteRangeRequest {
 
 impl ResponseSize for TxnRequest {
     fn response_bytes(&self, server: &Server, identity: &Identity) -> u64 {
-        let is_permitted =
-            || Permissions::for_reads(&server.auth(), identity.info()).check_txn(self).is_ok();
+        let is_permitted = || {
+            Permissions::without_lease_checks(&server.auth(), identity.info())
+                .check_txn(self)
+                .is_ok()
+        };
         if server.is_auth_enabled() && !is_permitted() {
             return 0;
         }

@@ -153,7 +153,7 @@ async fn call_with_audit<T>(
     let Incoming { method, caller, .. } = &incoming;
     // `requester.call` only starts the audit record. The record is logged when it is completed or dropped, so a
     // cancelled call is logged too.
-    let audit = match caller.audited() {
+    let audit = match caller.audit_requester() {
         Some(requester) => requester.call(*method, &request)?,
         None => None,
     };

@@ -16,7 +16,7 @@ use prost::Message;
 use server::describe;
 
 /// The size of a range response.
-pub(super) struct Extent {
+pub(super) struct RangeResponseSize {
     /// The number of key-value pairs in the response.
     pub records: usize,
     /// The number of keys in the range. It exceeds `records` if `limit` truncates the result, or with `count_only`.
@@ -50,7 +50,7 @@ pub(super) fn delete_range(data: &Bytes, response: Option<&DeleteRangeResponse>)
 }
 
 /// Returns the details of a range.
-pub(super) fn range(request: &RangeRequest, extent: Option<Extent>) -> RequestDetails {
+pub(super) fn range(request: &RangeRequest, extent: Option<RangeResponseSize>) -> RequestDetails {
     RequestDetails {
         request_count: 0,
         request_size: size(request),
@@ -61,7 +61,7 @@ pub(super) fn range(request: &RangeRequest, extent: Option<Extent>) -> RequestDe
 }
 
 /// Returns the details of a transaction from `data`, its encoded raft entry.
-pub(super) fn logged_txn(data: &Bytes, response: Option<&TxnResponse>) -> RequestDetails {
+pub(super) fn txn_from_entry(data: &Bytes, response: Option<&TxnResponse>) -> RequestDetails {
     txn(&decode_entry(data).txn.unwrap_or_default(), response)
 }
 
@@ -121,10 +121,10 @@ mod tests {
             let response = TxnResponse { succeeded, ..TxnResponse::default() };
             let expected =
                 [saturating_i64(ops.len()), ops.iter().map(size).sum(), 0, size(&response)];
-            assert_eq!(numbers(&logged_txn(&data, Some(&response))), expected);
+            assert_eq!(numbers(&txn_from_entry(&data, Some(&response))), expected);
         }
         assert_eq!(
-            numbers(&logged_txn(&data, None)),
+            numbers(&txn_from_entry(&data, None)),
             [0; 4],
             "a rejected transaction counts as zero"
         );
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn the_stats_of_a_range_count_all_keys_despite_its_limit() {
         let request = RangeRequest { key: "a".into(), limit: 2, ..RangeRequest::default() };
-        let extent = Extent { records: 2, count: 5, bytes: 70 };
+        let extent = RangeResponseSize { records: 2, count: 5, bytes: 70 };
         assert_eq!(numbers(&range(&request, Some(extent))), [0, size(&request), 5, 70]);
         assert_eq!(numbers(&range(&request, None)), [0, size(&request), 0, 0]);
     }

@@ -109,7 +109,9 @@ impl Resources {
         done: impl FnOnce(Result<BudgetedResponse<W::Response>, Status>) + Send + 'static,
     ) {
         // Depending on its settings, the audit log rejects changes while its file cannot be written.
-        if let Some(Err(error)) = caller.connection.audit.as_ref().map(|audit| audit.check()) {
+        if let Some(Err(error)) =
+            caller.connection.audit.as_ref().map(|audit| audit.check_log_writable())
+        {
             return done(Err(error));
         }
         let slow_log = self.slow_log(W::METHOD, &caller.connection);
@@ -211,7 +213,7 @@ write!(
     DeleteRange,
     stats::delete_range
 );
-write!(TxnRequest, txn, Txn, TxnResponse, Txn, stats::logged_txn);
+write!(TxnRequest, txn, Txn, TxnResponse, Txn, stats::txn_from_entry);
 
 #[cfg(test)]
 mod tests {

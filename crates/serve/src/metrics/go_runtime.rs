@@ -58,7 +58,7 @@ fn memory(page: &mut Page, memory: &Memory) {
         (
             "go_memstats_heap_idle_bytes",
             "Number of heap bytes waiting to be used. Equals to /memory/classes/heap/released:bytes + /memory/classes/heap/free:bytes.",
-            memory.idle() as f64,
+            memory.non_resident() as f64,
         ),
         (
             "go_memstats_heap_inuse_bytes",
@@ -68,7 +68,7 @@ fn memory(page: &mut Page, memory: &Memory) {
         (
             "go_memstats_heap_released_bytes",
             "Number of heap bytes released to OS. Equals to /memory/classes/heap/released:bytes.",
-            memory.idle() as f64,
+            memory.non_resident() as f64,
         ),
         (
             "go_memstats_heap_sys_bytes",

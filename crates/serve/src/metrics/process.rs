@@ -43,7 +43,7 @@ pub(crate) struct Memory {
 
 impl Memory {
     /// Returns the allocated memory that is not resident.
-    pub(crate) fn idle(&self) -> u64 {
+    pub(crate) fn non_resident(&self) -> u64 {
         self.data.saturating_sub(self.resident_private)
     }
 }

@@ -126,7 +126,7 @@ impl Tracer {
 
 impl Span {
     /// Starts the child span (`InnerSpan`) after the request has been decoded. The call's own span is already running.
-    pub(crate) fn start(&mut self, operation: Operation) {
+    pub(crate) fn start_inner(&mut self, operation: Operation) {
         let id = self.tracer.random().to_be_bytes();
         self.inner = Some(InnerSpan { id, operation, start_ns: now_ns() });
     }

@@ -178,7 +178,7 @@ mod tests {
         single.put("old", "value");
         let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
         let removed = format_id(other.id);
-        single.member.change(&Change::Add(other), Box::new(drop));
+        single.member.propose_change(&Change::Add(other), Box::new(drop));
         single.settle();
         // The added member never runs, so these two entries are not committed.
         let lost = [(); 2].map(|()| single.submit(put("lost", "value")));

@@ -30,7 +30,7 @@ limits::limit! {
     const JOIN_REPLY_TIMEOUT: Duration = Duration::from_secs(10), random_min Duration::from_millis(100);
     /// Time that a member of a new cluster waits for the reply of each other initial member. It is short, because most
     /// of them have not started either. A joining member waits equally long for further replies after one has matched.
-    const FOUNDERS_REPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
+    const NEW_CLUSTER_REPLY_TIMEOUT: Duration = Duration::from_secs(1), random_min Duration::from_millis(100);
     /// Time for which a member that joins a cluster repeats its requests if the replies are inconclusive: some
     /// members do not reply and the other replies do not match its flags, or the replies contain different ids for it.
     /// If no member replies, the start fails without a retry.
@@ -58,7 +58,7 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
     let initial = initial.map_err(Fatal::ended("start"))??;
     let own = initial.own_member();
     let others = initial.members.iter().filter(|member| member.id != own.id);
-    let timeout = FOUNDERS_REPLY_TIMEOUT.get();
+    let timeout = NEW_CLUSTER_REPLY_TIMEOUT.get();
     let replies = join_few(others.flat_map(|member| &member.peer_urls).map(|url| async move {
         let (_, members) = request_members(dialer, url, timeout).await.ok()?;
         Some((members, request_version(dialer, url, timeout).await))
@@ -147,7 +147,7 @@ impl JoinedCluster {
         let ids = match_by_urls(&config.initial_cluster, &members, PeerUrlMatcher::new())?;
         let own = ids.iter().find(|(name, _)| *name == config.name);
         let &(_, id) = own.ok_or_else(|| {
-            invalid(format!(
+            initial_cluster_error(format!(
                 "couldn't find local name {:?} in the initial cluster configuration",
                 config.name
             ))
@@ -210,7 +210,7 @@ impl Replies {
             let reply_timeout = if replies.matches.is_empty() {
                 JOIN_REPLY_TIMEOUT.get() * 2
             } else {
-                FOUNDERS_REPLY_TIMEOUT.get()
+                NEW_CLUSTER_REPLY_TIMEOUT.get()
             };
             let Ok(Some((url, reply))) = timeout(reply_timeout, pending.next()).await else {
                 return replies;
@@ -249,7 +249,7 @@ impl Replies {
                 if may_retry {
                     return Ok(None);
                 }
-                return Err(invalid(format!(
+                return Err(initial_cluster_error(format!(
                     "the other members report different ids of this member, {other:x} and {:x}: start it again when \
                      all of them have the current membership",
                     joined.id
@@ -264,7 +264,7 @@ impl Replies {
             // The members that did not reply may have a newer membership.
             Some(_) if !failures.is_empty() && may_retry => Ok(None),
             Some(error) => Err(error),
-            None => Err(invalid(format!(
+            None => Err(initial_cluster_error(format!(
                 "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({})",
                 failures.join("; ")
             ))),
@@ -283,7 +283,7 @@ fn match_by_urls<'a>(
     mut matcher: PeerUrlMatcher,
 ) -> Result<Vec<(&'a str, u64)>, Fatal> {
     if initial.urls.len() != members.len() {
-        return Err(invalid(format!(
+        return Err(initial_cluster_error(format!(
             "error validating peerURLs: member count is unequal: {} are listed and the cluster has {}; list every member of `etcdctl member list`",
             initial.urls.len(),
             members.len()
@@ -304,7 +304,7 @@ fn match_by_urls<'a>(
         // Two names in the flags cannot be the same member.
         let member = member.filter(|member| matched_ids.insert(member.id));
         let unmatched = || {
-            invalid(format!(
+            initial_cluster_error(format!(
                 "error validating peerURLs: unmatched member while checking PeerURLs: {name}={} is no member's",
                 urls.join(",")
             ))
@@ -349,7 +349,7 @@ pub(super) async fn request_version(
     Versions::read(&reply.ok()?.body)?.cluster()
 }
 
-fn invalid(reason: String) -> Fatal {
+fn initial_cluster_error(reason: String) -> Fatal {
     Fatal::Config { field: "initial-cluster", reason }
 }
 

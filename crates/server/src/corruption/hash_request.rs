@@ -93,7 +93,7 @@ fn parse_reply(reply: &PeerResponse) -> Result<MemberHash, (HashError, String)> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_api::mock::{MockMember, json_of};
+    use crate::peer_api::mock::{MockMember, padded_json};
     use mvcc::KeyHash;
 
     fn parse(status: u16, body: &str) -> Result<MemberHash, HashError> {
@@ -107,7 +107,7 @@ mod tests {
     async fn the_size_of_a_reply_with_a_hash_is_limited() {
         let other = MockMember::start(|path, _| match path {
             // `json_of` pads the reply to 60 bytes.
-            "/members/hashkv" => (200, json_of(60, r#"{"header":{"revision":7},"hash":9}"#)),
+            "/members/hashkv" => (200, padded_json(60, r#"{"header":{"revision":7},"hash":9}"#)),
             _ => (404, Vec::new()),
         });
         let (_dir, server) = other.start_follower().await;

@@ -107,14 +107,14 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_api::mock::{MockMember, json_of};
+    use crate::peer_api::mock::{MockMember, padded_json};
     use crate::test_clock::assert_waits;
 
     #[tokio::test]
     async fn the_size_of_a_reply_with_the_hash_of_changes_is_limited() {
         let other = MockMember::start(|path, _| match path {
             // `json_of` pads the body to 30 bytes.
-            "/quorate/history/2-9" => (200, json_of(30, r#"{"hash":7,"to":9}"#)),
+            "/quorate/history/2-9" => (200, padded_json(30, r#"{"hash":7,"to":9}"#)),
             _ => (404, Vec::new()),
         });
         let (_dir, server) = other.start_follower().await;

@@ -3,7 +3,7 @@
 //! The member's connections to its peers do not exist yet, so each request opens its own connection.
 
 use super::hash_request::{key_hash_request, to_peer_hash};
-use super::{PeerHash, has_same_keys};
+use super::{PeerHash, may_serve_clients};
 use crate::boot::bootstrap::Booted;
 use crate::join_few::join_few;
 use crate::{Config, Fatal};
@@ -53,7 +53,7 @@ impl InitialCheck {
         let own = tokio::task::spawn_blocking(move || keys.hash_by_revision(0)).await;
         let own = own.map_err(Fatal::ended("start"))??;
         let others = self.request_hashes(own.hash_revision).await;
-        if !has_same_keys(self.id, own, &others) {
+        if !may_serve_clients(self.id, own, &others) {
             let error = Fatal::Inconsistent { member: local_member_id };
             tracing::error!(%error, "checkInitialHashKV failed");
             return Err(error);

@@ -42,7 +42,7 @@ fn a_member_serves_clients_unless_another_has_different_keys() {
         (vec![no_hash(2, HashError::Failed), no_hash(3, HashError::Failed)], true),
     ];
     for (others, same) in cases {
-        assert_eq!(has_same_keys(LOCAL_ID, own, &others), same, "{others:?}");
+        assert_eq!(may_serve_clients(LOCAL_ID, own, &others), same, "{others:?}");
     }
 }
 

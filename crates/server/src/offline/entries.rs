@@ -14,7 +14,7 @@ const V3_5: Version = Version { major: 3, minor: 5, patch: 0 };
 const V3_6: Version = Version { major: 3, minor: 6, patch: 0 };
 
 /// Returns the reason why servers of `release` cannot apply an entry, if there is one.
-pub(super) fn unknown_to(release: Version, entry: &Entry) -> Option<String> {
+pub(super) fn incompatibility_with(release: Version, entry: &Entry) -> Option<String> {
     if entry.r#type() != EntryType::EntryNormal || entry.data().is_empty() {
         return None;
     }
@@ -95,28 +95,28 @@ mod tests {
     #[test]
     fn an_entry_is_unknown_to_releases_older_than_its_fields() {
         let put = InternalRaftRequest { put: Some(PutRequest::default()), ..Default::default() };
-        assert_eq!(unknown_to(release(4), &entry(&put)), None);
-        assert_eq!(unknown_to(release(4), &Entry::default()), None);
+        assert_eq!(incompatibility_with(release(4), &entry(&put)), None);
+        assert_eq!(incompatibility_with(release(4), &Entry::default()), None);
         let add = AuthUserAddRequest { hashed_password: "x".to_owned(), ..Default::default() };
         let add = InternalRaftRequest { auth_user_add: Some(add), ..Default::default() };
-        let reason = unknown_to(release(4), &entry(&add)).unwrap();
+        let reason = incompatibility_with(release(4), &entry(&add)).unwrap();
         assert!(reason.contains("auth_user_add.hashedPassword, known since etcd 3.5"), "{reason}");
-        assert_eq!(unknown_to(release(5), &entry(&add)), None);
+        assert_eq!(incompatibility_with(release(5), &entry(&add)), None);
         let status = InternalRaftRequest {
             auth_status: Some(AuthStatusRequest {}),
             ..InternalRaftRequest::default()
         };
-        let reason = unknown_to(release(4), &entry(&status)).unwrap();
+        let reason = incompatibility_with(release(4), &entry(&status)).unwrap();
         assert!(reason.contains("auth_status, known since etcd 3.5"), "{reason}");
-        assert_eq!(unknown_to(release(5), &entry(&status)), None);
+        assert_eq!(incompatibility_with(release(5), &entry(&status)), None);
     }
 
     #[test]
     fn a_cluster_version_entry_is_unknown_to_older_releases() {
         let set = ClusterVersionSetRequest { ver: "3.6.0".to_owned() };
         let set = InternalRaftRequest { cluster_version_set: Some(set), ..Default::default() };
-        assert!(unknown_to(release(5), &entry(&set)).unwrap().contains("3.6.0"));
-        assert_eq!(unknown_to(release(6), &entry(&set)), None);
+        assert!(incompatibility_with(release(5), &entry(&set)).unwrap().contains("3.6.0"));
+        assert_eq!(incompatibility_with(release(6), &entry(&set)), None);
     }
 
     #[test]
@@ -141,14 +141,14 @@ mod tests {
         assert_eq!(first(&request), Some(release(9)));
         let change = Entry { r#type: Some(EntryType::EntryConfChange.into()), ..entry(&request) };
         assert_eq!(first_release(&change), None);
-        assert_eq!(unknown_to(release(4), &change), None);
+        assert_eq!(incompatibility_with(release(4), &change), None);
     }
 
     #[test]
     fn v2_requests_are_known_to_etcd_3_5_but_not_to_3_6() {
         // A v2 request with the method `PUT` and the path `/0/x`, as etcd 3.5 encodes it.
         let old = Entry { data: Some(b"\x12\x03PUT\x1a\x04/0/x"[..].into()), ..Entry::default() };
-        assert_eq!(unknown_to(release(5), &old), None);
-        assert!(unknown_to(release(6), &old).unwrap().contains("v2"));
+        assert_eq!(incompatibility_with(release(5), &old), None);
+        assert!(incompatibility_with(release(6), &old).unwrap().contains("v2"));
     }
 }

@@ -124,7 +124,7 @@ pub fn export(
 /// Rejects entries that etcd's `release` cannot apply.
 fn check_entries(release: Version, entries: &[Entry], data_dir: &Path) -> Result<(), Fatal> {
     for entry in entries {
-        if let Some(reason) = entries::unknown_to(release, entry) {
+        if let Some(reason) = entries::incompatibility_with(release, entry) {
             let reason = format!(
                 "etcd {}.{} cannot apply entry {} of the log: {reason}. Start quorate on {} once \
                  more and stop it with SIGTERM, so that the entry is applied, or name a later \
@@ -380,7 +380,7 @@ mod tests {
         let with_learner = Source::new(Config::default(), |single| {
             let learner = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
             let learner = member::Member { is_learner: true, ..learner };
-            single.member.change(&Change::Add(learner), Box::new(drop));
+            single.member.propose_change(&Change::Add(learner), Box::new(drop));
             single.settle();
             single.sync_store();
         });

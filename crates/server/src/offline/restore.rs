@@ -425,7 +425,7 @@ mod tests {
         let removed = member::Member::new("", urls, "etcd-cluster", None);
         let removed = member::Member { is_learner: true, ..removed };
         for change in [Change::Add(removed.clone()), Change::Remove(removed.id)] {
-            single.member.change(&change, Box::new(drop));
+            single.member.propose_change(&change, Box::new(drop));
             single.settle();
         }
         let auth_role_add = Some(AuthRoleAddRequest { name: "role".to_owned() });
@@ -453,7 +453,7 @@ mod tests {
         assert_eq!(ids, [removed.id]);
         // The role and the lease of the backup were kept.
         assert_eq!(shared.auth().roles().collect::<Vec<_>>(), ["role"]);
-        assert_eq!(shared.expiry().by_expiry(), [7]);
+        assert_eq!(shared.expiry().ids_by_deadline(), [7]);
     }
 
     #[test]

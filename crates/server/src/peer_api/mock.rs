@@ -117,12 +117,12 @@ fn serve(stream: TcpStream, cluster_id: &str, replies: &Mutex<Replies>) -> std::
 }
 
 /// Pads the JSON `text` with spaces to a length of `bytes`.
-pub(crate) fn json_of(bytes: usize, text: &str) -> Vec<u8> {
+pub(crate) fn padded_json(bytes: usize, text: &str) -> Vec<u8> {
     format!("{text:bytes$}").into_bytes()
 }
 
 /// Encodes a message, and adds an unknown field so that the result has the length `bytes`.
-pub(crate) fn message_of(bytes: usize, message: &impl Message) -> Vec<u8> {
+pub(crate) fn padded_message(bytes: usize, message: &impl Message) -> Vec<u8> {
     // The tag of field 15 with wire type 2 (length-delimited). The tag and the length take one byte each.
     const FIELD_15: u8 = 15 << 3 | 2;
     let mut encoded = message.encode_to_vec();

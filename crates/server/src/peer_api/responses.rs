@@ -178,7 +178,7 @@ mod tests {
     use crate::Config;
     use crate::peer_api::leader::LEADER_REQUEST_BYTES_MAX;
     use crate::peer_api::mock::MockMember;
-    use crate::peer_api::mock::{json_of, message_of};
+    use crate::peer_api::mock::{padded_json, padded_message};
     use crate::simulated::testing::put;
     use crate::{RENEWALS_PATH, RenewBatchRequest, RenewBatchResponse};
     use api::etcdserverpb::{
@@ -384,12 +384,12 @@ mod tests {
             reply.expect("the member replies").status
         };
         let hash = |bytes| {
-            let body = json_of(bytes, r#"{"revision":0}"#).into();
+            let body = padded_json(bytes, r#"{"revision":0}"#).into();
             PeerRequest { body, ..PeerRequest::get("/members/hashkv", 1000) }
         };
         assert_eq!([status(hash(30)).await, status(hash(31)).await], [200, 400]);
         let renewal = |bytes| {
-            let body = message_of(bytes, &LeaseKeepAliveRequest { id: 7 }).into();
+            let body = padded_message(bytes, &LeaseKeepAliveRequest { id: 7 }).into();
             PeerRequest::post_protobuf("/leases", body, 1000)
         };
         // 404 shows that the request within the limit was read: there is no such lease.

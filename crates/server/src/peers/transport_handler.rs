@@ -198,7 +198,7 @@ mod tests {
             Change::Add(present.clone()),
         ];
         for change in changes {
-            single.member.change(&change, Box::new(drop));
+            single.member.propose_change(&change, Box::new(drop));
             single.settle();
         }
         let shared = single.member.shared();

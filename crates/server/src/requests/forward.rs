@@ -226,7 +226,7 @@ fn timed_out() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_api::mock::{MockMember, json_of, message_of};
+    use crate::peer_api::mock::{MockMember, padded_json, padded_message};
     use crate::test_clock::assert_takes;
     use api::etcdserverpb::LeaseTimeToLiveResponse;
     use std::collections::BTreeMap;
@@ -248,9 +248,9 @@ mod tests {
             // `message_of` and `json_of` pad a reply to the given number of bytes.
             match path {
                 _ if *count > 2 => (404, Vec::new()),
-                "/leases" => (200, message_of(40 + excess, &renewed)),
-                "/leases/internal" => (200, message_of(80 + excess, &times)),
-                "/members/promote/9" => (200, json_of(80 + excess, &members)),
+                "/leases" => (200, padded_message(40 + excess, &renewed)),
+                "/leases/internal" => (200, padded_message(80 + excess, &times)),
+                "/members/promote/9" => (200, padded_json(80 + excess, &members)),
                 _ => (404, Vec::new()),
             }
         }

@@ -294,7 +294,7 @@ impl Shared {
             return waiter(Outcome::at_once(Ok(Reply::Done)));
         }
         // Confirm the leadership in the same way as for a linearizable read.
-        self.confirm(waiter);
+        self.submit_linearizable_read(waiter);
     }
 
     /// Renews a lease if this member measures the time of leases. Does not confirm the leadership.

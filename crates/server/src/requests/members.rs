@@ -245,7 +245,7 @@ impl Server {
     async fn configure(&self, change: ConfChange) -> Result<Arc<Cluster>, Error> {
         let (kind, member) = (change.r#type(), change.node_id());
         let (waiter, result) = waiter();
-        self.shared.configure(change, waiter);
+        self.shared.submit_conf_change(change, waiter);
         result_of(result).await?;
         tracing::info!(
             local_member_id = peer::identity::format_id(self.shared.id),
@@ -310,7 +310,7 @@ fn log_transferred(from: u64, to: u64, began: Instant) {
 
 impl Shared {
     /// Proposes a membership change, and returns its id. The waiter is called once raft uses the new configuration.
-    pub(crate) fn configure(&self, change: ConfChange, waiter: Waiter) -> u64 {
+    pub(crate) fn submit_conf_change(&self, change: ConfChange, waiter: Waiter) -> u64 {
         let id = self.ids.next();
         let change = ConfChange { id: Some(id), ..change };
         self.register(id, RequestKind::Change, Input::Configure { id, change }, waiter);

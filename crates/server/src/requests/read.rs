@@ -31,8 +31,14 @@ impl Server {
 
     /// Like [`Server::linearizable`], but does not wait. The waiter is called with the result, possibly before this
     /// function returns.
+    pub fn submit_linearizable_read(&self, waiter: Waiter) {
+        self.shared.submit_linearizable_read(waiter);
+    }
+
+    /// The old name of [`Server::submit_linearizable_read`].
+    #[deprecated(note = "use `submit_linearizable_read`")]
     pub fn confirm(&self, waiter: Waiter) {
-        self.shared.confirm(waiter);
+        self.submit_linearizable_read(waiter);
     }
 
     /// Returns true if linearizable reads currently need not wait: this member is the leader and the only member,
@@ -77,8 +83,8 @@ impl Server {
 }
 
 impl Shared {
-    /// See [`Server::confirm`].
-    pub(crate) fn confirm(&self, waiter: Waiter) {
+    /// See [`Server::submit_linearizable_read`].
+    pub(crate) fn submit_linearizable_read(&self, waiter: Waiter) {
         if self.is_single_voter_leader() {
             return waiter(Outcome::at_once(Ok(Reply::Done)));
         }

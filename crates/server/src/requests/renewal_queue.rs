@@ -20,13 +20,13 @@ pub(crate) struct ForwardedRenewal {
 
 /// The sending end of the queue. It accepts renewals only while the leader is known to accept batches.
 #[derive(Debug)]
-pub(crate) struct Renewals {
+pub(crate) struct RenewalQueue {
     sender: mpsc::Sender<ForwardedRenewal>,
     /// The id of the leader if it has identified itself as Quorate, otherwise 0. Only Quorate accepts batches.
     quorate_leader: AtomicU64,
 }
 
-impl Renewals {
+impl RenewalQueue {
     pub(crate) fn channel() -> (Self, mpsc::Receiver<ForwardedRenewal>) {
         let (sender, queue) = mpsc::channel(FORWARDED_RENEWALS_MAX.get());
         (Self { sender, quorate_leader: AtomicU64::new(0) }, queue)

@@ -77,14 +77,14 @@ fn parse_version(body: &[u8]) -> Option<Version> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_api::mock::{MockMember, json_of};
+    use crate::peer_api::mock::{MockMember, padded_json};
 
     #[tokio::test]
     async fn the_size_of_a_reply_with_versions_is_limited() {
         // `random_min` only restricts the values that are drawn from a seed, so a test can set a lower one.
         let _limit = VERSION_REPLY_BYTES_MAX.set(50);
         let other = MockMember::start(|path, _| match path {
-            "/version" => (200, json_of(50, r#"{"etcdserver":"3.5.1"}"#)),
+            "/version" => (200, padded_json(50, r#"{"etcdserver":"3.5.1"}"#)),
             _ => (404, Vec::new()),
         });
         let (_dir, server) = other.start_follower().await;

@@ -149,7 +149,7 @@ impl Member {
         let (known, unknown): (Vec<_>, Vec<_>) =
             images.into_iter().partition(|(message, _)| self.parts.peers.has_peer(message.to()));
         for (message, _) in unknown {
-            self.unreachable(message.to());
+            self.report_unreachable(message.to());
             self.snapshot_sent(message.to(), SnapshotStatus::Failure);
         }
         known
@@ -175,7 +175,7 @@ impl Member {
 
     /// Stops a removed member. The simulation calls this after [`REMOVED_EXIT_DELAY`], or when another member reports
     /// the removal.
-    pub fn removed(&self) {
+    pub fn stop_removed(&self) {
         self.shared().stop_removed();
     }
 
@@ -207,13 +207,13 @@ impl Member {
     }
 
     /// Proposes a membership change. Returns its id, and the change as it is in the log.
-    pub fn change(&self, change: &Change, waiter: Waiter) -> (u64, ConfChange) {
+    pub fn propose_change(&self, change: &Change, waiter: Waiter) -> (u64, ConfChange) {
         let change = match change {
             Change::Add(member) => members::addition(member),
             Change::Remove(id) => members::removal(*id),
             Change::Promote(id) => members::promotion(*id),
         };
-        let id = self.shared().configure(change.clone(), waiter);
+        let id = self.shared().submit_conf_change(change.clone(), waiter);
         (id, ConfChange { id: Some(id), ..change })
     }
 
@@ -239,7 +239,7 @@ impl Member {
     }
 
     /// Reports that another member was unreachable.
-    pub fn unreachable(&mut self, id: u64) {
+    pub fn report_unreachable(&mut self, id: u64) {
         self.send_to_driver(Input::Unreachable(id));
     }
 }

@@ -354,7 +354,7 @@ impl<O: EventHandler> ApplyStage<O> {
                     expiry.revoke(id);
                 }
                 LeaseEvent::Checkpointed { id, remaining } => {
-                    expiry.checkpoint(id, remaining, now);
+                    expiry.checkpoint_applied(id, remaining, now);
                 }
             }
         }

@@ -263,7 +263,7 @@ impl Driver {
             last_index: self.raw.last_index(),
             stable: self.raw.stable_index(),
             // Stricter than raft's method of the same name: true only if reads need no read index.
-            is_single_voter_leader: self.local_reads_from.is_some_and(|from| from <= self.applied),
+            has_local_reads: self.local_reads_from.is_some_and(|from| from <= self.applied),
         }
     }
 
@@ -449,7 +449,7 @@ impl Driver {
     /// Campaigns if the leader has exited and it is this member's turn to replace it (`fast_election.rs`).
     fn campaign_in_turn(&mut self) {
         let raw = &self.raw;
-        if self.fast_election.is_turn(self.id, self.ticks, || raw.status()) {
+        if self.fast_election.poll_campaign_turn(self.id, self.ticks, || raw.status()) {
             // A member that cannot campaign waits for the usual election.
             let _ = self.raw.campaign();
         }

@@ -68,7 +68,7 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         published.committed.store(state.committed, Ordering::Release);
         // Publish this flag before any message is sent. After a message to a new member, that member may serve or
         // commit entries that this member has not applied, so linearizable reads here then need a read index.
-        published.is_single_voter_leader.store(state.is_single_voter_leader, Ordering::Release);
+        published.is_single_voter_leader.store(state.has_local_reads, Ordering::Release);
         if let Some(soft_state) = out.soft_state.take() {
             if !state.leads && self.shared.leads() {
                 // Only the leader measures the time of leases.
@@ -151,7 +151,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
     }
 
     fn replaced(&mut self, revision: i64, compacted: i64) {
-        self.changes.replaced(revision, compacted);
+        self.changes.send_store_replaced(revision, compacted);
     }
 
     fn member_added(&mut self, id: u64, peer_urls: &[String]) {

@@ -139,7 +139,7 @@ impl ChangesSender {
     }
 
     /// Reports that a snapshot has replaced the store.
-    pub(crate) fn replaced(&self, revision: i64, compacted: i64) {
+    pub(crate) fn send_store_replaced(&self, revision: i64, compacted: i64) {
         // The thread may have exited, and then there are no watchers.
         let _ = self.inputs.send(Input::Replaced { revision, compacted });
     }

@@ -63,7 +63,7 @@ impl HubStage {
 
     /// Processes `first`, an input that the caller has already received, and then up to `WATCH_INPUTS_MAX` inputs from
     /// the queue, without waiting. Returns false if the thread must stop.
-    pub(crate) fn take(&mut self, first: Option<Input>) -> bool {
+    pub(crate) fn process_inputs(&mut self, first: Option<Input>) -> bool {
         let Self { hub, inputs, streams, views, .. } = self;
         for input in first.into_iter().chain(inputs.try_iter().take(WATCH_INPUTS_MAX.get())) {
             match input {
@@ -121,7 +121,9 @@ impl HubStage {
                 None => None,
             };
             let first = receive(&self.inputs, &self.parker, deadline);
-            if matches!(first, Err(RecvTimeoutError::Disconnected)) || !self.take(first.ok()) {
+            if matches!(first, Err(RecvTimeoutError::Disconnected))
+                || !self.process_inputs(first.ok())
+            {
                 return;
             }
             if retry_at.is_none_or(|retry_at| retry_at <= Instant::now()) {
@@ -227,11 +229,11 @@ mod tests {
         let (reads, failed_sends) = (Arc::new(AtomicBool::new(true)), Arc::default());
         let stream = watches.open(Box::new(LateClient { reads, failed_sends, responses }));
         stream.commands().create(WatchOptions { key: "key".into(), ..<_>::default() });
-        assert!(stage.take(None));
+        assert!(stage.process_inputs(None));
         // The counts are those of streams, watchers and lagging watchers.
         assert_eq!((stage.hub.counts(), received.len()), ([1, 1, 0], 1));
         drop(stream);
-        assert!(stage.take(None));
+        assert!(stage.process_inputs(None));
         assert_eq!(stage.hub.counts(), [0, 0, 0]);
     }
 
@@ -242,7 +244,7 @@ mod tests {
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);
         let try_send_input = || watches.inputs.try_send(Input::PeriodicProgress { id: 1 }).is_ok();
         assert_eq!([(); 4].map(|()| try_send_input()), [true, true, true, false]);
-        assert!(stage.take(None) && !stage.has_inputs());
+        assert!(stage.process_inputs(None) && !stage.has_inputs());
         assert!(try_send_input());
     }
 }

@@ -183,7 +183,7 @@ fn a_member_of_a_larger_cluster_does_not_start_without_its_log() {
     let mut member = directory.run().expect("it was stopped");
     let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
     let other = member::Member { is_learner: true, ..other };
-    member.change(&Change::Add(other), Box::new(drop));
+    member.propose_change(&Change::Add(other), Box::new(drop));
     settle(&mut member).expect("a disk that works");
     let applied = member.applied();
     directory.stop(member);

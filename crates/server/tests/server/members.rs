@@ -26,7 +26,10 @@ fn settle(member: &mut Member) {
 
 fn change(member: &mut Member, change: &Change) -> Receiver<RequestResult> {
     let (sender, result) = sync_channel(1);
-    member.change(change, Box::new(move |its| sender.send(its.answer).expect("this test waits")));
+    member.propose_change(
+        change,
+        Box::new(move |its| sender.send(its.answer).expect("this test waits")),
+    );
     settle(member);
     result
 }

@@ -66,7 +66,7 @@ pub(super) enum Fault {
 
 impl Disk {
     /// Counts an operation. Returns an error if `fault` makes this operation fail.
-    pub(super) fn count(&mut self, operation: Operation, path: &Path) -> Result<()> {
+    pub(super) fn count_or_fail(&mut self, operation: Operation, path: &Path) -> Result<()> {
         self.operations += 1;
         let mut kind = io::ErrorKind::Other;
         let fails = match &mut self.fault {
@@ -121,7 +121,7 @@ impl Disk {
     }
 
     /// Returns the parent directory of `path`, and the last name in the path.
-    pub(super) fn split(
+    pub(super) fn parent_and_name(
         &self,
         path: &Path,
     ) -> std::result::Result<(NodeId, String), io::ErrorKind> {

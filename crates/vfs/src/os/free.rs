@@ -23,7 +23,7 @@ limits::limit! {
     /// Bytes of a removed file that are freed in one step. A higher limit would delay the syncs of other files longer.
     const FREED_BYTES: u64 = 8 << 20, random_min 1;
     /// Free bytes on a disk below which a removed file is freed at once, because the next write needs its space.
-    const SHORT_DISK_BYTES: u64 = 1 << 30, random_min 1;
+    const LOW_DISK_SPACE_BYTES: u64 = 1 << 30, random_min 1;
 }
 
 /// The files that the thread must still free, or `None` if the thread is not running.
@@ -83,7 +83,7 @@ pub(super) fn free_bytes(file: &File) -> io::Result<u64> {
 
 /// Returns the next length of a file that is being freed, on a disk with `free_bytes` free bytes.
 fn next_len(len: u64, free_bytes: u64) -> u64 {
-    if free_bytes < SHORT_DISK_BYTES.get() { 0 } else { len.saturating_sub(FREED_BYTES.get()) }
+    if free_bytes < LOW_DISK_SPACE_BYTES.get() { 0 } else { len.saturating_sub(FREED_BYTES.get()) }
 }
 
 fn truncate_in_steps(file: &File) -> io::Result<()> {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_file_is_freed_in_steps_or_at_once_if_space_is_short() {
-        let _limits = (FREED_BYTES.set(10), SHORT_DISK_BYTES.set(1000));
+        let _limits = (FREED_BYTES.set(10), LOW_DISK_SPACE_BYTES.set(1000));
         let steps = std::iter::successors(Some(25), |len| (*len > 0).then(|| next_len(*len, 1000)));
         assert_eq!(steps.collect::<Vec<_>>(), [25, 15, 5, 0]);
         assert_eq!(next_len(25, 999), 0);

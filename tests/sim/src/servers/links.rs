@@ -35,7 +35,7 @@ impl World {
     fn report_unreachable(&mut self, n: u64, message: &Message) {
         let to = message.to();
         if let Some(member) = self.process(n) {
-            member.unreachable(to);
+            member.report_unreachable(to);
             self.wake(n);
         }
     }

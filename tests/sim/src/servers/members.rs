@@ -81,7 +81,7 @@ impl World {
                 .add(Point::EarlyPromotionsRejected, u64::from(error == Api::LearnerNotReady));
             return self.client_done(index, seq);
         }
-        let (id, proposal) = member.change(change, waiter);
+        let (id, proposal) = member.propose_change(change, waiter);
         self.history.submitted(id, Proposal::Change(proposal));
         self.clients[index].requests.insert(seq, id);
         if let Change::Promote(id) = change {

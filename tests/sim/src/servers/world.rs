@@ -251,7 +251,7 @@ impl World {
             }
             Event::Removed(n, incarnation) if self.is_current(n, incarnation) => {
                 if let Some(member) = self.process(n) {
-                    member.removed();
+                    member.stop_removed();
                 }
                 self.handle_step(n);
             }

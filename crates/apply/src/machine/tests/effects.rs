@@ -142,14 +142,14 @@ fn checkpoints_are_stored_from_cluster_version_3_6_on_and_a_zero_removes_them() 
 fn a_rejected_member_is_not_passed_to_raft() {
     let mut machine = machine();
     let member = |id, url: &str| Member { id, ..Member::new("", vec![url.to_owned()], "", None) };
-    let first = machine.propose_member(&member(1, "http://h:1"));
+    let first = machine.try_add_member(&member(1, "http://h:1"));
     assert!(first.change.is_some() && first.rejected.is_none());
     let before = machine.store.buckets().get(Bucket::Meta, b"confState").cloned();
-    let second = machine.propose_member(&member(2, "http://h:1"));
+    let second = machine.try_add_member(&member(2, "http://h:1"));
     assert_eq!((second.rejected, second.change), (Some(Rejected::PeerUrlExists), None));
     assert_eq!(machine.cluster().members().len(), 1);
     assert_eq!(machine.store.buckets().get(Bucket::Meta, b"confState").cloned(), before);
-    let third = machine.propose_member(&member(3, "http://h:2"));
+    let third = machine.try_add_member(&member(3, "http://h:2"));
     assert!(third.change.is_some());
     assert_ne!(machine.store.buckets().get(Bucket::Meta, b"confState").cloned(), before);
 }

@@ -25,7 +25,7 @@ async fn start() -> (FakeServer, Service) {
         // The interval and the timeout of pings.
         keepalive: (Duration::ZERO, Duration::from_secs(9)),
         // The paths of the TLS files: none.
-        files: Default::default(),
+        tls_files: Default::default(),
         insecure_transport: true,
         insecure_skip_verify: false,
         user: Default::default(),
@@ -135,7 +135,8 @@ async fn plain_text_is_used_only_if_it_is_permitted() {
 async fn tls_settings_are_checked_before_the_first_request() {
     let (_server, service) = start().await;
     // The files are the client certificate, its key, and the CA certificates.
-    let missing = |files: [&str; 3]| Service { files: files.map(str::to_owned), ..service.clone() };
+    let missing =
+        |files: [&str; 3]| Service { tls_files: files.map(str::to_owned), ..service.clone() };
     for files in [["/no-cert", "/no-key", ""], ["", "", "/no-ca"]] {
         let error = join(&missing(files)).await.expect_err("there is no such file");
         assert!(error.starts_with("--discovery-endpoints: "), "{error}");

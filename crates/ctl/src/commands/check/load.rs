@@ -29,7 +29,7 @@ pub(super) struct Load {
     /// The length of each value in bytes.
     pub(super) value_len: usize,
     /// The interval between the scheduled starts of two puts, across all writers; `None` to write as fast as possible.
-    pub(super) pause: Option<Duration>,
+    pub(super) put_interval: Option<Duration>,
     /// The number of puts of all writers together.
     pub(super) count: u64,
 }
@@ -125,7 +125,7 @@ async fn write(
         if nth >= load.count || stop.received().is_some() {
             return;
         }
-        if let Some(pause) = load.pause {
+        if let Some(pause) = load.put_interval {
             let nanos = u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX);
             tokio::select! {
                 () = sleep_until(start + Duration::from_nanos(nanos.saturating_mul(nth))) => {}
@@ -174,7 +174,8 @@ mod tests {
 
     /// Writes keys with three clients, and returns the results.
     async fn write_keys(server: &FakeServer, count: u64, pause: Option<Duration>) -> Outcome {
-        let load = Load { prefix: "k".to_owned(), key_len: 16, value_len: 1, pause, count };
+        let load =
+            Load { prefix: "k".to_owned(), key_len: 16, value_len: 1, put_interval: pause, count };
         let clients = (0..3).map(|_| connect(server)).collect();
         put_all(load, clients, &Stop::new().expect("the signal handlers are installed")).await
     }

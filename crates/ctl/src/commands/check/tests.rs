@@ -139,7 +139,7 @@ fn loads_have_short_and_long_names() {
     {
         assert_eq!(names.map(level), [Ok(nth), Ok(nth)]);
     }
-    assert_eq!(level("x"), Err(Exit::bad_feature("unknown load option x")));
+    assert_eq!(level("x"), Err(Exit::bad_flag_value("unknown load option x")));
 }
 
 /// The exit code shows scripts whether the cluster is fast enough.

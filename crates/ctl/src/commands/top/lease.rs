@@ -1,6 +1,6 @@
 //! `top --lease`: lists the clients that have granted or renewed a lease.
 
-use super::reason;
+use super::usage_error_text;
 use crate::command::Call;
 use crate::exit::Exit;
 use crate::key_text::message_text;
@@ -12,7 +12,7 @@ const HEAD: [&str; 3] = ["client", "user", "endpoint"];
 
 /// Parses the value of `--lease`. Returns `None` if it is empty.
 pub(super) fn parse(text: &str) -> Result<Option<i64>, Exit> {
-    let invalid = |_| Exit::bad_feature("--lease must be a hexadecimal ID, as in `lease list`");
+    let invalid = |_| Exit::bad_flag_value("--lease must be a hexadecimal ID, as in `lease list`");
     (!text.is_empty()).then(|| go::parse_int(text, 16).map_err(invalid)).transpose()
 }
 
@@ -31,7 +31,7 @@ pub(super) async fn show(
                 clients.extend(response.rows.into_iter().map(|row| (row, endpoint.clone())));
             }
             Err(error) => {
-                let note = format!("Note: {endpoint}: {}", reason(&error));
+                let note = format!("Note: {endpoint}: {}", usage_error_text(&error));
                 call.io.print_error(&message_text(&note));
             }
         }

@@ -35,11 +35,11 @@ async fn activity(
 ) -> Result<ActivityResponse, String> {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
     let request = ActivityRequest { group: group.into(), period, limit: ACTIVITY_ROWS_MAX.get() };
-    client.activity(&request).await.map_err(|error| reason(&error))
+    client.activity(&request).await.map_err(|error| usage_error_text(&error))
 }
 
 /// Returns a message that explains why a member has not returned its usage figures (for `top` and `usage`).
-pub(crate) fn reason(error: &Error) -> String {
+pub(crate) fn usage_error_text(error: &Error) -> String {
     match error {
         Error::Other { code: Code::Unimplemented, .. } => {
             "this member has no usage figures, as it does not run a current version of Quorate"
@@ -149,8 +149,8 @@ mod tests {
     #[test]
     fn timeouts_and_invalid_settings_are_shown_with_their_error_text() {
         let timed_out = Error::TimedOut { patience: millis(7), cause: None };
-        assert_eq!(reason(&timed_out), "no answer within 7ms");
-        assert_eq!(reason(&Error::Invalid("no port".to_owned())), "no port");
+        assert_eq!(usage_error_text(&timed_out), "no answer within 7ms");
+        assert_eq!(usage_error_text(&Error::Invalid("no port".to_owned())), "no port");
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,7 +14,7 @@ mod rows;
 mod sum;
 mod table;
 
-pub(super) use members::reason;
+pub(super) use members::usage_error_text;
 
 use super::endpoint::endpoints;
 use super::no_arguments;
@@ -68,14 +68,14 @@ impl Options {
     fn of(call: &Call) -> Result<Options, Exit> {
         let by = call.text("by");
         let group = GROUPS.iter().find(|(name, _)| *name == by).ok_or_else(|| {
-            Exit::bad_feature(format!("--by has no group {by:?}: choose client, prefix or user"))
+            Exit::bad_flag_value(format!("--by has no group {by:?}: choose client, prefix or user"))
         })?;
         let limit = usize::try_from(call.number("limit")).ok().filter(|limit| *limit > 0);
         Ok(Options {
             group: group.1,
             sort: SortColumn::parse(call.text("sort"))?,
             interval: call.duration("interval"),
-            limit: limit.ok_or_else(|| Exit::bad_feature("--limit must be at least 1"))?,
+            limit: limit.ok_or_else(|| Exit::bad_flag_value("--limit must be at least 1"))?,
         })
     }
 }
@@ -88,12 +88,12 @@ pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
     let terminal = Size::of_terminal().filter(|_| call.variable("TERM") != "dumb");
     let is_live = terminal.is_some() && !call.switch("once") && call.is_format(Format::Simple);
     if options.interval < INTERVAL_MIN && (is_live || !options.interval.is_zero()) {
-        return Err(Exit::bad_feature(
+        return Err(Exit::bad_flag_value(
             "--interval must be at least 100ms; with --once, 0 means the time since the members' start",
         ));
     }
     if options.interval > INTERVAL_MAX {
-        return Err(Exit::bad_feature("--interval must be at most 10m"));
+        return Err(Exit::bad_flag_value("--interval must be at most 10m"));
     }
     // A member responds only at the end of the interval that it measures, so the timeout must be longer.
     let config = config.timeout(options.interval.saturating_add(ACTIVITY_DELAY_MAX.get()));

@@ -108,7 +108,7 @@ impl Sums {
             let row = |(prefix, sum): (Bytes, Sum)| Row {
                 rates: sum.rates,
                 client: sum.client(),
-                user: sum.users.main(),
+                user: sum.users.dominant_name(),
                 prefix,
             };
             return roll_up(sums, rate_column).into_iter().map(row).collect();
@@ -116,8 +116,8 @@ impl Sums {
         let row = |sum: Sum| Row {
             rates: sum.rates,
             client: sum.client(),
-            user: sum.users.main(),
-            prefix: sum.prefixes.main(),
+            user: sum.users.dominant_name(),
+            prefix: sum.prefixes.dominant_name(),
         };
         self.0.into_values().map(row).collect()
     }

@@ -26,7 +26,7 @@ impl<T: Ord + Clone + Default> Loads<T> {
     }
 
     /// Returns the only name, or the one with more than half of the load. Otherwise, returns an empty name.
-    pub(super) fn main(&self) -> T {
+    pub(super) fn dominant_name(&self) -> T {
         let total: f64 = self.0.values().sum();
         let is_main = |(_, load): &(&T, &f64)| self.0.len() == 1 || **load > total / 2.0;
         self.0.iter().find(is_main).map(|(name, _)| name.clone()).unwrap_or_default()
@@ -66,7 +66,7 @@ impl Sum {
         }
         let mut hosts = Loads::default();
         self.clients.0.iter().for_each(|(address, load)| hosts.add(host(address), *load));
-        hosts.main()
+        hosts.dominant_name()
     }
 }
 

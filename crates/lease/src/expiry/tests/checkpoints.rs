@@ -66,11 +66,11 @@ fn a_checkpoint_after_a_checkpoint_removal_does_not_subtract_the_extension() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = leader_of(TERMS, [lease(1, 10), lease(2, 10)]);
     for (id, remaining_ttl) in expiry.due_checkpoints(s(5), 9) {
-        expiry.checkpoint(id, remaining_ttl, s(5));
+        expiry.checkpoint_applied(id, remaining_ttl, s(5));
     }
     assert_eq!(expiry.renew(2, s(6)), Ok(Renewal::RemoveCheckpointFirst));
     // The client does not wait for the removal, and does not renew the lease again.
-    expiry.checkpoint(2, 0, s(7));
+    expiry.checkpoint_applied(2, 0, s(7));
     let due = expiry.due_checkpoints(s(14), 9);
     let [(2, remaining_ttl)] = due[..] else { panic!("{due:?}") };
     assert_eq!(left_after(remaining_ttl, NEXT), s(2));

@@ -104,7 +104,7 @@ impl Cluster {
                 }
                 self.members
                     .iter_mut()
-                    .for_each(|member| member.checkpoint(id, remaining_ttl, now));
+                    .for_each(|member| member.checkpoint_applied(id, remaining_ttl, now));
                 if remaining_ttl == 0 && self.waiting.remove(&id) {
                     self.renew(id);
                 }
@@ -189,7 +189,7 @@ impl Cluster {
         for (number, member) in
             self.members.iter().enumerate().filter(|(number, _)| *number != self.leader)
         {
-            assert_eq!(member.by_expiry(), ids, "member {number}");
+            assert_eq!(member.ids_by_deadline(), ids, "member {number}");
         }
         // All leases must expire within this time: 40 s for the longest time to live, 1 s for `EXTENSION`, 5 s by which
         // a new leader can spread the deadlines, 3 s for the retry of a revocation, and a margin of 10 s.
@@ -243,7 +243,7 @@ fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
     let mut remaining_ttl = 0;
     for second in 0..=1000 {
         for (id, remaining) in first.due_checkpoints(s(second), 9) {
-            first.checkpoint(id, remaining, s(second));
+            first.checkpoint_applied(id, remaining, s(second));
             remaining_ttl = remaining;
         }
     }
@@ -257,7 +257,7 @@ fn later_leaders_keep_the_last_checkpoint_of_a_long_lease() {
         assert_eq!(next.remaining(1, s(0)), Ok(TimeToLive { granted: 1000, remaining: 102 }));
         assert_eq!((next.next_checkpoint(), next.due_checkpoints(s(50), 9)), (None, vec![]));
         assert_eq!(next.renew(1, s(50)), Ok(Renewal::RemoveCheckpointFirst));
-        next.checkpoint(1, 0, s(50));
+        next.checkpoint_applied(1, 0, s(50));
         assert_eq!(next.renew(1, s(50)), Ok(Renewal::Renewed(1000)));
         assert_eq!(next.next_checkpoint(), Some(s(350)), "the renewal restored the full TTL");
     }
@@ -290,7 +290,7 @@ fn an_idle_lease_expires_although_the_leader_often_changes() {
                 return;
             }
             for (id, remaining) in leader.due_checkpoints(ms(millis), 9) {
-                leader.checkpoint(id, remaining, ms(millis));
+                leader.checkpoint_applied(id, remaining, ms(millis));
                 remaining_ttl = remaining;
             }
         }
@@ -324,7 +324,7 @@ fn intervals_of_term_checkpoints_count_from_the_start_of_the_term() {
             let now = s(promoted_at) + ms(millis);
             for (id, remaining_ttl) in expiry.due_checkpoints(now, 9) {
                 recorded.push(millis);
-                expiry.checkpoint(id, remaining_ttl, now);
+                expiry.checkpoint_applied(id, remaining_ttl, now);
             }
         }
     }

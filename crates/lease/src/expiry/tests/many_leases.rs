@@ -36,7 +36,7 @@ fn a_snapshot_replaces_all_leases() {
     let mut expiry = leader(false);
     expiry.grant(lease(1, 10), s(0));
     expiry.load([lease(2, 10)]);
-    assert_eq!((expiry.is_primary(), expiry.by_expiry()), (false, vec![2]));
+    assert_eq!((expiry.is_primary(), expiry.ids_by_deadline()), (false, vec![2]));
     expiry.promote(EXTENSION, s(5));
     assert_eq!(expiry.renew(1, s(5)), Err(ExpiryError::NotFound));
     assert_eq!(expiry.due(s(99), 9), [2]);
@@ -74,7 +74,7 @@ fn a_rejected_last_checkpoint_of_a_long_lease_is_due_again() {
     expiry.checkpoints_failed([1], s(300));
     assert_eq!(expiry.due_checkpoints(s(302), 9), []);
     assert_eq!(expiry.due_checkpoints(s(303), 9), [(1, 97)]);
-    expiry.checkpoint(1, 97, s(304));
+    expiry.checkpoint_applied(1, 97, s(304));
     assert_eq!(expiry.next_checkpoint(), None);
     expiry.demote();
     expiry.checkpoints_failed([1], s(305));
@@ -101,7 +101,7 @@ fn checkpoint_intervals_of_an_idle_lease_halve_until_it_expires() {
     for millis in (0..21_000).step_by(100) {
         for (id, remaining_ttl) in expiry.due_checkpoints(ms(millis), 9) {
             recorded.push(millis);
-            expiry.checkpoint(id, remaining_ttl, ms(millis));
+            expiry.checkpoint_applied(id, remaining_ttl, ms(millis));
         }
     }
     assert_eq!(recorded, [12_000, 16_000, 18_000, 19_000, 19_500]);

@@ -15,7 +15,7 @@ fn connect(server: &FakeServer) -> Client {
 
 /// Returns the names and addresses in the response to a request for the member list.
 fn members(registry: &Registry) -> Vec<(String, String)> {
-    let frame = registry.members();
+    let frame = registry.member_list_frame();
     let list =
         MemberListResponse::decode(frame.slice(grpc::PREFIX_LEN..)).expect("the response decodes");
     list.members.into_iter().map(|member| (member.name, member.client_urls.concat())).collect()

@@ -38,7 +38,7 @@ pub(super) struct ClientWatch {
     pub(super) is_created: bool,
     /// Set when the client is notified that the watch was canceled.
     pub(super) has_ended: Arc<AtomicBool>,
-    pub(super) lagging_watches: LaggingWatches,
+    pub(super) progress_generation: ProgressGeneration,
     /// The queue of messages to the client.
     pub(super) sender: Sender<Bytes>,
     /// Space in the queue that is reserved for the next message. Without the reservation, two slow watches of the
@@ -51,15 +51,15 @@ pub(super) struct ClientWatch {
 /// while a progress request is pending, the client gets no response: the response could confirm a revision whose events
 /// that watch has not sent yet. Clones share the counter.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LaggingWatches(Arc<Mutex<u64>>);
+pub(super) struct ProgressGeneration(Arc<Mutex<u64>>);
 
-impl LaggingWatches {
+impl ProgressGeneration {
     fn generation(&self) -> MutexGuard<'_, u64> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Increases the counter for a watch that starts, or that falls behind its group.
-    pub(super) fn add(&self) {
+    pub(super) fn increment(&self) {
         *self.generation() += 1;
     }
 }
@@ -68,7 +68,7 @@ impl LaggingWatches {
 /// the last group has released the request.
 #[derive(Debug)]
 pub(super) struct ProgressRequest {
-    lagging_watches: LaggingWatches,
+    lagging_watches: ProgressGeneration,
     /// The value of the counter `lagging_watches` at the time of the request.
     generation_at_request: u64,
     /// The lowest revision that a group has reported, or `i64::MAX` before the first report. A group that cannot
@@ -78,7 +78,10 @@ pub(super) struct ProgressRequest {
 }
 
 impl ProgressRequest {
-    pub(super) fn new(lagging_watches: LaggingWatches, sender: Sender<Bytes>) -> ProgressRequest {
+    pub(super) fn new(
+        lagging_watches: ProgressGeneration,
+        sender: Sender<Bytes>,
+    ) -> ProgressRequest {
         let (min_revision, generation_at_request) =
             (AtomicI64::new(i64::MAX), *lagging_watches.generation());
         ProgressRequest { lagging_watches, generation_at_request, min_revision, sender }

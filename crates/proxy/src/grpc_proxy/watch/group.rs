@@ -298,7 +298,7 @@ impl Group {
         } else {
             let (number, sender) = (watch.number, watch.sender.clone());
             // The client's pending progress requests must get no response, because this watcher now lacks events.
-            watch.lagging_watches.add();
+            watch.progress_generation.increment();
             // The watcher returns to the shared watch when it has advanced by at least one revision, and has reached
             // the start of `history`.
             let return_revision = self.history_start.max(watch.next_revision + 1);
@@ -331,7 +331,7 @@ impl Group {
         };
         self.last_revision = self.last_revision.max(last);
         let bytes = response.encode_to_vec();
-        watches.counters.add_shared_events(self.shared.len().saturating_sub(1));
+        watches.counters.add_saved_responses(self.shared.len().saturating_sub(1));
         let mut slow = Vec::new();
         for watch in self.shared.values_mut() {
             if !watch.send_events(&response, Some(&bytes)) {
@@ -476,7 +476,7 @@ impl Drop for Membership {
 
 #[cfg(test)]
 mod tests {
-    use super::super::client_watch::LaggingWatches;
+    use super::super::client_watch::ProgressGeneration;
     use super::*;
     use client::Config;
     use fake_server::FakeServer;
@@ -502,7 +502,7 @@ mod tests {
                 wants_progress: false,
                 is_created: true,
                 has_ended: Arc::default(),
-                lagging_watches: LaggingWatches::default(),
+                progress_generation: ProgressGeneration::default(),
                 sender,
                 space: None,
             };

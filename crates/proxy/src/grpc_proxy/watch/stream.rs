@@ -2,7 +2,7 @@
 //! watches of the same key range, which share one watch on the cluster.
 
 use super::super::messages::{self, Messages, frame};
-use super::client_watch::{ClientWatch, LaggingWatches, ProgressRequest};
+use super::client_watch::{ClientWatch, ProgressGeneration, ProgressRequest};
 use super::commands::Command;
 use super::group::Membership;
 use super::watches::{WatchRange, Watches};
@@ -66,12 +66,12 @@ struct StreamWatches {
     /// A generation counter, which never decreases. It increases when the client creates a watch on this stream, and
     /// when such a watch falls behind its group. A pending progress request then gets no response, because the response
     /// could confirm events that this watch has yet to send.
-    lagging_watches: LaggingWatches,
+    lagging_watches: ProgressGeneration,
 }
 
 impl StreamWatches {
     fn new(shared_groups: Arc<Watches>, sender: Sender<Bytes>) -> StreamWatches {
-        let (memberships, lagging_watches) = (HashMap::new(), LaggingWatches::default());
+        let (memberships, lagging_watches) = (HashMap::new(), ProgressGeneration::default());
         StreamWatches { shared_groups, sender, memberships, next_id: 0, lagging_watches }
     }
 
@@ -129,7 +129,7 @@ impl StreamWatches {
         let has_ended = Arc::default();
         let watch = ClientWatch {
             has_ended: Arc::clone(&has_ended),
-            lagging_watches: self.lagging_watches.clone(),
+            progress_generation: self.lagging_watches.clone(),
             number,
             id,
             next_revision: request.start_revision,
@@ -141,7 +141,7 @@ impl StreamWatches {
             // No slot in the queue of `sender` is reserved yet. A watch reserves one after it has found the queue full.
             space: None,
         };
-        self.lagging_watches.add();
+        self.lagging_watches.increment();
         // Compat: as in etcd, an empty key stands for `\0`, the smallest possible key.
         let key = if request.key.is_empty() { &[0] } else { &*request.key };
         // Copy the keys: as slices, they would keep the whole read buffer of the client's connection in memory.

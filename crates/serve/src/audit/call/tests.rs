@@ -193,7 +193,7 @@ fn reads() -> Vec<Row> {
 /// Starts the audit record of a call. Its line is added when the result is passed to `completed`, or when the record is
 /// dropped, which counts as a cancellation.
 fn start(log: &TestLog, method: Method, request: &Bytes) -> PendingCall {
-    let call = log.caller().audited().expect("a log").call(method, request);
+    let call = log.caller().audit_requester().expect("a log").call(method, request);
     call.expect("the file can be written").expect("the method has a line")
 }
 

@@ -89,7 +89,7 @@ impl Reader {
     ) -> Result<ReadResult<T>, Status> {
         let (read, mut bytes_max) = (Arc::new(read), page_bytes);
         loop {
-            let share = self.resources.reserve(bytes_max, &self.connection).await?;
+            let share = self.resources.reserve_if_large(bytes_max, &self.connection).await?;
             let (server, read) = (self.resources.server.clone(), Arc::clone(&read));
             let reading = self.in_turn(move || {
                 let view = server.view();

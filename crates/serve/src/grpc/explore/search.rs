@@ -95,7 +95,7 @@ impl Search {
         self.reader.count(&query.prefix, searched_in_step, bytes);
         if let Some(share) = &share {
             // The response is ready. From now on, the budget may close the connection if its client does not read.
-            share.prepared();
+            share.mark_prepared();
         }
         self.share = share;
         self.searched += step.searched;

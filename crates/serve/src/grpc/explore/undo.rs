@@ -56,7 +56,7 @@ pub(crate) async fn undo(
     if !request.dry_run {
         server.auth().check_write(user, &request.key, &request.range_end)?;
     }
-    let share = reader.resources.reserve(UNDO_BYTES.get(), &reader.connection).await?;
+    let share = reader.resources.reserve_if_large(UNDO_BYTES.get(), &reader.connection).await?;
     let (response, dry_run) = (UndoResponse::default(), request.dry_run);
     // The client did not send these transactions, so slow ones are not logged.
     let resources = call.resources().for_inner_requests();

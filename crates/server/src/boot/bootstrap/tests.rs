@@ -392,7 +392,7 @@ fn a_database_with_several_members_needs_its_log_or_force_new_cluster() {
 fn with_another_member(single: &Directory) -> Vec<u8> {
     let mut member = single.start().expect("the directory is intact");
     let other = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
-    member.change(&crate::simulated::Change::Add(other), Box::new(drop));
+    member.propose_change(&crate::simulated::Change::Add(other), Box::new(drop));
     settle(&mut member).expect("the disk works");
     let mut database = Vec::new();
     let mut image = member.with_machine(|machine| machine.image());

@@ -1,12 +1,12 @@
 //! Tests the requests that a member without data sends before its first start. The other members are mocks. Unless a
 //! test sets another name, the starting member is `a`.
 //!
-//! `Fatal::Forgotten` is the error for a member that has started before and has lost its data. `FOUNDERS_REPLY_TIMEOUT`
+//! `Fatal::Forgotten` is the error for a member that has started before and has lost its data. `NEW_CLUSTER_REPLY_TIMEOUT`
 //! is the time that an initial member waits for the other initial members. A joining member waits equally long for
 //! further replies after the first matching one, so tests that need all replies increase this limit.
 
 use super::*;
-use crate::peer_api::mock::{MockMember, json_of};
+use crate::peer_api::mock::{MockMember, padded_json};
 use crate::test_clock::assert_takes;
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -77,7 +77,7 @@ async fn one_matching_reply_is_enough_to_join() {
 async fn a_member_does_not_join_while_the_others_report_different_ids() {
     let _limits = (
         JOIN_RETRY_TIME.set(Duration::from_millis(1)),
-        FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20)),
+        NEW_CLUSTER_REPLY_TIMEOUT.set(Duration::from_secs(20)),
     );
     // Member 5 has never started, and member 7 with the same URL has replaced it. So both replies match
     // `--initial-cluster`.
@@ -92,7 +92,7 @@ async fn a_member_does_not_join_while_the_others_report_different_ids() {
 #[tokio::test]
 async fn a_member_joins_once_the_others_report_the_same_id() {
     let time = Duration::from_secs(20);
-    let _limits = (JOIN_RETRY_TIME.set(time), FOUNDERS_REPLY_TIMEOUT.set(time));
+    let _limits = (JOIN_RETRY_TIME.set(time), NEW_CLUSTER_REPLY_TIMEOUT.set(time));
     let urls = Arc::<Mutex<Vec<String>>>::default();
     // The first reply of the lagging member still lists the removed member 5, which has the same URL as member 7.
     let others = [true, false].map(|is_lagging| {
@@ -119,7 +119,7 @@ async fn a_member_joins_once_the_others_report_the_same_id() {
 /// version shows it: the version stays 3.0.0 until all initial members have started.
 #[tokio::test]
 async fn an_initial_member_without_client_urls_is_rejected_after_losing_its_data() {
-    let _limit = FOUNDERS_REPLY_TIMEOUT.set(Duration::from_secs(20));
+    let _limit = NEW_CLUSTER_REPLY_TIMEOUT.set(Duration::from_secs(20));
     let members_and_version = Arc::new(Mutex::new((String::new(), "3.0.0")));
     let replies = Arc::clone(&members_and_version);
     let other = MockMember::start(move |path, _| {
@@ -209,7 +209,8 @@ async fn failed_requests_are_retried_if_no_reply_matches() {
 fn requests_are_retried_until_the_retry_time_has_elapsed() {
     let _limit = JOIN_RETRY_TIME.set(Duration::from_millis(700));
     let is_repeated = [699, 700].map(|waited| {
-        let (mismatch, failures) = (Some(invalid(String::new())), vec![String::new()]);
+        let (mismatch, failures) =
+            (Some(initial_cluster_error(String::new())), vec![String::new()]);
         let replies = Replies { mismatch, failures, ..Replies::default() };
         matches!(replies.evaluate(&Config::default(), Duration::from_millis(waited)), Ok(None))
     });
@@ -239,7 +240,7 @@ fn a_member_does_not_join_a_newer_cluster_or_one_without_its_name() {
 #[tokio::test]
 async fn the_size_of_a_reply_with_members_is_limited() {
     let other =
-        MockMember::start(|_, _| (200, json_of(90, r#"[{"id":5,"peerURLs":["http://h:1"]}]"#)));
+        MockMember::start(|_, _| (200, padded_json(90, r#"[{"id":5,"peerURLs":["http://h:1"]}]"#)));
     for (bytes_max, members) in [(90, Some(1)), (89, None)] {
         let _limit = MEMBERS_REPLY_BYTES_MAX.set(bytes_max);
         let reply = request_members(&Dialer::plain(), &other.url, Duration::from_secs(20)).await;
@@ -295,7 +296,7 @@ fn the_id_of_an_active_member_is_not_reused() {
 #[tokio::test(start_paused = true)]
 async fn a_start_waits_for_unresponsive_members_until_the_reply_timeout() {
     let [founders, join] = [300, 500].map(Duration::from_millis);
-    let _limits = (FOUNDERS_REPLY_TIMEOUT.set(founders), JOIN_REPLY_TIMEOUT.set(join));
+    let _limits = (NEW_CLUSTER_REPLY_TIMEOUT.set(founders), JOIN_REPLY_TIMEOUT.set(join));
     let (silent, _listener) = MockMember::silent();
     let urls = format!("a=http://127.0.0.1:1,b={}", silent.url);
     let config = Config {

@@ -89,7 +89,7 @@ impl Server {
         if let Some(grant) = &request.auth_role_grant_permission {
             auth::check_permission(grant)?;
         }
-        Permissions::for_reads(&auth, user).check(request)?;
+        Permissions::without_lease_checks(&auth, user).check(request)?;
         // `for_reads` does not check leases. To revoke a lease or attach a key to it, the user needs write permission
         // for all keys of the lease. Root is exempt only in a transaction: for a revocation, members of 3.5.1 require a
         // current auth revision even from root, and `check_write` checks that revision.

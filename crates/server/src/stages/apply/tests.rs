@@ -163,7 +163,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     }
     let learner = member::Member::new("b", vec!["http://localhost:1".to_owned()], "", None);
     let learner = member::Member { is_learner: true, ..learner };
-    leader.member.change(&Change::Add(learner.clone()), Box::new(drop));
+    leader.member.propose_change(&Change::Add(learner.clone()), Box::new(drop));
     leader.settle();
     let (mut image, term) = leader.member.with_machine(|machine| (machine.image(), machine.term()));
     let mut database = Vec::new();
@@ -177,7 +177,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     // The snapshot does not list this learner, so its installation removes it.
     let removed = member::Member::new("c", vec!["http://localhost:2".to_owned()], "", None);
     let removed = member::Member { is_learner: true, ..removed };
-    single.member.change(&Change::Add(removed.clone()), Box::new(drop));
+    single.member.propose_change(&Change::Add(removed.clone()), Box::new(drop));
     single.settle();
     assert!(single.is_connected_to(removed.id));
     let shared = Arc::clone(single.member.shared());
@@ -189,7 +189,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     assert_eq!((single.member.applied(), shared.installed.load(Ordering::Acquire)), (index, index));
     let view = single.member.view();
     assert_eq!((view.revision(), view.compact_revision(), *shared.compacted.borrow()), (3, 3, 3));
-    assert_eq!(shared.expiry().by_expiry(), [7]);
+    assert_eq!(shared.expiry().ids_by_deadline(), [7]);
     assert_eq!(shared.alarms().iter().map(|alarm| alarm.member_id).collect::<Vec<_>>(), [9]);
     assert_eq!(shared.auth().roles().collect::<Vec<_>>(), ["role"]);
     assert!(shared.cluster().member(learner.id).is_some_and(|member| member.is_learner));

@@ -44,7 +44,12 @@ impl FastElection {
     /// turns in the order of their ids, and each has two turns of one tick. If none wins, the usual election follows.
     ///
     /// Ends the fast election if a leader is known, this member has become a candidate, or all turns have passed.
-    pub(super) fn is_turn(&mut self, id: u64, now: u64, status: impl FnOnce() -> Status) -> bool {
+    pub(super) fn poll_campaign_turn(
+        &mut self,
+        id: u64,
+        now: u64,
+        status: impl FnOnce() -> Status,
+    ) -> bool {
         let Some((failed_leader, reported_at)) = self.failed_leader else { return false };
         let status = status();
         let (state, term) = (status.basic.soft_state, status.basic.hard_state.term());

@@ -108,5 +108,5 @@ pub(crate) struct RaftState {
     pub stable: u64,
     /// Whether this member is the leader and the only member, and has applied all entries that were committed before
     /// it became so, also before a restart. Linearizable reads then need no read index.
-    pub is_single_voter_leader: bool,
+    pub has_local_reads: bool,
 }

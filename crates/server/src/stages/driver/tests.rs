@@ -384,7 +384,7 @@ fn a_single_voter_with_learners_confirms_reads() {
         let mut driver = member_from(log_start(1, vec![1], learners));
         settle(&mut driver, Input::Tick);
         assert!(driver.raft_state().leads);
-        driver.raft_state().is_single_voter_leader
+        driver.raft_state().has_local_reads
     };
     assert!(skips_confirmation(vec![]));
     assert!(!skips_confirmation(vec![2]));

@@ -116,7 +116,7 @@ impl Watching {
     /// Runs the stage until it has no work left.
     fn settle(&mut self) {
         // `take(None)` processes the queued inputs without waiting. It returns false if the stage must stop.
-        assert!(self.stage.take(None));
+        assert!(self.stage.process_inputs(None));
         while self.stage.has_lagging() {
             self.stage.catch_up();
         }
@@ -174,7 +174,7 @@ fn events_of_an_installed_snapshot_are_sent() {
     watching.write(&[("watched", 1)]);
     let revision = watching.write(&[("other", 1)]).revision;
     assert_eq!(watching.responses(), [""; 0]);
-    watching.changes.replaced(revision, 0);
+    watching.changes.send_store_replaced(revision, 0);
     assert_eq!(watching.responses(), ["events"]);
     watching.put("watched");
     assert_eq!(watching.responses(), ["events"]);
@@ -190,7 +190,7 @@ fn progress_does_not_return_to_the_revision_of_a_snapshot() {
     let latest = watching.write(&[("key", 1)]).revision;
     watching.stage.hub.start_at(latest, 0);
     watching.create(watch("key"));
-    watching.changes.replaced(snapshot, 0);
+    watching.changes.send_store_replaced(snapshot, 0);
     watching.settle();
     watching.stage.hub.command(1, Command::Progress);
     let items = watching.items();

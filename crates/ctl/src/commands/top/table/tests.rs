@@ -62,7 +62,7 @@ fn other_formats_have_all_columns_and_the_missing_members() {
     assert_eq!((head.len(), head[0], head[12]), (13, "load", "prefix"));
     let cells = ["1.0", "1.0", "0", "2 B", "0 B", "0", "0", "0 B", "0", "0", "a", "-", "/b/"];
     assert_eq!(rows, [cells]);
-    let json = Format::Json.show(&table, TextOutput::default()).expect("the format is supported");
+    let json = Format::Json.render(&table, TextOutput::default()).expect("the format is supported");
     let json = String::from_utf8(json).expect("the output is text");
     let end = "\"missing\":[{\"endpoint\":\"m2\",\"error\":\"no reply\"}]}\n";
     assert!(json.ends_with(end), "{json}");

@@ -63,7 +63,7 @@ fn local_reads_stay_disabled_until_entries_committed_with_a_removed_member_are_a
         let responses = applies.remove(0).responses;
         let applied = Applied { index, changes, responses, ..Applied::default() };
         step(&mut driver, Input::Applied(applied));
-        driver.raft_state().is_single_voter_leader
+        driver.raft_state().has_local_reads
     };
     assert!(!apply(3, vec![Some(removal)]), "member 2 may have served reads that saw the put");
     assert!(apply(4, Vec::new()));

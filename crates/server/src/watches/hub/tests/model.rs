@@ -138,15 +138,15 @@ impl Run {
     fn send_changes(&mut self) {
         let view = self.watching.stage.views.latest();
         self.watching.changes.send(std::mem::take(&mut self.unsent), self.compacted, || view);
-        assert!(self.watching.stage.take(None));
+        assert!(self.watching.stage.process_inputs(None));
     }
 
     /// Simulates the installation of a snapshot. The store stays the same, but the watch stage never receives the
     /// unsent changes. It is only notified of the new revision, and must read the changes from the store.
     fn replace_store(&mut self) {
         self.unsent.clear();
-        self.watching.changes.replaced(self.watching.mvcc.revision(), self.compacted);
-        assert!(self.watching.stage.take(None));
+        self.watching.changes.send_store_replaced(self.watching.mvcc.revision(), self.compacted);
+        assert!(self.watching.stage.process_inputs(None));
     }
 
     fn create_watcher(&mut self) {
