@@ -57,7 +57,7 @@ fn summary(exported: &Exported, new_dir: &Path, has_wal_dir: bool) -> String {
     let (new_dir, minor) = (new_dir.display(), release.minor);
     let except = if has_wal_dir { ", without --wal-dir" } else { "" };
     let mut text = format!(
-        "etcd 3.{minor} can start with --data-dir {new_dir} and those flags of quorate that it knows{except}. The \
+        "etcd 3.{minor} can start with --data-dir {new_dir} and the quorate flags that it supports{except}. The \
          directory contains revision {revision} and {entries} later log entries\n"
     );
     if let Some(from) = lowered_from.filter(|_| *members > 1) {
@@ -86,7 +86,7 @@ mod tests {
             entries: 5,
             members: 1,
         };
-        let first = "etcd 3.4 can start with --data-dir new and those flags of quorate that it knows, without \
+        let first = "etcd 3.4 can start with --data-dir new and the quorate flags that it supports, without \
                      --wal-dir. The directory contains revision 9 and 5 later log entries\n";
         assert_eq!(summary(&alone, Path::new("new"), true), first);
         let text = summary(&Exported { members: 3, ..alone }, Path::new("new"), true);

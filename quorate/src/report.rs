@@ -29,7 +29,7 @@ pub fn go_arch() -> &'static str {
 }
 
 /// Logs the command line, and warnings about questionable or deprecated settings. A terminal shows the warnings with
-/// the target `log::DEFAULTS` only if the user has set a log level.
+/// the target `log::DEFAULT_SETTINGS_TARGET` only if the user has set a log level.
 pub fn log_settings(raw: &RawSettings, args: &[String]) {
     if raw.get(Flag::ListenClientHttpUrls).is_empty() {
         tracing::warn!(

@@ -121,7 +121,7 @@ impl StateMachine {
         if let Some(login) = &request.authenticate {
             self.auth.check_login(&login.name)?;
         }
-        // `reads_users` is also true for a login. Neither a read nor a login changes the auth store.
+        // Neither a read nor a login changes the auth store.
         if permission::is_login_or_auth_read(request) {
             return Ok(true);
         }

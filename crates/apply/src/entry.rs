@@ -36,7 +36,7 @@ pub enum EntryError {
     #[error("transactions are nested more than {TXN_DEPTH_MAX} levels deep")]
     TooDeep,
     /// The request is of a kind that this version does not know.
-    #[error("an operation that this version does not apply")]
+    #[error("this version does not support the operation")]
     Unknown,
     /// The name of a new user or role is too long. Members of etcd stop when they apply such an entry.
     #[error("the name of a user or role is longer than {} bytes", auth::NAME_BYTES_MAX)]
@@ -165,8 +165,8 @@ pub fn encode_request(request: &InternalRaftRequest) -> Bytes {
     let data = request.encode_to_vec();
     let user = request.header.as_ref().map_or("", |header| &header.username);
     // Searching for escaped names costs a copy, so most requests skip it. This member only proposes such names in the
-    // header, and in requests about users and roles. For each of those requests, `needs_admin` or `reads_users` is
-    // true.
+    // header, and in requests about users and roles. For each of those requests, `needs_admin` or
+    // `is_login_or_auth_read` is true.
     let may_have_escaped_names =
         !user.is_ascii() || needs_admin(request) || is_login_or_auth_read(request);
     let unescaped = if may_have_escaped_names { names::unescape(&data) } else { None };

@@ -168,7 +168,7 @@ fn copy_database<R: ReadAt>(
     (mut index, mut term): (u64, u64),
     (part_bytes, write_part): (usize, &mut WritePart<'_>),
 ) -> Result<(), ImageError> {
-    assert_eq!(into.last_revision(), Revision::default(), "an image fills an empty store");
+    assert_eq!(into.last_revision(), Revision::default(), "an import requires an empty store");
     for bucket in database.buckets()? {
         let bucket = bucket?;
         let name = bucket.name().to_vec();
@@ -239,12 +239,13 @@ fn import_keys<R: ReadAt>(
     let (mut unwritten, mut copied, mut reported) = (0, 0, 0);
     while let Some((key, value)) = cursor.next_item()? {
         let parsed = RevisionKey::parse(key);
-        let (revision, tombstone) =
-            parsed.ok_or_else(|| unknown(format!("{} is no revision", key.escape_ascii())))?;
+        let (revision, tombstone) = parsed.ok_or_else(|| {
+            unknown(format!("{} is not a valid revision key", key.escape_ascii()))
+        })?;
         // The keys are sorted. So if a revision is not higher than the previous one, the database contains it twice,
         // for example as a put and as a tombstone. No member writes such a database.
         if revision <= into.last_revision() || backend::KeyValue::parse(value).is_none() {
-            return Err(unknown(format!("revision {revision} has no sound record")));
+            return Err(unknown(format!("revision {revision} has an invalid or duplicate record")));
         }
         into.put(revision, tombstone, value);
         unwritten += value.len() + key.len();
@@ -257,7 +258,7 @@ fn import_keys<R: ReadAt>(
         }
         if copied - reported >= IMPORT_REPORT_BYTES.get() {
             reported = copied;
-            tracing::info!(copied_bytes = copied, database_bytes, "taking in a database");
+            tracing::info!(copied_bytes = copied, database_bytes, "importing a database");
         }
     }
     Ok(())
@@ -266,7 +267,7 @@ fn import_keys<R: ReadAt>(
 fn parse_u64(bucket: &[u8], key: &[u8], value: &[u8]) -> Result<u64, ImageError> {
     value.try_into().map(u64::from_be_bytes).map_err(|_| ImageError::Unknown {
         bucket: bucket.to_vec(),
-        reason: format!("{} is no number of eight bytes", key.escape_ascii()),
+        reason: format!("the value of {} is not an 8-byte number", key.escape_ascii()),
     })
 }
 
@@ -332,7 +333,7 @@ impl Image {
             VisitError::ItemCallback(error) => error,
             VisitError::Store(error) => bolt::Error::source(error),
             VisitError::Record(revision) => {
-                bolt::Error::source(format!("revision {revision} has no sound record"))
+                bolt::Error::source(format!("revision {revision} has an invalid record"))
             }
         })
     }

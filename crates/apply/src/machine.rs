@@ -258,7 +258,7 @@ impl StateMachine {
             Err(Failure::Store(error)) => return Err(error.into()),
             Err(Failure::Cluster(error)) => return Err(invalid(error.to_string())),
             Err(Failure::Unknown) => {
-                let reason = "an operation that this version does not apply".to_owned();
+                let reason = "this version does not support the operation".to_owned();
                 return Err(invalid(reason));
             }
         };

@@ -205,7 +205,7 @@ impl<'a> Permissions<'a> {
     }
 
     /// Checks whether the user may write all keys of a lease. A lease that does not exist has no keys. Always passes if
-    /// `self` was created by `for_reads`.
+    /// `self` was created by `without_lease_checks`.
     ///
     /// # Errors
     /// Those of [`AuthStore::check_write`].

@@ -42,7 +42,7 @@ fn decode(data: &[u8]) -> Option<V2Request> {
 pub(crate) fn apply_v2_request(cluster: &mut Cluster, store: &mut Store, data: &[u8]) -> bool {
     let Some(request) = decode(data) else { return false };
     let path = String::from_utf8_lossy(&request.path);
-    tracing::debug!(%path, "an entry of etcd 3.5 or before");
+    tracing::debug!(%path, "applying a v2 request of etcd 3.5 or earlier");
     if request.method == b"PUT" {
         // Each function checks the path, so at most one of them has an effect. Errors are ignored: an invalid version
         // or invalid attributes change nothing, on every member alike.

@@ -221,7 +221,7 @@ impl Compactor {
         match self.work(liveness, bytes) {
             Ok(step) => Ok(step),
             Err(Failure::NewFile(error)) => {
-                tracing::warn!(%error, "cannot write the compacted file; the compaction is repeated later");
+                tracing::warn!(%error, "cannot write the compacted file; retrying the compaction later");
                 // If the file cannot be removed, the next attempt truncates it, or the next start removes it.
                 let _ = self.fs.remove(&error.path);
                 self.steps_to_skip = COMPACTION_REST_STEPS.get();

@@ -236,7 +236,7 @@ impl Flusher {
     fn write(&mut self, frames: &[Arc<UnwrittenFrame>]) -> Result<()> {
         let tail = self.tail.as_ref().expect("`write_all` has created the segment");
         let offset = tail.frames_end();
-        assert_eq!(offset, u64::from(frames[0].offset), "frames follow each other");
+        assert_eq!(offset, u64::from(frames[0].offset), "frames must be contiguous");
         let mut parts: Vec<&[u8]> = Vec::with_capacity(frames.len());
         let mut bytes = 0;
         for frame in frames {
@@ -335,7 +335,7 @@ pub(crate) fn add_frame(
     for (location, record) in frame.revisions(segment.name.first) {
         let corrupt = |found| segment.corrupt(u64::from(location.offset), "a revision", found);
         if frame.kind == FrameKind::Checkpoint {
-            return Err(corrupt("one in a checkpoint"));
+            return Err(corrupt("a revision inside a checkpoint frame"));
         }
         builder.push(location, &record).map_err(corrupt)?;
     }

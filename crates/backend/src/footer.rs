@@ -51,7 +51,7 @@ const HEAD_CRC_COPY: usize = FRAMES_END + 8;
 const END_MAGIC_AT: usize = HEAD_CRC_COPY + 4;
 const END_BYTES: usize = END_MAGIC_AT + END_MAGIC.len();
 const END_MAGIC: &[u8; 4] = b"QEND";
-const _: () = assert!(HEAD_BYTES == 64 && END_BYTES == 16, "they are part of the file format");
+const _: () = assert!(HEAD_BYTES == 64 && END_BYTES == 16, "the file format fixes these sizes");
 
 /// Maximum size of the encoded fields of an entry in a [`FooterBuilder`]: a byte with their size, and eight varints of
 /// at most ten bytes.
@@ -221,7 +221,7 @@ impl FooterBuilder {
         }
         // `Item` stores offsets and lengths in 32 bits, which limits the entries to 4 GiB.
         let to_u32 =
-            |bytes: usize| u32::try_from(bytes).map_err(|_| "more keys than a segment holds");
+            |bytes: usize| u32::try_from(bytes).map_err(|_| "too many keys for one segment");
         let (start, key_len) = (to_u32(self.bytes.len())?, to_u32(kv.key.len())?);
         self.items.push(Item { start, key_len });
         // Encode on the stack first, so that the vector grows once and not for each byte.

@@ -43,7 +43,7 @@ const TERM: usize = INDEX + 8;
 const CRC: usize = TERM + 8;
 /// Size of the trailer of a frame.
 pub(crate) const TRAILER_BYTES: usize = CRC + 4;
-const _: () = assert!(HEAD_BYTES == 24 && TRAILER_BYTES == 20, "they are part of the file format");
+const _: () = assert!(HEAD_BYTES == 24 && TRAILER_BYTES == 20, "the file format fixes these sizes");
 
 /// The first bytes of a footer, which follows the last frame of a segment that has ended.
 pub(crate) const FOOTER_MAGIC: &[u8; 4] = b"QFTR";
@@ -117,7 +117,7 @@ impl Head {
         let has_valid_crc =
             || u32_at(bytes, HEAD_CRC) == head_crc(segment, offset, &bytes[..HEAD_CRC]);
         if bytes[..KIND] != *MAGIC || !has_valid_crc() {
-            return Err("no frame head");
+            return Err("an invalid frame header");
         }
         let kind = match bytes[KIND..BODY_LEN] {
             [0, 0, 0, 0] => FrameKind::Commit,
@@ -155,7 +155,7 @@ impl Head {
         crc = crc32c::crc32c_append(crc, head_bytes);
         crc = crc32c::crc32c_append(crc, &trailer[..CRC]);
         if records != self.records || u32_at(trailer, CRC) != crc {
-            return Err("a frame trailer with another CRC");
+            return Err("a frame with a wrong CRC or number of records");
         }
         Ok(RaftPosition { index: u64_at(trailer, INDEX), term: u64_at(trailer, TERM) })
     }
@@ -324,7 +324,7 @@ impl<'a> FrameScan<'a> {
 
     /// Continues at the later position `offset`, to search for frames after damage.
     pub(crate) fn seek(&mut self, offset: u64) {
-        debug_assert!(self.window_at <= offset, "earlier bytes are not kept");
+        debug_assert!(self.window_at <= offset, "cannot seek before the buffered bytes");
         self.at = offset;
     }
 
@@ -338,7 +338,7 @@ impl<'a> FrameScan<'a> {
         }
         let (at, segment) = (self.at, self.segment);
         let Some(head_bytes) = self.bytes(at, HEAD_BYTES)? else {
-            return Ok(ScanResult::Damage("a cut frame head"));
+            return Ok(ScanResult::Damage("a truncated frame header"));
         };
         let head_bytes: [u8; HEAD_BYTES] =
             head_bytes.try_into().expect("it has the requested length");
@@ -352,7 +352,7 @@ impl<'a> FrameScan<'a> {
         let body_len = usize::try_from(head.body_bytes).expect("`usize` has at least 32 bits");
         let len = HEAD_BYTES + body_len + TRAILER_BYTES;
         let Some(bytes) = self.bytes(at, len)? else {
-            return Ok(ScanResult::Damage("a cut frame"));
+            return Ok(ScanResult::Damage("a truncated frame"));
         };
         let (body, trailer) = bytes[HEAD_BYTES..].split_at(body_len);
         let position = match head.check(&head_bytes, body, trailer) {
@@ -500,7 +500,8 @@ mod tests {
         let path = store.opened.flusher.tail().unwrap().path();
         let file = store.fs.open(&path, OpenMode::Write).unwrap();
         let end = file.len().unwrap();
-        for (len, expected) in [(end - 1, "a cut frame"), (FIRST_FRAME as u64, "a cut frame head")]
+        for (len, expected) in
+            [(end - 1, "a truncated frame"), (FIRST_FRAME as u64, "a truncated frame header")]
         {
             file.set_len(len).unwrap();
             let mut scan = FrameScan::new(&*file, 0, FIRST_FRAME as u64, end);

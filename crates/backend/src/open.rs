@@ -158,7 +158,7 @@ fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Name>, Vec<Name>)> {
 /// Reads the footer of a segment that is not the last one, and stores the sizes from the footer in `segment`.
 fn read_sealed(segment: &Segment) -> Result<Footer> {
     if segment.check_head()? == HeadState::Unwritten {
-        return Err(segment.corrupt(0, "the head of a segment", "an empty file"));
+        return Err(segment.corrupt(0, "a segment header", "an empty file"));
     }
     let (first, len) = (segment.name.first, segment.file.len()?);
     let footer = match Footer::read(&*segment.file, first, len)? {
@@ -236,7 +236,7 @@ fn remove_unreadable(fs: &dyn Fs, dir: &Path, name: Name) -> Result<()> {
         let new_path = copy_path(fs, &path)?;
         tracing::warn!(
             path = %new_path.display(),
-            "set aside a segment without a readable frame: it was never synced, or is damaged"
+            "renamed a segment without a readable frame: it was never synced, or is damaged"
         );
         fs.rename(&path, &new_path)?;
     } else {
@@ -269,11 +269,11 @@ fn truncate_torn(fs: &dyn Fs, segment: &Segment, offset: u64) -> Result<()> {
     match copied {
         Ok(true) => {
             let copy = copy.display();
-            tracing::warn!(%path, offset, aside = %copy, "cutting a torn write, kept aside");
+            tracing::warn!(%path, offset, aside = %copy, "truncating an incomplete write; a copy of it is kept");
         }
-        Ok(false) => tracing::info!(%path, offset, "cutting a torn write"),
+        Ok(false) => tracing::info!(%path, offset, "truncating an incomplete write"),
         Err(error) if error.is_no_space() => {
-            tracing::warn!(%path, offset, %error, "the disk is full: cutting a torn write without a copy");
+            tracing::warn!(%path, offset, %error, "the disk is full: truncating an incomplete write without a copy");
         }
         Err(error) => return Err(error.into()),
     }
@@ -299,8 +299,8 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<La
                     // A new segment starts with a checkpoint: a copy of all small buckets. So this
                     // file was written by a rewrite, which removes the checkpoint because a later
                     // segment has one. That later segment is missing, and with it the small buckets.
-                    let found = "a segment that had a later one";
-                    return Err(segment.corrupt(offset, "the state of the small buckets", found));
+                    let found = "a rewritten segment: a later segment file is missing";
+                    return Err(segment.corrupt(offset, "a checkpoint frame", found));
                 }
                 match frame.kind {
                     FrameKind::Part => _ = commit_start.get_or_insert(offset),
@@ -329,12 +329,12 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<La
         // A footer without frames is also the result of a rewrite, so a later segment is missing.
         // Return this error before truncating the file. Otherwise, the next start would remove the
         // file as an empty segment, and open an older state.
-        let found = "a segment that had a later one";
-        return Err(segment.corrupt(offset, "the state of the small buckets", found));
+        let found = "a rewritten segment: a later segment file is missing";
+        return Err(segment.corrupt(offset, "a checkpoint frame", found));
     }
     if let Some(start) = commit_start {
         let path = segment.path.display();
-        tracing::info!(%path, offset = start, "removing a commit without its last part");
+        tracing::info!(%path, offset = start, "removing an incomplete commit");
         if is_damaged {
             truncate_torn(fs, &segment, start)?;
         } else {
@@ -371,7 +371,7 @@ fn check_torn(
     while let Some(candidate) = scan.search()? {
         match scan.next()? {
             ScanResult::Frame(frame) if u64::from(frame.durable) > offset => {
-                return Err(segment.corrupt(offset, "a frame, which was synced", found));
+                return Err(segment.corrupt(offset, "a synced frame", found));
             }
             ScanResult::Frame(_) => {}
             ScanResult::End | ScanResult::Damage(_) => scan.seek(candidate + 1),

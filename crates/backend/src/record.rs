@@ -67,8 +67,8 @@ impl<'a> RecordRef<'a> {
     /// disk.
     pub(crate) fn revision(&self) -> Result<(Revision, bool, KeyValue<'a>), &'static str> {
         let key = RevisionKey::parse(self.key);
-        let (revision, tombstone) = key.ok_or("a record whose key is no revision")?;
-        let value = KeyValue::parse(self.value).ok_or("a record whose value is no key-value")?;
+        let (revision, tombstone) = key.ok_or("a record with an invalid revision key")?;
+        let value = KeyValue::parse(self.value).ok_or("a record with an invalid key-value pair")?;
         Ok((revision, tombstone, value))
     }
 }
@@ -112,7 +112,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, kind: Kind, key: &[u8], value: &[u8]) ->
 pub(crate) fn decode(bytes: &[u8]) -> Result<RecordRef<'_>, &'static str> {
     let record = decode_trusted(bytes)?;
     if crc32c::crc32c(&bytes[4..record.len]) != record.crc {
-        return Err("a record with another CRC");
+        return Err("a record with a wrong CRC");
     }
     Ok(record)
 }
@@ -123,13 +123,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<RecordRef<'_>, &'static str> {
 /// Describes the first invalid part.
 #[inline]
 pub(crate) fn decode_trusted(bytes: &[u8]) -> Result<RecordRef<'_>, &'static str> {
-    let head = bytes.first_chunk::<HEAD_BYTES>().ok_or("a cut record head")?;
+    let head = bytes.first_chunk::<HEAD_BYTES>().ok_or("a truncated record header")?;
     let crc = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
     let value_len = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
     let key_len = usize::from(u16::from_le_bytes([head[8], head[9]]));
-    let value_len = usize::try_from(value_len).map_err(|_| "a value beyond memory")?;
+    let value_len =
+        usize::try_from(value_len).map_err(|_| "a value too large for this platform")?;
     let len = HEAD_BYTES + key_len + value_len;
-    let record = bytes.get(..len).ok_or("a cut record")?;
+    let record = bytes.get(..len).ok_or("a truncated record")?;
     let bucket = |number| Bucket::from_number(number).ok_or("a record of an unknown bucket");
     let kind = match head[10] {
         0 => Kind::Revision,
@@ -182,7 +183,7 @@ mod tests {
                 .map(|(revision, tombstone, value)| (revision, tombstone, value.key.to_vec()))
         };
         assert_eq!(parse(key.as_bytes(), value), Ok((revision, true, b"k".to_vec())));
-        assert_eq!(parse(b"key", value), Err("a record whose key is no revision"));
-        assert_eq!(parse(key.as_bytes(), b"\xff"), Err("a record whose value is no key-value"));
+        assert_eq!(parse(b"key", value), Err("a record with an invalid revision key"));
+        assert_eq!(parse(key.as_bytes(), b"\xff"), Err("a record with an invalid key-value pair"));
     }
 }

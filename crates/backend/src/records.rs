@@ -174,7 +174,7 @@ impl Records {
                 let record = segment.check_record(at.offset, bytes, at.len as usize)?;
                 // The key of a put is an encoded revision of `PUT_KEY_BYTES`. The key of a deletion has one more byte.
                 if record.key.len() != PUT_KEY_BYTES {
-                    let found = "a record with another key";
+                    let found = "a deletion or another kind of record";
                     return Err(segment.corrupt(u64::from(at.offset), "a put", found));
                 }
                 record.value
@@ -319,10 +319,13 @@ mod tests {
         let longer = Location { len: location.len + 1, ..location };
         let error = reader.get(longer).unwrap_err();
         assert!(!error.is_compacted(), "{error}");
-        assert!(error.to_string().ends_with("found a record of another length"), "{error}");
+        assert!(error.to_string().ends_with("found a record with an unexpected length"), "{error}");
         let records = reader.find(vec![deletion]).unwrap();
         let error = records.read(0..1, |_| {}).unwrap_err().to_string();
-        assert!(error.ends_with("expected a put, found a record with another key"), "{error}");
+        assert!(
+            error.ends_with("expected a put, found a deletion or another kind of record"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -177,7 +177,7 @@ impl Segment {
         if self.file.len()? <= HEAD_BYTES as u64 && (read < HEAD_BYTES || head == [0; HEAD_BYTES]) {
             return Ok(HeadState::Unwritten);
         }
-        Err(self.corrupt(0, "the head of a segment", "other bytes"))
+        Err(self.corrupt(0, "a segment header", "other bytes"))
     }
 
     pub(crate) fn corrupt(&self, offset: u64, expected: &str, found: impl Into<String>) -> Error {
@@ -202,7 +202,7 @@ impl Segment {
         let corrupt = |found: &str| self.corrupt(u64::from(offset), "a record", found);
         let record = record::decode(bytes).map_err(corrupt)?;
         if record.len != len {
-            return Err(corrupt("a record of another length"));
+            return Err(corrupt("a record with an unexpected length"));
         }
         Ok(record)
     }

@@ -24,7 +24,7 @@ use crate::{Bucket, Buckets, Location, Options, Revision, RevisionKey};
 use std::sync::Arc;
 
 /// The message of `expect` when a record in memory is decoded, which cannot fail.
-pub(crate) const ENCODED_HERE: &str = "encoded by this process a moment ago";
+pub(crate) const ENCODED_HERE: &str = "a record that this process encoded is valid";
 
 /// The appending side of the store.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Store {
     /// If the revision is not greater than the previous one.
     pub fn put(&mut self, revision: Revision, tombstone: bool, value: &[u8]) -> Location {
         let last = std::mem::replace(&mut self.last_revision, revision);
-        assert!(last < revision, "revision {revision} after {last}");
+        assert!(last < revision, "revision {revision} must be greater than {last}");
         let key = RevisionKey::new(revision, tombstone);
         self.begin_record(key.as_bytes(), value);
         let (at, len) = self.frame.push(Kind::Revision, key.as_bytes(), value);
@@ -135,7 +135,7 @@ impl Store {
     /// # Panics
     /// If `index` is lower than that of the previous commit.
     pub fn commit(&mut self, index: u64, term: u64) {
-        assert!(index >= self.position.index, "index {index} after {}", self.position.index);
+        assert!(index >= self.position.index, "index {index} is less than {}", self.position.index);
         self.begin_segment_if_needed();
         self.position = RaftPosition { index, term };
         self.finish_frame(FrameKind::Commit);

@@ -146,7 +146,6 @@ impl Bench {
     pub(crate) fn show_cost(&mut self, outcome: &Outcome) -> Result<()> {
         print_cost(&outcome.cost);
         self.json.insert("seconds".into(), outcome.seconds.into());
-        // `in_time` is the number of operations that succeeded before the measurement ended.
         let per_second = outcome.succeeded_in_window as f64 / outcome.seconds;
         self.json.insert("in_time_per_second".into(), per_second.into());
         self.json.insert("cost".into(), serde_json::to_value(&outcome.cost)?);

@@ -27,7 +27,7 @@ pub(crate) trait Load {
         Step::Done
     }
 
-    /// Processes the response to a [`CallKind::Counted`] call, of which only the length is known.
+    /// Processes the response to a [`CallKind::LengthOnly`] call, of which only the length is known.
     fn response_length(&mut self, slot: usize, bytes: u64) -> Step {
         let _ = (slot, bytes);
         Step::Done
@@ -583,7 +583,7 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Records pending operations as failed, and closes the slots' streams.
     fn fail_pending(&mut self) {
-        let error = Failure::new(Code::DeadlineExceeded, "no response until the end of the run");
+        let error = Failure::new(Code::DeadlineExceeded, "no response before the end of the run");
         for slot in &mut self.slots {
             if std::mem::take(&mut slot.busy) {
                 self.recorders[slot.call.recorder].failed(&error);

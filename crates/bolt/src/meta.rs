@@ -172,10 +172,12 @@ fn check_fits(meta: &Meta, page: u64, length: u64) -> Result<()> {
     let pages = length / u64::from(meta.page_bytes);
     if meta.mark > pages {
         let found = format!("{} pages", meta.mark);
-        return Err(position.corrupt(&format!("at most {pages} pages, as the file has"), found));
+        return Err(
+            position.corrupt(&format!("at most {pages} pages (the size of the file)"), found)
+        );
     }
     if !(FIRST_ID..meta.mark).contains(&meta.root) {
-        let expected = format!("a root page from {FIRST_ID} to below {}", meta.mark);
+        let expected = format!("a root page id of at least {FIRST_ID} and below {}", meta.mark);
         return Err(position.corrupt(&expected, meta.root.to_string()));
     }
     Ok(())
@@ -277,10 +279,16 @@ mod tests {
             let error = newest(&file).unwrap_err().to_string();
             assert!(error.contains(wanted), "{error}");
         };
-        check(Meta { txid: 2, mark: 4, ..META }, "at most 3 pages, as the file has, found 4 pages");
+        check(
+            Meta { txid: 2, mark: 4, ..META },
+            "at most 3 pages (the size of the file), found 4 pages",
+        );
         check(Meta { txid: 2, mark: u64::MAX, ..META }, "at most 3 pages");
-        check(Meta { txid: 2, root: 3, ..META }, "a root page from 2 to below 3, found 3");
-        check(Meta { txid: 2, root: 1, ..META }, "a root page from 2");
+        check(
+            Meta { txid: 2, root: 3, ..META },
+            "a root page id of at least 2 and below 3, found 3",
+        );
+        check(Meta { txid: 2, root: 1, ..META }, "a root page id of at least 2");
         let empty = newest(&Vec::new()).unwrap_err().to_string();
         assert!(empty.contains("expected a meta page, found a file of 0 bytes"), "{empty}");
     }

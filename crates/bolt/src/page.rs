@@ -317,7 +317,7 @@ impl Page {
             }
             end = start + ksize + vsize;
             if i > 0 && self.key(i - 1) >= self.key(i) {
-                return Err(at.corrupt("keys that ascend", excerpt(self.key(i))));
+                return Err(at.corrupt("keys in ascending order", excerpt(self.key(i))));
             }
         }
         Ok(())
@@ -424,7 +424,10 @@ mod tests {
         check(leaf(&[(0, 15, 1, 0)], b"a"), "found 31 to 32");
         check(leaf(&[(0, 16, 0, 1)], b"a"), "expected a key of 1 to 32768 bytes, found 0");
         check(leaf(&[(0, 16, 1, u32::MAX)], b"a"), "in bytes 32 to 33");
-        check(leaf(&[(0, 32, 1, 0), (0, 17, 1, 0)], b"ba"), "expected keys that ascend, found a");
+        check(
+            leaf(&[(0, 32, 1, 0), (0, 17, 1, 0)], b"ba"),
+            "expected keys in ascending order, found a",
+        );
         // The second key overlaps the first value.
         check(leaf(&[(0, 32, 1, 1), (0, 17, 1, 0)], b"ab"), "in bytes 50 to 50, found 49 to 50");
         check(leaf(&[(2, 16, 1, 0)], b"a"), "element flags 0 or 1, found 0x2");

@@ -13,7 +13,7 @@ impl PageSet {
     /// in the set. `mark` is bbolt's high-water mark: all valid page ids are below it. It determines the size of the
     /// set, and `meta.rs` has checked it against the length of the file.
     pub(crate) fn insert(&mut self, first: u64, pages: u64, mark: u64) -> bool {
-        assert!(first + pages <= mark, "the caller checks pages against the mark");
+        assert!(first + pages <= mark, "page ids must be below the high-water mark");
         let words = usize::try_from(mark.div_ceil(64)).expect("the set fits in memory");
         self.words.resize(words, 0);
         for page in first..first + pages {

@@ -116,7 +116,7 @@ impl<R: ReadAt> Reader<R> {
         let mark = self.meta.mark;
         // The id of a page is the number of its first slot.
         if !(FIRST_ID..mark).contains(&id) {
-            let expected = format!("a page from {FIRST_ID} to below {mark}");
+            let expected = format!("a page id of at least {FIRST_ID} and below {mark}");
             return Err(reference.corrupt(&expected, format!("{id}")));
         }
         // The offset cannot overflow, because the mark is within the length of the file.
@@ -136,7 +136,7 @@ impl<R: ReadAt> Reader<R> {
             return Err(Error::PageTooLarge { page: id, bytes, limit });
         }
         if !visited.insert(id, slots, mark) {
-            return Err(reference.corrupt("a page not met before", format!("page {id}")));
+            return Err(reference.corrupt("a page with only one reference", format!("page {id}")));
         }
         if slots > 1 {
             let first = page.len();
@@ -422,7 +422,7 @@ impl<'r, R: ReadAt> Cursor<'r, R> {
         let parent = self.stack.last().expect("the parent is on the stack");
         let lower_bound = parent.page.key(parent.next - 1);
         if child.key(0) < lower_bound {
-            let expected = format!("a first key from {} on", excerpt(lower_bound));
+            let expected = format!("a first key at or after {}", excerpt(lower_bound));
             return Err(child.position(0).corrupt(&expected, excerpt(child.key(0))));
         }
         // In each branch on the path, `next` is the element after the one that the path follows. The deepest branch

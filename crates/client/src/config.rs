@@ -163,7 +163,7 @@ pub(crate) fn parse_all<E: AsRef<str>>(
     }
     match addresses.into_iter().collect::<Result<Vec<_>>>() {
         Ok(addresses) if addresses.is_empty() => {
-            Err(Error::Invalid("no endpoint is given: name at least one".to_owned()))
+            Err(Error::Invalid("no endpoints: specify at least one".to_owned()))
         }
         addresses => addresses,
     }

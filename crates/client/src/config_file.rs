@@ -50,7 +50,9 @@ fn read(text: &str) -> std::result::Result<Config, String> {
     let entries = match documents.first() {
         None => None,
         Some(yaml) if yaml.is_null() => None,
-        Some(yaml) => Some(yaml.as_mapping().ok_or("it must have keys and values")?),
+        Some(yaml) => Some(
+            yaml.as_mapping().ok_or("the file must contain a YAML mapping of keys to values")?,
+        ),
     };
     let mut config = Config::new(Vec::<String>::new());
     let (mut tls, mut is_secure) = (Tls::default(), true);
@@ -58,14 +60,14 @@ fn read(text: &str) -> std::result::Result<Config, String> {
     let is_set = |file: &String| !file.is_empty();
     let (mut user, mut password) = (String::new(), String::new());
     for (name, value) in entries.into_iter().flatten() {
-        let name = name.as_str().ok_or("a key is no text")?.to_ascii_lowercase();
+        let name = name.as_str().ok_or("every key must be a string")?.to_ascii_lowercase();
         let invalid = |expected: &str| format!("{name}: {expected} is needed");
-        let text = || value.as_str().map(str::to_owned).ok_or_else(|| invalid("a text"));
+        let text = || value.as_str().map(str::to_owned).ok_or_else(|| invalid("a string"));
         let integer = || {
             let integer = value.as_integer().and_then(|integer| usize::try_from(integer).ok());
-            integer.ok_or_else(|| invalid("a number from 0 on"))
+            integer.ok_or_else(|| invalid("a non-negative integer"))
         };
-        let duration = || parse_duration(value).ok_or_else(|| invalid("a time, such as 5s,"));
+        let duration = || parse_duration(value).ok_or_else(|| invalid("a duration, such as 5s,"));
         let boolean = || as_boolean(value).ok_or_else(|| invalid("true or false"));
         if value.is_null() {
             continue;
@@ -75,7 +77,7 @@ fn read(text: &str) -> std::result::Result<Config, String> {
                 let items = value.as_vec().ok_or_else(|| invalid("a list"))?;
                 let items = items.iter().map(|item| item.as_str().map(str::to_owned));
                 let items: Option<Vec<String>> = items.collect();
-                config.endpoints = items.ok_or_else(|| invalid("a list of texts"))?;
+                config.endpoints = items.ok_or_else(|| invalid("a list of strings"))?;
             }
             "username" => user = text()?,
             "password" => password = text()?,
@@ -100,7 +102,7 @@ fn read(text: &str) -> std::result::Result<Config, String> {
             "trusted-ca-file" => ca_file = Some(text()?).filter(is_set),
             "ca-file" => old_ca_file = Some(text()?).filter(is_set),
             key if IGNORED_KEYS.contains(&key) => {
-                tracing::info!(key, "this setting of the client has no meaning here");
+                tracing::info!(key, "this setting has no effect in Quorate's client; ignored");
             }
             key => tracing::warn!(key, "unknown key in the client's configuration; ignored"),
         }
@@ -274,25 +276,26 @@ mod tests {
             assert_eq!(read(text).expect_err(text), want, "{text}");
         };
         check("endpoints: a:1", "endpoints: a list is needed");
-        check("dial-timeout: soon", "dial-timeout: a time, such as 5s, is needed");
+        check("dial-timeout: soon", "dial-timeout: a duration, such as 5s, is needed");
         for value in ["7", "maybe"] {
             let expected = "insecure-transport: true or false is needed";
             check(&format!("insecure-transport: {value}"), expected);
         }
         check("cert-file: c.pem", "cert-file needs a key-file");
         check("key-file: k.pem", "key-file needs a cert-file");
-        check("endpoints: [1]", "endpoints: a list of texts is needed");
+        check("endpoints: [1]", "endpoints: a list of strings is needed");
         check(
             "dial-keep-alive-timeout: soon",
-            "dial-keep-alive-timeout: a time, such as 5s, is needed",
+            "dial-keep-alive-timeout: a duration, such as 5s, is needed",
         );
         for key in ["username", "token", "trusted-ca-file"] {
-            check(&format!("{key}: 7"), &format!("{key}: a text is needed"));
+            check(&format!("{key}: 7"), &format!("{key}: a string is needed"));
         }
         for key in ["MaxCallSendMsgSize", "MaxCallRecvMsgSize"] {
-            let expected = format!("{}: a number from 0 on is needed", key.to_ascii_lowercase());
+            let expected =
+                format!("{}: a non-negative integer is needed", key.to_ascii_lowercase());
             check(&format!("{key}: -1"), &expected);
         }
-        check("- a", "it must have keys and values");
+        check("- a", "the file must contain a YAML mapping of keys to values");
     }
 }

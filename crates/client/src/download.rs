@@ -49,7 +49,8 @@ impl Download {
             let message: Result<_, Error> = call.message().await.map_err(|failure| failure.error);
             let can_repeat = std::mem::take(&mut self.can_repeat);
             match message {
-                // `renew_token` discards an invalid token, and returns true if a new call can pass the authentication.
+                // `prepare_auth_retry` discards an invalid token, and returns true if a new call can pass the
+                // authentication.
                 Err(error) if can_repeat && self.caller.prepare_auth_retry(&error) => {
                     self.call = None
                 }

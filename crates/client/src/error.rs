@@ -44,7 +44,7 @@ pub enum Error {
     },
     /// The connection was lost before the response arrived. A change may have been applied. Calls that only read are
     /// repeated, and fail with this error only after the last attempt.
-    #[error("the connection to {endpoint} was lost before the answer came: {cause}")]
+    #[error("the connection to {endpoint} was lost before the response arrived: {cause}")]
     Lost {
         /// The endpoint of the connection.
         endpoint: Arc<str>,

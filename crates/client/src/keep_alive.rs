@@ -282,11 +282,12 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
             }
         };
         if let Some(error) = stream_error {
-            tracing::debug!(%error, "the stream of renewals ended");
+            tracing::debug!(%error, "the lease keep-alive stream ended");
             // A learner rejects renewals, but it may be promoted before the lease expires.
             let is_retryable = caller.is_stream_retryable(&error)
                 || matches!(error, Error::Refused(api::Error::NotSupportedForLearner));
-            // `renew_token` discards an invalid token, and returns true if a new stream can pass the authentication.
+            // `prepare_auth_retry` discards an invalid token, and returns true if a new stream can pass the
+            // authentication.
             if !caller.prepare_auth_retry(&error) && !is_retryable {
                 leases.end_all(&error);
             }

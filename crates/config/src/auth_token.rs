@@ -76,7 +76,9 @@ fn jwt(options: &BTreeMap<&str, &str>) -> Result<JwtOptions, String> {
         Some(text) => {
             let nanos = go::parse_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
             let ttl = nanos.filter(|nanos| *nanos > 0).map(Duration::from_nanos);
-            ttl.ok_or_else(|| format!("{INVALID}: ttl={text} is no duration above 0, like 10m"))?
+            ttl.ok_or_else(|| {
+                format!("{INVALID}: ttl={text} must be a positive duration, such as 10m")
+            })?
         }
     };
     Ok(JwtOptions {

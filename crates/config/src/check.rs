@@ -148,7 +148,7 @@ fn profiles(raw: &RawSettings) -> Result<bool, ConfigError> {
     if raw.is_on(Flag::EnablePprof) && !has_feature {
         return Err(value_error(
             Flag::EnablePprof,
-            "this program was built without the feature profiles",
+            "this program was built without the Cargo feature `profiles`",
         ));
     }
     Ok(has_feature && (raw.is_on(Flag::EnablePprof) || raw.get(Flag::LogLevel) == "debug"))

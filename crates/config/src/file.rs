@@ -384,7 +384,7 @@ fn read_value(
             Ok(nanos) => {
                 let duration = go::format_nanos(nanos);
                 if (1..DURATION_MIN_NANOS).contains(&nanos) {
-                    let reason = format!("{nanos} is {duration}: 5000000000 is 5s");
+                    let reason = format!("{nanos} means {duration}; for 5s, write 5000000000");
                     let message = "a duration in a configuration file is in nanoseconds";
                     notes.push(Note { message, setting: path.to_owned(), reason });
                 }

@@ -34,7 +34,7 @@ struct Gate {
 enum Effect {
     /// The setting is applied.
     Applied,
-    /// The setting has no effect, for this reason. In these texts, "here" means "in Quorate".
+    /// The setting has no effect, for this reason.
     Ignored(&'static str),
 }
 
@@ -47,24 +47,34 @@ const fn gate(name: &'static str, stage: Stage, default: bool, effect: Effect) -
 
 const GATES: [Gate; 9] = [
     gate("CompactHashCheck", Alpha, false, Applied),
-    gate("FastLeaseKeepAlive", Beta, true, Ignored("renewing a lease never waits here")),
+    gate("FastLeaseKeepAlive", Beta, true, Ignored("lease renewals never wait in Quorate")),
     gate("InitialCorruptCheck", Alpha, false, Applied),
     gate("LeaseCheckpoint", Alpha, false, Applied),
     gate(
         "LeaseCheckpointPersist",
         Alpha,
         false,
-        Ignored("checkpoints of leases are stored from cluster version 3.6 on"),
+        Ignored("lease checkpoints are always persisted with cluster version 3.6 or later"),
     ),
-    gate("PriorityRequest", Alpha, false, Ignored("all requests have the same priority here")),
+    gate(
+        "PriorityRequest",
+        Alpha,
+        false,
+        Ignored("all requests have the same priority in Quorate"),
+    ),
     gate("SetMemberLocalAddr", Alpha, false, Applied),
     gate(
         "StopGRPCServiceOnDefrag",
         Alpha,
         false,
-        Ignored("defragmentation blocks no requests here"),
+        Ignored("defragmentation does not block requests in Quorate"),
     ),
-    gate("TxnModeWriteWithSharedBuffer", Beta, true, Ignored("transactions copy no buffer here")),
+    gate(
+        "TxnModeWriteWithSharedBuffer",
+        Beta,
+        true,
+        Ignored("transactions do not copy a buffer in Quorate"),
+    ),
 ];
 
 impl Gates {

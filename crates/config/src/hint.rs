@@ -23,7 +23,7 @@ impl FlagError {
                 let name = text.trim_start_matches(is_long_dash);
                 (name != text).then(|| {
                     format!(
-                        "it starts with a long dash, as text from web pages does: type --{name}"
+                        "it starts with a long dash, perhaps pasted from a web page: type --{name}"
                     )
                 })
             }
@@ -81,7 +81,7 @@ mod tests {
         check("--colour=x", "");
         check(
             "\u{2014}name=x",
-            "it starts with a long dash, as text from web pages does: type --name=x",
+            "it starts with a long dash, perhaps pasted from a web page: type --name=x",
         );
         check(
             "--heartbeat-interval=100ms",

@@ -68,11 +68,11 @@ pub(super) fn url(text: &str) -> String {
 pub(super) fn note_path(flag: &str, typed: &str, used: &str) -> Option<Note> {
     if typed != used {
         let reason = format!("{typed:?} is read as {used:?}");
-        return Some(Note::new("a path is read without quotes, spaces and ~", flag, reason));
+        return Some(Note::new("normalized a path with quotes, spaces or ~", flag, reason));
     }
     let is_unusual = typed != unquoted(typed) || typed.starts_with("~/");
     is_unusual.then(|| {
-        let reason = format!("{typed:?} exists and is used, with all its characters");
+        let reason = format!("{typed:?} exists, so it is used exactly as written");
         Note::new("a path has quotes, spaces or ~ in its name", flag, reason)
     })
 }
@@ -112,7 +112,7 @@ mod tests {
             note_path("data-dir", &in_folder("a "), &in_folder("a ")).expect("the name is unusual");
         assert_eq!(
             note.reason,
-            format!("{:?} exists and is used, with all its characters", in_folder("a "))
+            format!("{:?} exists, so it is used exactly as written", in_folder("a "))
         );
         assert_eq!(note_path("data-dir", &in_folder("a"), &in_folder("a")), None);
     }

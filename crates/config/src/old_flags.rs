@@ -77,7 +77,7 @@ pub(super) const OLD_FLAGS: &[(&str, Successor)] = &[
     ("experimental-watch-progress-notify-interval", Renamed(Flag::WatchProgressNotifyInterval)),
     ("log-output", Renamed(Flag::LogOutputs)),
     ("log-package-levels", Ignored("", "use --log-level")),
-    ("next-cluster-version-compatible", Ignored("false", "it was for etcd 3.4 beside 3.5")),
+    ("next-cluster-version-compatible", Ignored("false", "it let etcd 3.4 run in a 3.5 cluster")),
     ("proxy", Rejected("off", V2_PROXY)),
     ("proxy-dial-timeout", Ignored("", V2_PROXY)),
     ("proxy-failure-wait", Ignored("", V2_PROXY)),

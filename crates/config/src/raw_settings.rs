@@ -137,7 +137,7 @@ impl RawSettings {
                 _ => continue,
             };
             let reason = format!("use {replacement}");
-            self.notes.push(Note { message: "flag has another name now", setting, reason });
+            self.notes.push(Note { message: "flag has been renamed", setting, reason });
         }
         // A value that only earlier versions supported is replaced by the flag's default.
         for (flag, old_value, why) in OLD_VALUES {

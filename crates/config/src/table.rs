@@ -123,9 +123,9 @@ flags! {
     SnapshotCount: Uint64, "snapshot-count" = "10000", "Committed entries between two raft snapshots";
     HeartbeatInterval: Uint, "heartbeat-interval" = "100", "Time between heartbeats, in milliseconds";
     ElectionTimeout: Uint, "election-timeout" = "1000",
-        "Time without a leader until an election, in ms";
+        "Time without a leader before an election, in ms";
     InitialElectionTickAdvance: Switch, "initial-election-tick-advance" = "true",
-        "Wait less for the first election after a start";
+        "Shorten the first election timeout at startup";
     ListenPeerUrls: Urls, "listen-peer-urls" = "http://localhost:2380",
         "URLs to listen on for other members";
     ListenClientUrls: Urls, "listen-client-urls" = "http://localhost:2379",
@@ -139,25 +139,25 @@ flags! {
         "Database size limit in bytes; 0 is 2 GiB, -1 is none";
     BackendBboltFreelistType: Text, "backend-bbolt-freelist-type" = "map",
         "Type of bbolt's free list",
-        effect Ignored("", "the database here is not bbolt");
+        effect Ignored("", "Quorate's database does not use bbolt");
     BackendBatchInterval: Duration, "backend-batch-interval" = "0s",
         "Time between writes to the database files; 0s is 100ms";
     BackendBatchLimit: Int, "backend-batch-limit" = "0",
-        "Changes that do not wait so long; 0 is 10000";
-    MaxTxnOps: Uint, "max-txn-ops" = "128", "Operations in one transaction, at most";
-    MaxRequestBytes: Uint, "max-request-bytes" = "1572864", "Size of a client request in bytes, at most";
+        "Changes that trigger an earlier write; 0 is 10000";
+    MaxTxnOps: Uint, "max-txn-ops" = "128", "Maximum number of operations in a transaction";
+    MaxRequestBytes: Uint, "max-request-bytes" = "1572864", "Maximum size of a client request, in bytes";
     MaxConcurrentStreams: Uint32, "max-concurrent-streams" = "4294967295",
         "Concurrent requests on one client connection";
     GrpcKeepaliveMinTime: Duration, "grpc-keepalive-min-time" = "5s",
-        "Shortest time that clients must leave between pings";
+        "Minimum interval between a client's keepalive pings";
     GrpcKeepaliveInterval: Duration, "grpc-keepalive-interval" = "2h0m0s",
         "Idle time after which the server pings a client";
     GrpcKeepaliveTimeout: Duration, "grpc-keepalive-timeout" = "20s",
-        "Time that a client has to answer such a ping";
+        "Timeout for a client's response to a keepalive ping";
     SocketReusePort: Switch, "socket-reuse-port" = "false",
         "Set SO_REUSEPORT: share the port with other processes", key "socket-options.reuse-port";
     SocketReuseAddress: Switch, "socket-reuse-address" = "false",
-        "Set SO_REUSEADDR, which is always done here", key "socket-options.reuse-address";
+        "Set SO_REUSEADDR; Quorate always sets it", key "socket-options.reuse-address";
     EnableGrpcGateway: Switch, "enable-grpc-gateway" = "true", "Serve the JSON API (/v3/...) over HTTP";
     RaftReadTimeout: Duration, "raft-read-timeout" = "5s",
         "Read timeout of connections between members; at least 5s", key "";
@@ -167,7 +167,7 @@ flags! {
 }
 "Clustering" {
     InitialAdvertisePeerUrls: Urls, "initial-advertise-peer-urls" = "http://localhost:2380",
-        "Peer URLs to tell other members";
+        "Peer URLs to advertise to members";
     InitialCluster: Text, "initial-cluster" = "",
         "Members to start the cluster with, as name=url,name=url";
     InitialClusterState: Choice(&["new", "existing", "auto"]), "initial-cluster-state" = "new",
@@ -175,12 +175,12 @@ flags! {
     InitialClusterToken: Exact, "initial-cluster-token" = "etcd-cluster",
         "Unique token of the new cluster";
     AdvertiseClientUrls: Urls, "advertise-client-urls" = "http://localhost:2379",
-        "Client URLs to tell clients";
+        "Client URLs to advertise to clients";
     DiscoveryToken: Exact, "discovery-token" = "", "Discovery: token of the new cluster",
         key "discovery-config.token";
     DiscoveryEndpoints: List, "discovery-endpoints" = "", "Discovery: endpoints of the service",
         key "discovery-config.client.endpoints";
-    DiscoveryDialTimeout: Duration, "discovery-dial-timeout" = "2s", "Discovery: timeout of connecting",
+    DiscoveryDialTimeout: Duration, "discovery-dial-timeout" = "2s", "Discovery: connect timeout",
         key "discovery-config.client.dial-timeout";
     DiscoveryRequestTimeout: Duration, "discovery-request-timeout" = "5s",
         "Discovery: timeout of a request",
@@ -215,9 +215,9 @@ flags! {
     PreVote: Switch, "pre-vote" = "true",
         "Use the Pre-Vote algorithm of raft";
     AutoCompactionRetention: Text, "auto-compaction-retention" = "0",
-        "History to keep: hours, 5m, or revisions; 0 is all";
+        "Hours, duration or revisions to keep; 0 keeps all";
     AutoCompactionMode: Text, "auto-compaction-mode" = "periodic",
-        "Keep a time ('periodic') or a number ('revision')";
+        "Retain by age ('periodic') or count ('revision')";
     V2Deprecation: Choices(V2_STAGES), "v2-deprecation" = "write-only", "Deprecated; valid values are ignored";
 }
 "Security" {
@@ -236,7 +236,7 @@ flags! {
     ClientCertAllowedHostname: List, "client-cert-allowed-hostname" = "",
         "Allowed host names in client certificates",
         key "client-transport-security.allowed-hostname";
-    TrustedCaFile: Path, "trusted-ca-file" = "", "CA file; clients then need a certificate of it",
+    TrustedCaFile: Path, "trusted-ca-file" = "", "CA file; clients must present a certificate signed by it",
         key "client-transport-security.trusted-ca-file";
     AutoTls: Switch, "auto-tls" = "false", "Generate a certificate for the client port",
         key "client-transport-security.auto-tls";
@@ -252,7 +252,7 @@ flags! {
     PeerClientKeyFile: Path, "peer-client-key-file" = "", "Key file of that certificate",
         key "peer-transport-security.client-key-file";
     PeerTrustedCaFile: Path, "peer-trusted-ca-file" = "",
-        "CA file; members then need a certificate of it",
+        "CA file; members must present a certificate signed by it",
         key "peer-transport-security.trusted-ca-file";
     PeerCertAllowedCn: List, "peer-cert-allowed-cn" = "", "Allowed common names in member certificates",
         key "peer-transport-security.allowed-cn";
@@ -264,7 +264,7 @@ flags! {
     SelfSignedCertValidity: Uint, "self-signed-cert-validity" = "1",
         "Validity of generated certificates, in years";
     PeerCrlFile: Path, "peer-crl-file" = "", "Revocation list of member certificates", key "";
-    CipherSuites: List, "cipher-suites" = "", "Cipher suites of TLS 1.2, by Go's names; safe ones if not set";
+    CipherSuites: List, "cipher-suites" = "", "TLS 1.2 cipher suites (Go's names); secure defaults if not set";
     Cors: Text, "cors" = "*", "Allowed origins of browsers (CORS)";
     HostWhitelist: Text, "host-whitelist" = "*", "Allowed host names in HTTP requests without TLS";
     TlsMinVersion: Text, "tls-min-version" = "TLS1.2", "Lowest version of TLS: TLS1.2 or TLS1.3";
@@ -274,17 +274,17 @@ flags! {
     AuthToken: Text, "auth-token" = "simple",
         "Authentication tokens: 'simple', or 'jwt' with its options";
     BcryptCost: Uint, "bcrypt-cost" = "10", "Cost of hashing passwords with bcrypt, 4 to 31";
-    AuthTokenTtl: Uint, "auth-token-ttl" = "300", "Lifetime of a token that is not used, in seconds";
+    AuthTokenTtl: Uint, "auth-token-ttl" = "300", "Idle time after which a token expires, in seconds";
     AuthRecheckWatches: Switch, "auth-recheck-watches" = "false",
-        "End watches whose user may no longer read the keys (not in etcd)";
+        "Cancel watches whose user loses read permission (not in etcd)";
 }
 "Console" {
     ListenConsoleUrls: Urls, "listen-console-urls" = "",
         "URLs of the console for browsers (not in etcd)";
     ConsoleHosts: List, "console-hosts" = "",
-        "Host names of the console in browsers";
+        "Allowed host names in requests to the console";
     ConsoleAllowWithoutAuth: Switch, "console-allow-without-auth" = "false",
-        "Let other machines use it without a login";
+        "Allow remote access while authentication is disabled";
 }
 "Profiling and Monitoring" {
     EnablePprof: Switch, "enable-pprof" = "false", "Serve profiling data at /debug/pprof/";
@@ -298,23 +298,23 @@ flags! {
         "'stderr', 'stdout', 'systemd/journal' or files";
     LogLevel: Text, "log-level" = "info", "debug, info, warn, error, panic or fatal";
     LogFormat: Text, "log-format" = "json",
-        "'json' or 'console', on terminals too";
+        "'json' or 'console'; if set, also used on terminals";
     EnableLogRotation: Switch, "enable-log-rotation" = "false", "Rotate the log file when it is full";
     LogRotationConfigJson: Text, "log-rotation-config-json" =
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}",
         "{\"maxsize\": MB, \"maxage\": days, \"maxbackups\": files, ...}";
     WarningUnaryRequestDuration: Duration, "warning-unary-request-duration" = "300ms",
-        "Log requests that take longer";
+        "Warn if a unary request takes longer than this";
 }
 "Audit log" {
-    AuditLog: Path, "audit-log" = "", "File with a line for each change; none if not set (not in etcd)";
+    AuditLog: Path, "audit-log" = "", "Audit log file, one line per change; off if not set (not in etcd)";
     AuditLogRules: Exact, "audit-log-rules" = "",
         "Requests to log, as in 'log method=Range; skip user=backup'";
     AuditLogOnError: Choice(&["continue", "reject"]), "audit-log-on-error" = "continue",
         "If the file cannot be written: 'continue', or 'reject' changes";
 }
 "Distributed tracing" {
-    EnableDistributedTracing: Switch, "enable-distributed-tracing" = "false", "Send a span of each call, in OpenTelemetry's protocol";
+    EnableDistributedTracing: Switch, "enable-distributed-tracing" = "false", "Export OpenTelemetry spans of gRPC calls";
     DistributedTracingAddress: Text, "distributed-tracing-address" = "localhost:4317",
         "Address of the collector";
     DistributedTracingServiceName: Exact, "distributed-tracing-service-name" = "etcd",
@@ -322,7 +322,7 @@ flags! {
     DistributedTracingInstanceId: Exact, "distributed-tracing-instance-id" = "",
         "Unique name of this member in spans";
     DistributedTracingSamplingRate: Int, "distributed-tracing-sampling-rate" = "0",
-        "Calls to trace, per million, where no client has decided";
+        "Calls to trace per million, of those without traceparent";
 }
 "Features" {
     CorruptCheckTime: Duration, "corrupt-check-time" = "0s",
@@ -332,26 +332,26 @@ flags! {
     CompactionBatchLimit: Int, "compaction-batch-limit" = "0",
         "Revisions per compaction batch; 0 is 1000";
     PeerSkipClientSanVerification: Switch, "peer-skip-client-san-verification" = "false",
-        "Do not compare members' addresses with their SAN",
+        "Skip the SAN check of peer client certificates",
         key "peer-transport-security.skip-client-san-verification";
     WatchProgressNotifyInterval: Duration, "watch-progress-notify-interval" = "0s",
         "Time between progress notifications; 0s is 10m";
     WarningApplyDuration: Duration, "warning-apply-duration" = "100ms",
-        "Log entries that take longer to apply";
+        "Warn if applying an entry takes longer than this";
     BootstrapDefragThresholdMegabytes: Uint, "bootstrap-defrag-threshold-megabytes" = "0",
-        "Defragment at start if that frees so many MB";
-    MaxLearners: Int, "max-learners" = "1", "Learners in the cluster, at most";
+        "Unused: Quorate never defragments at startup";
+    MaxLearners: Int, "max-learners" = "1", "Maximum number of learners in the cluster";
     CompactionSleepInterval: Duration, "compaction-sleep-interval" = "0s",
         "Pause between compaction batches; 0s is 10ms";
     DowngradeCheckTime: Duration, "downgrade-check-time" = "5s",
-        "Time between two looks at a downgrade",
+        "Time between downgrade status checks",
         effect Ignored("5s", "the leader always checks every 5s");
     SnapshotCatchupEntries: Uint64, "snapshot-catchup-entries" = "5000",
         "Entries to keep for slow followers";
 }
 "Unsafe" {
     ForceNewCluster: Switch, "force-new-cluster" = "false",
-        "Go on alone when the other members are lost for good";
+        "Force a one-member cluster if the other members are permanently lost";
     UnsafeNoFsync: Switch, "unsafe-no-fsync" = "false",
         "Do not sync to disk; a crash of the machine then loses data";
 }

@@ -70,7 +70,6 @@ pub(super) fn tls(
     };
     let (client_auto, peer_auto) = (on(Flag::AutoTls), on(Flag::PeerAutoTls));
     for url in client_urls.iter().filter(|url| url.address.secure) {
-        // `is_empty` means that neither a certificate nor a key is configured.
         if client.lacks_cert_and_key() && !client_auto {
             let reason = format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {} with HTTPS scheme",

@@ -95,14 +95,14 @@ impl Rejection {
                 "Only the console's own pages can send requests to this port. Programs use the client port \
                  (--listen-client-urls)\n",
             ),
-            Self::Method => plain(StatusCode::METHOD_NOT_ALLOWED, "Calls use the method POST\n"),
+            Self::Method => plain(StatusCode::METHOD_NOT_ALLOWED, "API calls must use POST\n"),
             Self::NoAuthentication => plain(
                 StatusCode::FORBIDDEN,
-                "The console is closed for other machines, because authentication is disabled: anybody could change all \
+                "The console rejects remote access because authentication is disabled: anybody could change all \
                  keys. Choose one of these:\n\
                  - Enable authentication: etcdctl auth enable\n\
                  - Listen on this machine only: --listen-console-urls=http://127.0.0.1:2382\n\
-                 - Start the server with --console-allow-without-auth, if all who can reach this port may change all keys\n",
+                 - Start the server with --console-allow-without-auth, if everyone who can reach this port may change all keys\n",
             ),
         }
     }

@@ -50,7 +50,7 @@ impl Exit {
         Exit::new(3, text)
     }
 
-    /// Creates an error for an invalid value of a flag. The name comes from etcdctl's `ExitBadFeature`.
+    /// Creates an error for an invalid value of a flag. It corresponds to etcdctl's `ExitBadFeature`.
     pub fn bad_flag_value(text: impl Into<String>) -> Exit {
         Exit::new(4, text)
     }

@@ -168,9 +168,9 @@ impl Program {
                 Err(Exit::error(format!("{text}\n{}", help::usage(program, &path))))
             }
             Parsed::InvalidArguments(path, text) => {
-                let title = command::full_name(program, &path);
+                let name = command::full_name(program, &path);
                 Err(Exit::error(format!(
-                    "{text}\nRun '{title} --help' for the flags and arguments of the command."
+                    "{text}\nRun '{name} --help' for the flags and arguments of the command."
                 )))
             }
         };

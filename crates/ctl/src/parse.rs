@@ -154,8 +154,8 @@ fn find_subcommand(program: &str, group: &Command, name: &str) -> Option<&'stati
 fn unknown_command(program: &str, path: &[&'static Command], word: &[u8]) -> String {
     let group = path[path.len() - 1];
     let similar = suggestions(program, group, &String::from_utf8_lossy(word));
-    let (word, title) = (go::quote(word), go::quote(full_name(program, path)));
-    format!("unknown command {word} for {title}{similar}")
+    let (word, name) = (go::quote(word), go::quote(full_name(program, path)));
+    format!("unknown command {word} for {name}{similar}")
 }
 
 /// Returns the error for a word that [`mistyped_flag`] has recognized as a flag with typographic dashes or spaces.
@@ -310,8 +310,8 @@ impl ParsedCommand {
         if let Some(word) = self.args.first().filter(|_| !command.choices.is_empty())
             && command.choices.iter().all(|choice| choice.as_bytes() != word)
         {
-            let title = go::quote(full_name(program, &self.path));
-            return Some(format!("invalid argument {} for {title}", go::quote(word)));
+            let name = go::quote(full_name(program, &self.path));
+            return Some(format!("invalid argument {} for {name}", go::quote(word)));
         }
         let is_missing = |flag: &&Flag| flag.is_required && !self.flags.is_set(flag.name);
         let mut missing: Vec<_> = accepted_flags(&self.path)

@@ -53,7 +53,7 @@ pub(crate) fn typography_hint(line: &[u8]) -> Option<String> {
     let code_point = u32::from(text.chars().find(is_typographic)?);
     Some(format!(
         "the line contains the character U+{code_point:04X}, which was probably copied from a web page: replace \
-         the character by a typed one"
+         it with the plain ASCII character"
     ))
 }
 

@@ -62,7 +62,7 @@ fn handle(stream: TcpStream) -> std::io::Result<()> {
 type Response = (&'static str, String, Option<String>);
 
 /// Returns the response to a request. A `DELETE` takes effect here. For a `PUT`, the caller enables
-/// the failpoint with `enable_and`, which keeps an action such as `panic` from stopping the process
+/// the failpoint with `enable_and_respond`, which keeps an action such as `panic` from stopping the process
 /// before the response is sent.
 fn route(method: &str, name: &str, body: &str) -> Response {
     let bad_request = |text: String| ("400 Bad Request", text + "\n", None);

@@ -95,7 +95,7 @@ pub(crate) fn enable_and_respond<T>(
     respond: impl FnOnce() -> T,
 ) -> Result<T, String> {
     let name = find(name)?;
-    let terms = Terms::parse(text).ok_or_else(|| format!("failpoint: no terms: {text:?}"))?;
+    let terms = Terms::parse(text).ok_or_else(|| format!("failpoint: invalid terms: {text:?}"))?;
     let mut enabled = lock_enabled();
     enabled.insert(name, Enabled { text: text.trim().to_owned(), terms, count: 0 });
     WAS_EVER_ENABLED.store(true, Ordering::Relaxed);
@@ -130,7 +130,7 @@ pub(crate) fn status(name: &str) -> Result<(String, u64), String> {
 
 /// Runs the action of a failpoint. Returns the text of an injected error, if any.
 pub(crate) fn eval(name: &str) -> Option<String> {
-    debug_assert!(find(name).is_ok(), "{name} is not in the list");
+    debug_assert!(find(name).is_ok(), "the failpoint {name} is missing from `NAMES`");
     if !WAS_EVER_ENABLED.load(Ordering::Relaxed) {
         return None;
     }

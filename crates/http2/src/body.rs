@@ -26,7 +26,7 @@ pub struct Body {
 
 /// The request was aborted before the end of its body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the client did not end its request ({reason})")]
+#[error("the request was aborted before the end of its body ({reason})")]
 pub struct BodyError {
     /// The client's error code, or `CANCEL` if the connection was closed.
     pub reason: Reason,

@@ -120,7 +120,7 @@ impl Buffer {
             self.tail.advance(count);
             return;
         }
-        assert_eq!(count, self.tail.len(), "the buffer contains `count` bytes");
+        assert_eq!(count, self.tail.len(), "`count` must not exceed the buffer's length");
         self.tail.clear();
         // Frees the memory that a burst needed: the connection may be idle for days.
         if self.tail.capacity() > IDLE_OUTPUT_BYTES_MAX.get() {

@@ -41,7 +41,7 @@ impl Deadlines {
     }
 
     /// Removes a deadline that has expired, and returns its call. The call can have ended already. If
-    /// it is open, the caller ends it, and calls [`Deadlines::call_ended`].
+    /// it is open, the caller ends it, and calls [`Deadlines::release_deadline`].
     pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<Key> {
         if self.next()? > now {
             return None;

@@ -67,7 +67,7 @@ pub enum Error {
     #[error("the transport failed")]
     Io(#[from] io::Error),
     /// The client violated the protocol, and was sent a GOAWAY.
-    #[error("the client broke the protocol: {violation} ({reason})")]
+    #[error("the client violated the protocol: {violation} ({reason})")]
     Client {
         /// The code in the GOAWAY.
         reason: Reason,

@@ -36,7 +36,7 @@ impl ReceiveWindow {
         self.consumed += len;
         debug_assert!(
             self.available + self.consumed <= self.size,
-            "received bytes are consumed once"
+            "received bytes must be consumed only once"
         );
         if self.consumed < self.size / 2 {
             return None;
@@ -70,7 +70,7 @@ impl SendWindow {
     }
 
     pub(crate) fn send(&mut self, len: usize) {
-        debug_assert!(len <= self.available(), "the data fits into the window");
+        debug_assert!(len <= self.available(), "the data must fit into the window");
         self.0 -= len as i64;
     }
 

@@ -28,7 +28,7 @@ impl FrameHead {
     }
 
     pub(crate) fn bytes(self) -> [u8; FRAME_HEAD_LEN] {
-        debug_assert!(self.len <= FRAME_BYTES_MAX as usize, "a length has three bytes");
+        debug_assert!(self.len <= FRAME_BYTES_MAX as usize, "the length must fit into 24 bits");
         let [.., a, b, c] = self.len.to_be_bytes();
         let [d, e, f, g] = self.id.to_be_bytes();
         [a, b, c, self.kind, self.flags, d, e, f, g]
@@ -43,7 +43,7 @@ impl FrameHead {
     pub(crate) fn content(self, payload: &[u8]) -> Result<Range<usize>, Violation> {
         let (mut start, mut end) = (0, payload.len());
         if self.has(PADDED) {
-            let padding = payload.first().ok_or(Violation::frame_size("no length of padding"))?;
+            let padding = payload.first().ok_or(Violation::frame_size("missing pad length"))?;
             start += 1;
             end = end
                 .checked_sub(usize::from(*padding))

@@ -123,7 +123,7 @@ pub(crate) fn malformed_request(fields: &Fields) -> Option<&'static str> {
     }
     let is_present = |name| fields.value(name).is_some_and(|value| !value.is_empty());
     if !is_present(Name::METHOD) || !is_present(Name::SCHEME) || !is_present(Name::PATH) {
-        return Some("a pseudo-field is missing");
+        return Some("a required pseudo-header is missing");
     }
     None
 }

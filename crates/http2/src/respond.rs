@@ -34,8 +34,8 @@ where
         let (parts, body) = response.into_parts();
         send_response(parts, body, &responder, omit_body).await;
     }
-    // Without `release`, dropping the responder resets the stream. So a panic of the service, which skips this line,
-    // resets the stream.
+    // Without `mark_status_handled`, dropping the responder resets the stream. So a panic of the service, which skips
+    // this line, resets the stream.
     responder.mark_status_handled();
 }
 

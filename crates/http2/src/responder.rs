@@ -31,7 +31,7 @@ use std::task::Waker;
 /// Responses after the end of the call are dropped; see [`Responder::is_closed`].
 pub struct Responder<M: ResponseMessage> {
     state: Arc<CallState<M>>,
-    /// This handle has ended the call with a status, or `release` was called.
+    /// This handle has ended the call with a status, or `mark_status_handled` was called.
     status_handled: bool,
 }
 

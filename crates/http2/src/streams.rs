@@ -38,7 +38,7 @@ pub(crate) struct Key {
 #[derive(Debug)]
 pub(crate) struct Stream<T> {
     pub(crate) id: u32,
-    /// The state that the connection's driver (`driver/`) keeps for the stream. It is not the payload of DATA frames.
+    /// The state that the connection's driver (`driver/`) keeps for the stream.
     pub(crate) driver_state: T,
     /// A cancellation before this time, and before `head_sent`, counts as a rapid reset: the client did not wait for a
     /// response. Too many rapid resets close the connection (`connection/flood.rs`).
@@ -144,7 +144,7 @@ impl<T> Streams<T> {
     /// Adds a stream. Its id must be greater than all earlier ones.
     pub(crate) fn insert(&mut self, stream: Stream<T>) -> Key {
         let id = stream.id;
-        debug_assert!(self.ids.last().is_none_or(|last| last.0 < id), "ids only grow");
+        debug_assert!(self.ids.last().is_none_or(|last| last.0 < id), "stream ids must increase");
         let slot = self.free.pop().unwrap_or_else(|| {
             u32::try_from(self.slots.len()).expect("there are fewer than 2^31 streams")
         });

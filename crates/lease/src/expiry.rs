@@ -117,7 +117,7 @@ pub enum ExpiryError {
     NotFound,
     /// The lease has expired, and its revocation may be in progress. It can no longer be renewed, but still exists. The
     /// caller must wait until it is revoked (`NotFound`) or this member is no longer the leader (`NotPrimary`).
-    #[error("lease is expired and to be revoked")]
+    #[error("lease has expired and will be revoked")]
     Expired,
 }
 

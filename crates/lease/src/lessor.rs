@@ -56,7 +56,7 @@ pub enum Error {
     TtlTooLarge,
 
     /// An entry of the bucket `lease` is invalid. The store is damaged, or was not written by etcd or Quorate.
-    #[error("entry {key:?} of bucket lease is no lease")]
+    #[error("the entry {key:?} in the bucket lease is not a valid lease")]
     Corrupt {
         /// The entry's key.
         key: Bytes,

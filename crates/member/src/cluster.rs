@@ -50,7 +50,7 @@ const REMOVED: &[u8] = b"removed";
 
 const VERSION_KEY: &str = "clusterVersion";
 const DOWNGRADE_KEY: &str = "downgrade";
-const PANIC_MISSING_MEMBER: &str = "a change is applied to the members it was validated against";
+const PANIC_MISSING_MEMBER: &str = "the member must exist, because the change was validated";
 
 impl Cluster {
     /// Loads the cluster from a store.
@@ -68,7 +68,8 @@ impl Cluster {
                 member.id = id;
             }
             if member.id != id {
-                let reason = format!("has the member {}", format_id(member.id));
+                let reason =
+                    format!("the value has a different member id, {}", format_id(member.id));
                 return Err(corrupt(Bucket::Members, key, reason));
             }
             cluster.members.insert(id, member);
@@ -400,7 +401,7 @@ fn quorum(voters: usize) -> usize {
 
 fn stored_id(bucket: Bucket, key: &Bytes) -> Result<u64, Error> {
     let id = std::str::from_utf8(key).ok().and_then(parse_id);
-    id.ok_or_else(|| corrupt(bucket, key, "is no member id".to_owned()))
+    id.ok_or_else(|| corrupt(bucket, key, "the key is not a member id".to_owned()))
 }
 
 fn corrupt(bucket: Bucket, key: &Bytes, reason: String) -> Error {

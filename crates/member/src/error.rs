@@ -38,7 +38,7 @@ pub enum Error {
 
     /// The field `context` of a membership change does not contain a member as JSON. A member that runs etcd crashes
     /// when it applies such an entry, so the entry must never enter the log.
-    #[error("context of a membership change is no member: {reason}")]
+    #[error("context of a membership change is not a valid member: {reason}")]
     BadContext {
         /// The reason.
         reason: String,
@@ -53,7 +53,7 @@ pub enum Error {
 
     /// The context of a membership change has a different member id than the change itself. As with
     /// [`Error::BadContext`], members that run etcd crash when they apply the change.
-    #[error("membership change of {node_id:x} with a context of {context_id:x}")]
+    #[error("membership change has member id {node_id:x}, but its context has {context_id:x}")]
     IdMismatch {
         /// The id in the change.
         node_id: u64,
@@ -67,7 +67,7 @@ pub enum Error {
     UnknownType(i32),
 
     /// A name and client URLs were published for an id that never belonged to a member.
-    #[error("attributes of unknown member {0:x}")]
+    #[error("cannot update the attributes of unknown member {0:x}")]
     UnknownMember(u64),
 
     /// The text is not a version.

@@ -17,7 +17,7 @@ pub enum Error {
     FutureRev,
 
     /// An entry of the bucket `meta` is not a valid revision. The member cannot start.
-    #[error("meta entry {key} is no revision")]
+    #[error("the entry {key} in the bucket meta is not a valid revision")]
     BadMeta {
         /// Key of the entry.
         key: &'static str,
@@ -25,7 +25,7 @@ pub enum Error {
 
     /// A stored record has a valid checksum but cannot be decoded as a `KeyValue`. So the cause is not the disk, but a
     /// bug in the version that wrote the record.
-    #[error("record at {location:?} is no key-value")]
+    #[error("the record at {location:?} cannot be decoded as a key-value pair")]
     BadRecord {
         /// Location of the record.
         location: Location,

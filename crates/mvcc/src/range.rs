@@ -220,9 +220,9 @@ impl Matches {
         let located_bytes = self.passed * (LOCATED_RECORD_BYTES + item_bytes) as u64;
         // The records are read a few at a time, but at least one, and reading a record needs a copy of it. So the
         // largest record counts twice.
-        let part_bytes =
+        let bytes_if_read_in_parts =
             query.can_be_read_in_parts().then_some(located_bytes + 2 * self.record_bytes_max);
-        RangeMemory { complete_bytes, bytes_if_read_in_parts: part_bytes }
+        RangeMemory { complete_bytes, bytes_if_read_in_parts }
     }
 }
 
@@ -279,7 +279,7 @@ pub(crate) fn range(
 
 /// Returns the locations of the records in the order of the response, and the result without records.
 pub(crate) fn locate(scope: Scope<'_>, query: &RangeQuery) -> Result<(Vec<Location>, RangeResult)> {
-    debug_assert!(query.can_be_read_in_parts(), "the index is enough to find the records");
+    debug_assert!(query.can_be_read_in_parts(), "the query must be readable in parts");
     let at = scope.resolve(query.revision)?;
     let (index, visit_limit) = (scope.index, query.visit_limit());
     let (mut locations, mut items) = (Vec::new(), Vec::new());

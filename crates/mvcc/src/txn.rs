@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 /// A write transaction. Its first change increases the revision. There is no rollback, so the caller must check the
 /// whole request before the first change.
 #[derive(Debug)]
-#[must_use = "its changes are for leases and watchers"]
+#[must_use = "call `end`, and pass the changes to leases and watchers"]
 pub struct Txn<'a> {
     mvcc: &'a mut Mvcc,
     store: &'a mut Store,

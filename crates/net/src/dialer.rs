@@ -105,7 +105,6 @@ impl Dialer {
         let builder = builder.map_err(|error| Error::Options(error.to_string()))?;
         let verifier = Arc::new(Verifier::new(options, algorithms)?);
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        // `is_empty` means that `cert_file` and `key_file` are not set, regardless of the other options.
         let mut config = match options.lacks_cert_and_key() {
             true => builder.with_no_client_auth(),
             false => {
@@ -150,7 +149,7 @@ impl Dialer {
         };
         let name = ServerName::try_from(address.host().to_owned());
         let name = name.map_err(|_| {
-            io::Error::other(format!("{address} has no host name that a certificate can contain"))
+            io::Error::other(format!("{address} has no valid host name for TLS verification"))
         })?;
         let limit = DIAL_HANDSHAKE_TIMEOUT.get();
         let handshake = timeout(limit, connector.connect(name, socket)).await;
@@ -220,8 +219,7 @@ mod tests {
             .connect(&address, Duration::from_secs(5))
             .await
             .expect_err("the host name is invalid for TLS");
-        let expected =
-            format!("https://127.1:{port} has no host name that a certificate can contain");
+        let expected = format!("https://127.1:{port} has no valid host name for TLS verification");
         assert_eq!(error.to_string(), expected);
     }
 

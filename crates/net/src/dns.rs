@@ -68,11 +68,12 @@ impl Service {
         suffix: &str,
         allow_insecure: bool,
     ) -> io::Result<Vec<(&'static str, Service)>> {
-        Self::of_clients_from(&ResolvConf::read(), domain, suffix, allow_insecure).await
+        Self::look_up_client_endpoints_with(&ResolvConf::read(), domain, suffix, allow_insecure)
+            .await
     }
 
-    /// Same as [`Service::of_clients`], but uses `conf` instead of the DNS settings of this machine.
-    async fn of_clients_from(
+    /// Same as [`Service::look_up_client_endpoints`], but uses `conf` instead of the DNS settings of this machine.
+    async fn look_up_client_endpoints_with(
         conf: &ResolvConf,
         domain: &str,
         suffix: &str,
@@ -176,7 +177,7 @@ async fn query_servers(
         for server in &conf.servers {
             let mut id = [0; 2];
             let filled = crypto.secure_random.fill(&mut id);
-            filled.map_err(|_| io::Error::other("no random number"))?;
+            filled.map_err(|_| io::Error::other("cannot generate a query id"))?;
             let reply =
                 timeout(conf.timeout, query_server(*server, query, u16::from_ne_bytes(id))).await;
             match reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
@@ -487,13 +488,14 @@ mod tests {
         for (allow_insecure, expected) in
             [(true, &["https a.test:1", "http b.test:1"][..]), (false, &["https a.test:1"])]
         {
-            let found = Service::of_clients_from(&conf, "test", "one", allow_insecure).await;
+            let found =
+                Service::look_up_client_endpoints_with(&conf, "test", "one", allow_insecure).await;
             let found = found.expect("the service has SRV records");
             let urls =
                 found.iter().map(|(scheme, server)| format!("{scheme} {}", server.authority()));
             assert_eq!(urls.collect::<Vec<_>>(), expected);
         }
-        let error = Service::of_clients_from(&conf, "test", "", true)
+        let error = Service::look_up_client_endpoints_with(&conf, "test", "", true)
             .await
             .expect_err("the service has no SRV records");
         let expected = "dns lookup errors: lookup _etcd-client-ssl._tcp.test: no such host and \

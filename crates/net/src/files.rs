@@ -83,7 +83,7 @@ impl KeyPairFiles {
             let mut reason = "tls: private key does not match public key".to_owned();
             if let Some(position) = certificates.iter().position(has_this_key) {
                 reason = format!(
-                    "{reason} of the first certificate in {}, but that of certificate {}: move it to the start",
+                    "{reason} of the first certificate in {}, but matches certificate {}: move it to the start",
                     self.cert.display(),
                     position + 1
                 );

@@ -138,7 +138,7 @@ impl Transport {
             match read_snapshot_message(&mut body, idle_timeout, permits).await {
                 Ok(read) => read,
                 Err(why) => {
-                    warn!(why, "failed to read a snapshot's message");
+                    warn!(why, "failed to read the raft message of a snapshot");
                     let text = format!("failed to decode raft message ({why})");
                     return http_error(StatusCode::BAD_REQUEST, &text);
                 }
@@ -218,7 +218,7 @@ impl Transport {
         if message.to() == self.shared.local.id && is_local {
             // Compat: as in etcd, a message of a local type is ignored, and the response reports success.
             let from = format_id(message.from());
-            warn!(from, "ignored a message of a type that is not for the network");
+            warn!(from, "ignored a local raft message received from a peer");
             return no_content();
         }
         if let Some(rejection) = self.reject_message(&message) {

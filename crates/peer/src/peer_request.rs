@@ -80,7 +80,7 @@ impl PeerResponse {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The member with this id is not a peer, or no longer one.
-    #[error("member {0:x} is no peer")]
+    #[error("member {0:x} is not a known peer")]
     Unknown(u64),
     /// The request failed at all URLs of the peer, or the peer has none. Contains the last error.
     #[error("{0}")]
@@ -113,7 +113,7 @@ impl Transport {
         token: Option<&str>,
     ) -> Result<PeerResponse, RequestError> {
         let peer = self.shared.peer_state(to).ok_or(RequestError::Unknown(to))?;
-        let mut last_error = RequestError::Failed("it has no URLs".to_owned());
+        let mut last_error = RequestError::Failed("the peer has no URLs".to_owned());
         for url in peer.urls() {
             match send(&peer, &url, request, token).await {
                 Ok(response) => return Ok(response),

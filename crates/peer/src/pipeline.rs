@@ -34,13 +34,13 @@ limits::limit! {
 /// The reason why a POST request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PostError {
-    #[error("the peer says that its version and this member's are too far apart")]
+    #[error("the peer reports that this member's version is incompatible")]
     IncompatibleVersion,
-    #[error("the peer is of another cluster")]
+    #[error("the peer belongs to another cluster")]
     ClusterIdMismatch,
     #[error("this member was removed from the cluster")]
     Removed,
-    #[error("the peer answered {0}")]
+    #[error("the peer returned status {0}")]
     Status(StatusCode),
     #[error("{0}")]
     Failed(String),
@@ -156,11 +156,11 @@ mod tests {
     async fn etcds_errors_are_recognized() {
         for (status, body, expected) in [
             (204, "", None),
-            (412, "incompatible version\n", Some("too far apart")),
-            (412, "cluster ID mismatch\n", Some("the peer is of another cluster")),
-            (412, "to field mismatch\n", Some("the peer answered 412")),
+            (412, "incompatible version\n", Some("is incompatible")),
+            (412, "cluster ID mismatch\n", Some("the peer belongs to another cluster")),
+            (412, "to field mismatch\n", Some("the peer returned status 412")),
             (403, "removed member\n", Some("this member was removed from the cluster")),
-            (200, "", Some("the peer answered 200")),
+            (200, "", Some("the peer returned status 200")),
         ] {
             let code = StatusCode::from_u16(status).expect("a valid status");
             let result = check_response(code, Full::<Bytes>::from(body)).await;

@@ -35,7 +35,7 @@ pub(crate) async fn probe(peer: Arc<PeerState>) {
                 continue;
             }
             Ok(Err(error)) => error,
-            Err(_) => "no answer in time".to_owned(),
+            Err(_) => "the request timed out".to_owned(),
         };
         if last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             last_warning = Some(Instant::now());
@@ -56,7 +56,7 @@ async fn send_probe(peer: &PeerState, url: &PeerUrl) -> Result<(), String> {
     let health: serde_json::Value =
         serde_json::from_slice(response.body()).map_err(|error| error.to_string())?;
     // A healthy peer responds with `"OK": true`.
-    if health["OK"] == true { Ok(()) } else { Err("says that it is not well".to_owned()) }
+    if health["OK"] == true { Ok(()) } else { Err("the peer is not healthy".to_owned()) }
 }
 
 #[cfg(test)]
@@ -79,7 +79,7 @@ mod tests {
             .await
             .expect_err("the prober runs until it is dropped");
         let warning = "prober detected unhealthy status remote_peer_id=\"2\" url=http://peer:1 \
-                       error=\"no answer in time\"";
+                       error=\"the request timed out\"";
         assert_eq!(logs.take(Level::WARN), [warning; 2]);
     }
 

@@ -40,7 +40,7 @@ impl RaftQueues {
             _ => &self.messages,
         };
         if queue.try_send(message).is_err() {
-            warn!(peer = format_id(self.peer_id), "dropped a message: raft is behind");
+            warn!(peer = format_id(self.peer_id), "dropped a message: receive queue is full");
             self.raft.note(self.peer_id, Traffic::ReceiveFailed);
         }
     }
@@ -53,7 +53,7 @@ pub(crate) fn rejection_reason(message: &Message, local_id: u64) -> Option<&'sta
     let message_type = MessageType::try_from(message.r#type.unwrap_or_default());
     match message_type {
         Err(_) => Some("its type is unknown"),
-        Ok(kind) if kind.is_local() => Some("its type is not for the network"),
+        Ok(kind) if kind.is_local() => Some("it is a local raft message"),
         Ok(_) if PSEUDO_IDS.contains(&message.from()) => Some("its sender has a reserved id"),
         Ok(_) if message.to() != local_id => Some("it is for another member"),
         Ok(_) => None,
@@ -115,12 +115,12 @@ mod tests {
         };
         assert_eq!([(); 5].map(|()| dropped_after(MessageType::MsgHeartbeat)), [0, 0, 0, 1, 2]);
         assert_eq!([(); 4].map(|()| dropped_after(MessageType::MsgProp)), [2, 2, 2, 3]);
-        let warning = "dropped a message: raft is behind peer=\"2\"";
+        let warning = "dropped a message: receive queue is full peer=\"2\"";
         assert_eq!(logs.take(Level::WARN), [warning; 3]);
         // Invalid messages are ignored.
         queues.push(message(3, 9));
         assert_eq!(dropped_after(MessageType::MsgHup), 3);
-        let ignored = ["it is for another member", "its type is not for the network"]
+        let ignored = ["it is for another member", "it is a local raft message"]
             .map(|reason| format!("ignored a message peer=\"2\" reason=\"{reason}\""));
         assert_eq!(logs.take(Level::WARN), ignored);
         drop(queues);

@@ -117,7 +117,7 @@ async fn next_part(
 ) -> Result<Option<Bytes>, String> {
     loop {
         return match timeout(idle_timeout, body.frame()).await {
-            Err(_) => Err(format!("nothing came for {idle_timeout:?}")),
+            Err(_) => Err(format!("no data received for {idle_timeout:?}")),
             Ok(None) => Ok(None),
             Ok(Some(Err(error))) => Err(error.to_string()),
             Ok(Some(Ok(frame))) => match frame.into_data() {
@@ -201,7 +201,7 @@ mod tests {
     async fn reading_a_stalled_body_fails_after_the_idle_timeout() {
         let pending = StreamBody::new(stream::pending::<io::Result<Frame<Bytes>>>());
         let read = read_body(pending, IDLE_TIMEOUT, &Semaphore::new(1)).await;
-        assert_eq!(read, Err("nothing came for 20s".to_owned()));
+        assert_eq!(read, Err("no data received for 20s".to_owned()));
     }
 
     #[tokio::test]

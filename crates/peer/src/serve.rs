@@ -127,7 +127,10 @@ impl Transport {
         while let Some(incoming) = listener.accept().await? {
             while connections.try_join_next().is_some() {}
             if connections.len() >= connections_max && !idle.close_oldest() {
-                warn!(connections_max, "closed a connection to the peer port: there are too many");
+                warn!(
+                    connections_max,
+                    "closed a connection to the peer port: too many connections"
+                );
                 continue;
             }
             let state = ConnectionState::new(&idle);

@@ -28,13 +28,13 @@ pub struct MemberResponse {
 #[derive(Debug, thiserror::Error)]
 pub enum GetError {
     /// The request timed out.
-    #[error("no answer in {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     /// The connection could not be established or has failed, the request is invalid, or the response body is too long.
     #[error("{0}")]
     Failed(String),
     /// The status is not 200. Only `get` returns this error.
-    #[error("the peer answered {0}")]
+    #[error("the peer returned status {0}")]
     Status(u16),
 }
 
@@ -161,7 +161,10 @@ mod tests {
         let (member, url) = unresponsive_member();
         let request = PeerRequest::get("/version", 10);
         let response = request_once(&member.settings.dialer, &url, 1, &request, TIMEOUT).await;
-        assert_eq!(response.expect_err("the peer never responds").to_string(), "no answer in 20s");
+        assert_eq!(
+            response.expect_err("the peer never responds").to_string(),
+            "no response within 20s"
+        );
     }
 
     #[tokio::test]

@@ -164,7 +164,7 @@ impl Transport {
             return;
         }
         if connections.remotes.len() >= REMOTES_MAX.get() {
-            warn!(peer = format_args!("{id:x}"), "too many unknown members; ignored another");
+            warn!(peer = format_args!("{id:x}"), "ignored an unknown member: limit reached");
             return;
         }
         info!(peer = format_args!("{id:x}"), "added remote");
@@ -365,7 +365,7 @@ mod tests {
             transport.add_remote(id, vec![url.clone()]);
         }
         assert_eq!(remotes(), [7, 9]);
-        assert_eq!(logs.take(Level::WARN), ["too many unknown members; ignored another peer=8"]);
+        assert_eq!(logs.take(Level::WARN), ["ignored an unknown member: limit reached peer=8"]);
         // A remote that becomes a peer makes space for another remote.
         transport.add_peer(7, vec![url.clone()]);
         transport.add_remote(8, vec![url.clone()]);
@@ -442,7 +442,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let request = PeerRequest::get("/", 1);
-        let failed = RequestError::Failed("it has no URLs".to_owned());
+        let failed = RequestError::Failed("the peer has no URLs".to_owned());
         assert_eq!(transport.request(2, &request).await, Err(failed));
         assert_eq!(transport.request(3, &request).await, Err(RequestError::Unknown(3)));
         transport.stop().await;

@@ -47,7 +47,7 @@ pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
             found.iter().map(|(_, service)| Member::of_service(service)).collect::<Vec<_>>()
         };
         if members.is_empty() {
-            return Err(Exit::error("no endpoints found: name the members with --endpoints"));
+            return Err(Exit::error("no endpoints found: list the members in --endpoints"));
         }
         let endpoint = Endpoint::Tcp(listen.clone());
         let listener = Listener::bind(&endpoint, SocketOptions::default(), Security::Plain).await;

@@ -66,7 +66,7 @@ static GRPC_PROXY: Command = Command::group(
             Flag::text("cert-file", "identify secure connections to the proxy using this TLS certificate file"),
             Flag::text("key-file", "identify secure connections to the proxy using this TLS key file"),
             Flag::text("trusted-ca-file", "require client certificates, and verify them using this CA bundle"),
-            Flag::text("advertise-client-url", "address of this proxy in the member list for clients; if empty, they receive the list of the cluster")
+            Flag::text("advertise-client-url", "address of this proxy in the member list for clients; if empty, clients receive the cluster's member list")
                 .default("127.0.0.1:23790"),
             Flag::switch("auto-tls", "proxy TLS using generated certificates"),
             Flag::new("self-signed-cert-validity", Kind::Uint, "1", "validity period of the generated certificates, in years"),
@@ -93,6 +93,6 @@ static GRPC_PROXY: Command = Command::group(
             Flag::text("resolver-prefix", "prefix to use for registering proxy (must be shared with other grpc-proxy members)"),
             Flag::number("resolver-ttl", "specify TTL, in seconds, when registering proxy endpoints"),
             Flag::text("metrics-addr", "additional URL for /metrics and /health only, such as http://127.0.0.1:9090"),
-            Flag::text("experimental-leasing-prefix", "prefix of the keys that record which proxy caches a key; cached keys are read without a member"),
+            Flag::text("experimental-leasing-prefix", "prefix of the keys that record which proxy caches a key; the proxy serves cached keys itself"),
         ])],
 );

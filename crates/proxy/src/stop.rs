@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(crate) async fn run_until_stopped(work: impl Future<Output = ()>) -> Result<(), Exit> {
     let signals = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
     let [Ok(mut interrupted), Ok(mut terminated)] = signals else {
-        return Err(Exit::error("signals cannot be awaited"));
+        return Err(Exit::error("cannot install the handlers for SIGINT and SIGTERM"));
     };
     tokio::select! {
         () = work => {}

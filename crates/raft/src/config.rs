@@ -153,7 +153,7 @@ impl Config {
             (
                 self.async_storage_writes || !self.apply_unstable,
                 "apply_unstable",
-                "needs async_storage_writes; without it, it is always so",
+                "must be false unless async_storage_writes is set",
             ),
         ];
         match rules.into_iter().find(|(holds, ..)| !holds) {

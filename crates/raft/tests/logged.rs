@@ -151,7 +151,7 @@ fn a_leader_logs_ignored_requests() {
     for (level, line, ignored) in [
         (
             Level::DEBUG,
-            "ignored a message from no member id=1 from=9 kind=MsgTransferLeader",
+            "ignored a message from a non-member id=1 from=9 kind=MsgTransferLeader",
             message(MessageType::MsgTransferLeader, 9, 0),
         ),
         (
@@ -171,7 +171,7 @@ fn a_leader_logs_ignored_requests() {
         ),
         (
             Level::DEBUG,
-            "transfer to oneself id=1 given_up=0",
+            "transferee is already leader; aborted any pending transfer id=1 given_up=0",
             message(MessageType::MsgTransferLeader, 1, 0),
         ),
     ] {
@@ -193,7 +193,7 @@ fn a_follower_logs_ignored_messages() {
     let mut node = follower(lease_based);
     node.step(message(MessageType::MsgHeartbeat, 2, 0)).expect("a leader");
     run(&mut node);
-    let line = "ignored a call to forget the leader: reads rely on it id=1";
+    let line = "ignored a call to forget the leader: reads are lease-based id=1";
     expect_line(Level::WARN, line, || node.forget_leader());
     let line = "ignored a read index response: it must contain one request id=1 from=2";
     expect_line(Level::WARN, line, || node.step(message(MessageType::MsgReadIndexResp, 2, 1)))
@@ -222,7 +222,8 @@ fn a_follower_logs_ignored_messages() {
 #[test]
 fn a_learner_does_not_campaign() {
     let mut node = follower(|config| config.id = 4);
-    let line = "cannot campaign: no voter, or a snapshot is being restored id=4";
+    let line =
+        "cannot start an election: this node is not a voter, or is restoring a snapshot id=4";
     expect_line(Level::WARN, line, || node.campaign()).expect("it is ignored");
     assert!(!node.has_ready());
 }
@@ -238,8 +239,8 @@ fn a_second_membership_change_is_replaced_by_an_empty_entry() {
         ..ConfChange::default()
     };
     node.propose_conf_change(&add(5)).expect("the first");
-    let line = "put an empty entry for a change id=1 members=1f \
-                reason=\"another change may be under way\"";
+    let line = "rejected a membership change: replaced it with an empty entry id=1 members=1f \
+                reason=\"another change may be in progress\"";
     expect_line(Level::INFO, line, || node.propose_conf_change(&add(31))).expect("it is accepted");
     let entries = node.all_entries();
     let kinds: Vec<_> = entries.iter().map(Entry::r#type).collect();
@@ -315,7 +316,7 @@ fn an_inactive_member_receives_no_snapshot() {
     (0..node.election_ticks()).for_each(|_| node.tick());
     run(&mut node);
     node.storage_mut().fault.set(Some(Fault::Compacted));
-    let line = "no snapshot to a member that was not heard lately id=1 to=3";
+    let line = "not sending a snapshot: the member is not recently active id=1 to=3";
     expect_line(Level::DEBUG, line, || node.propose("data".into())).expect("it is the leader");
     assert_eq!(sent_to(3, &run(&mut node)), []);
     assert_eq!(messages_with(Some(Fault::Compacted), &mut node), [MessageType::MsgSnap]);

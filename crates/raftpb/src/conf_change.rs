@@ -76,7 +76,11 @@ pub struct ParseChangeError {
 
 impl std::fmt::Display for ParseChangeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?} is no change: want v, l, r or u and a node id, as in v1", self.token)
+        write!(
+            f,
+            "{:?} is not a valid change: expected v, l, r or u and a node id, such as v1",
+            self.token
+        )
     }
 }
 
@@ -153,7 +157,10 @@ mod tests {
         assert_eq!(changes_to_string(&parse_changes(text).expect("the changes parse")), text);
         for bad in ["v", "x1", "1", "v-1", "v1x"] {
             let error = parse_changes(&format!("v1 {bad} l2")).expect_err(bad);
-            assert!(error.to_string().starts_with(&format!("{bad:?} is no change")), "{error}");
+            assert!(
+                error.to_string().starts_with(&format!("{bad:?} is not a valid change")),
+                "{error}"
+            );
         }
         let unknown = ConfChangeSingle { r#type: Some(9), node_id: Some(1) };
         assert_eq!(changes_to_string(&[unknown]), "unknown1");

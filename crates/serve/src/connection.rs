@@ -228,7 +228,7 @@ impl Api {
             () = served => {}
             // The client has stopped reading, and other responses wait for the memory that its responses occupy.
             () = connection_state.must_close() => {
-                tracing::warn!("closed a connection whose client does not take its answers");
+                tracing::warn!("closed a connection whose client does not read its responses");
             }
         }
     }

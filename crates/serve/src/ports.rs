@@ -31,7 +31,7 @@ pub struct Ports {
     /// TLS options for connections to other members: the configured ones, or those with the
     /// generated certificate.
     pub peer_tls: TlsOptions,
-    /// TLS options of the client ports. Their `is_empty` returns true if there is no certificate.
+    /// TLS options of the client ports.
     pub client_tls: TlsOptions,
 }
 

@@ -80,7 +80,7 @@ pub enum Fatal {
     /// A part of the data directory is missing, or does not match the other parts.
     #[error(
         "{path}: {reason}. If the cluster has other members, replace this one: `etcdctl member \
-         remove`, `etcdctl member add`, and a start with an empty data directory and \
+         remove`, `etcdctl member add`, then start it with an empty data directory and \
          --initial-cluster-state=existing. If it is the only member, restore a copy of its whole \
          data directory"
     )]
@@ -101,7 +101,7 @@ pub enum Fatal {
         "member {id:x} has already been bootstrapped, but {path} contains no log: without the votes \
          and entries that it has acknowledged, the member could cause a loss of data, so it cannot \
          start with its old id. Mount its previous disk; or replace it: `etcdctl member \
-         remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, and a start with \
+         remove {id:x}`, `etcdctl member add {name} --peer-urls={peer_urls}`, then start it with \
          --initial-cluster-state=existing"
     )]
     Forgotten {
@@ -116,11 +116,11 @@ pub enum Fatal {
     },
     /// The log lacks entries that the store has applied, and the cluster has other members.
     #[error(
-        "the log in {log} ends at entry {log_end}, but the store has applied all up to entry \
+        "the log in {log} ends at entry {log_end}, but the store has applied up to entry \
          {store_end}: the log may also lack votes and entries that member {id:x} has acknowledged, \
          so the member cannot rejoin its cluster. Restore its newest log (check that --wal-dir has \
          not changed); or replace it: `etcdctl member remove {id:x}`, `etcdctl member add {name} \
-         --peer-urls={peer_urls}`, and a start with an empty data directory and \
+         --peer-urls={peer_urls}`, then start it with an empty data directory and \
          --initial-cluster-state=existing"
     )]
     LogBehindStore {

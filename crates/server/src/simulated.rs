@@ -321,7 +321,7 @@ impl Member {
                 while self.parts.receivers.apply_nudges.try_recv().is_ok() {} // They only wake a thread.
                 self.apply().continue_compaction()?;
             }
-            // The hub serves the watches. `take` processes its queue; `None` means that no input was dequeued before.
+            // The hub serves the watches. `None` means that no input was dequeued before.
             Stage::Watch => {
                 self.parts.hub.process_inputs(None);
             }

@@ -273,7 +273,7 @@ async fn checkpoint(server: &Server) {
         }
         if let Err(error) = result_of(result).await {
             // Without the checkpoints, the next leader gives these leases their full time again.
-            tracing::warn!(%error, "cannot note how long leases have left");
+            tracing::warn!(%error, "failed to checkpoint the remaining TTL of leases");
             checkpoints_failed(&server.shared, leases, &error);
         }
     }

@@ -4,7 +4,7 @@ use chrono::{SecondsFormat, Utc};
 use ctl::Call;
 
 /// The names and values of the fields in a line. The values are printed unchanged in a JSON object, so a string must be
-/// quoted with [`text`] first.
+/// passed through [`quoted`] first.
 pub(crate) type Fields<'a> = &'a [(&'a str, String)];
 
 /// Writes a line to standard error: time, level, message and fields, separated by tabs.

@@ -41,7 +41,7 @@ pub(crate) fn status(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Reads a database completely. Errors do not yet contain advice for the user on what to do with a damaged file:
-/// `plain_error` omits this advice, and the caller can add it with `with_remedy`.
+/// the caller can add it with `with_remedy`.
 pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
     let bytes = database.check().map_err(|error| {
         // Compat: etcd's text. The number is always 1, because the check stops at the first error.

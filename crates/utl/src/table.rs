@@ -171,7 +171,7 @@ static DUMP_DB: Command = Command::group(
             dump_db::scan,
             "scan-keys",
             "<file|data-dir> <revision>",
-            "Prints all changes of keys from a revision on",
+            "Prints all changes of keys, starting at a revision",
         ),
         &Command::leaf(dump_db::hash, "hash", "<file|data-dir>", "Prints the hash of all buckets"),
     ],

@@ -31,7 +31,7 @@ pub(crate) fn verify(call: &mut Call) -> Result<(), Exit> {
     };
     // The consistent index of the database, if the database can be read.
     let mut index = None;
-    // Unlike `open`, `open_plain` does not add the remedy to its errors; `report` prints it.
+    // `report` prints the remedy, so the errors do not contain it.
     let read = Database::open_without_remedy(call, &path).and_then(|mut database| {
         check_hash(&path)?;
         status::read(&mut database)

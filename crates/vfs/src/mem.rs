@@ -294,8 +294,8 @@ impl MemFile {
         }
     }
 
-    /// Counts a change of this file and applies it. If `Disk::count` returns a planned failure, the change can still be
-    /// applied in part or completely, see [`MemFs::fail_nth`] and [`MemFs::fail_power_after`].
+    /// Counts a change of this file and applies it. If `Disk::count_or_fail` returns a planned failure, the change can
+    /// still be applied in part or completely, see [`MemFs::fail_nth`] and [`MemFs::fail_power_after`].
     fn change(&self, operation: Operation, change: Change) -> Result<()> {
         if self.read_only {
             let kind = io::ErrorKind::PermissionDenied;

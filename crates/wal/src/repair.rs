@@ -53,7 +53,7 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
         file.set_len(len)?;
     }
     file.sync_all()?;
-    tracing::warn!(error = %torn, len, "cut the torn end off the log");
+    tracing::warn!(error = %torn, len, "truncated an incomplete write at the end of the log");
     Ok(Repair::Cut { path, len })
 }
 
@@ -67,9 +67,11 @@ pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -
     let broken = unused_name(fs, Path::new(&broken))?;
     let from_offset = 0;
     match copy_remains(fs, file, from_offset, &broken).and_then(|_| fs.sync_dir(dir)) {
-        Ok(()) => tracing::info!(path = %broken.display(), "kept the segment as it was"),
+        Ok(()) => {
+            tracing::info!(path = %broken.display(), "saved a copy of the log segment before truncating it")
+        }
         Err(error) if error.is_no_space() => {
-            tracing::warn!(%error, "the disk is full: cutting the log segment without a copy");
+            tracing::warn!(%error, "the disk is full: truncating the log segment without a copy");
         }
         Err(error) => return Err(error.into()),
     }

@@ -186,8 +186,9 @@ impl Replay {
         if let Some(old) = entries.get(at) {
             let commit = self.contents.hard_state.commit();
             let data_missing = old.index() <= self.data_missing_to && old.data().is_empty();
-            check_replacement(old, &entry, commit, data_missing)
-                .map_err(|expected| scan.corrupt_record(expected, "another entry for its index"))?;
+            check_replacement(old, &entry, commit, data_missing).map_err(|expected| {
+                scan.corrupt_record(expected, "a different entry at the same index")
+            })?;
         }
         // The terms in a log never decrease. The first entry is not compared with `start`, whose term comes from the
         // caller and not from the log. `add_snapshot` checks that term against the snapshot's record.
@@ -290,7 +291,7 @@ fn check_replacement(
         return Err("the committed entry");
     }
     if old.term() == new.term() && new.r#type() != EntryType::EntryConfChange {
-        return Err("the entry of this term");
+        return Err("the entry already written in this term");
     }
     Ok(())
 }

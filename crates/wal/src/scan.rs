@@ -201,14 +201,16 @@ impl<'a> Scan<'a> {
     /// bytes from there to the end of the file.
     fn check_end_of_records(&mut self, remaining: u64) -> Result<()> {
         if !self.is_last() {
-            return Err(self.corrupt("the end of a segment that was cut", "a zero length field"));
+            return Err(
+                self.corrupt("a record or the end of a finished segment", "a zero length field")
+            );
         }
         let file = self.sources[self.current].file;
         let sector = SECTOR_BYTES as u64;
         let rest_of_sector = (sector - self.offset % sector).min(remaining);
         let bytes = self.buffer.read(file, self.offset, rest_of_sector)?;
         if bytes.iter().any(|byte| *byte != 0) {
-            let found = "bytes behind it in its sector";
+            let found = "non-zero bytes in the same sector";
             return Err(self.corrupt("nothing after a zero length field", found));
         }
         Ok(())
@@ -247,7 +249,10 @@ impl<'a> Scan<'a> {
         match header.kind {
             Kind::Metadata => {
                 if self.metadata.as_ref().is_some_and(|metadata| *metadata != data) {
-                    return Err(self.corrupt_record("the metadata of the segment before", "other"));
+                    return Err(self.corrupt_record(
+                        "the metadata of the previous segment",
+                        "different metadata",
+                    ));
                 }
                 self.metadata = Some(data.clone());
                 Ok(Record::Metadata(data))

@@ -127,7 +127,7 @@ impl Locked {
         let tail = &segments[segments.len() - 1];
         if has_remains(&*tail.file, offset)? {
             let path = tail.name.path(&dir);
-            tracing::warn!(path = %path.display(), offset, "there are bytes behind the log's end");
+            tracing::warn!(path = %path.display(), offset, "found data after the end of the log");
             keep_copy(&*fs, &dir, &path, &*tail.file)?;
         }
         zero_after(&*tail.file, offset, options.segment_bytes)?;
@@ -359,7 +359,7 @@ impl Wal {
         if let Some(prepared) = self.prepared.take()
             && let Err(error) = self.fs.remove(&prepared.path)
         {
-            tracing::warn!(%error, "the prepared log segment is left behind");
+            tracing::warn!(%error, "failed to remove the preallocated log segment");
         }
         Ok(())
     }
@@ -420,7 +420,7 @@ impl Wal {
             return Err("entry with a gap before it");
         }
         if first.index() <= self.state.commit() {
-            return Err("entry in the place of a committed one");
+            return Err("entry would overwrite a committed entry");
         }
         for entry in entries {
             record::check_entry(entry)?;
@@ -523,7 +523,7 @@ impl Wal {
         self.write_staged()?;
         self.sync_tail()?;
         self.fs.rename(&path, &name.path(&self.dir))?;
-        tracing::info!(segment = %name, "began log segment");
+        tracing::info!(segment = %name, "created a new log segment");
         Ok(())
     }
 }

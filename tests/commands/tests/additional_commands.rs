@@ -96,7 +96,7 @@ fn keys_are_exported_edited_and_imported() {
     check_output(&server, "diff 4", "");
     let (output, code) = run_command(&server, &["import"], "{\"key\":\"a\"}\n");
     assert_eq!(
-        (output.contains("line 1: the object has no field value"), code),
+        (output.contains("line 1: the object needs one string field, value"), code),
         (true, Some(3)),
         "{output}"
     );

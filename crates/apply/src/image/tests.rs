@@ -143,14 +143,14 @@ fn an_undecodable_record_fails_both_import_and_export() {
         .expect("memory is writable");
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     let error = import(&database, &mut open(&Arc::new(MemFs::new())), (1, 1));
-    let expected = "bucket key: revision 2/0 has no sound record";
+    let expected = "bucket key: revision 2/0 has an invalid or duplicate record";
     assert_eq!(error.expect_err("the record is not a KeyValue").to_string(), expected);
     let mut machine = machine();
     // `false`: the record is not a tombstone.
     machine.store.put(Revision { main: 2, sub: 0 }, false, b"value");
     machine.commit(1, 1);
     let error = machine.image().hash().expect_err("the record is not a KeyValue");
-    assert!(format!("{error:?}").contains("revision 2/0 has no sound record"), "{error:?}");
+    assert!(format!("{error:?}").contains("revision 2/0 has an invalid record"), "{error:?}");
     // Reading a bucket that does not exist fails too.
     let error = machine.image().visit(b"none", &mut |_, _| Ok(()));
     assert!(matches!(error, Err(bolt::Error::Source(_))), "{error:?}");
@@ -177,7 +177,7 @@ fn the_progress_of_an_import_is_logged() {
             .expect("the import succeeds");
         let line = |records: &u64| {
             let (copied, all) = (records * record, database.used_bytes());
-            format!("taking in a database copied_bytes={copied} database_bytes={all}")
+            format!("importing a database copied_bytes={copied} database_bytes={all}")
         };
         let expected: Vec<_> = copied.iter().map(line).collect();
         assert_eq!(logs.take(Level::INFO), expected, "parts of {part}, lines after {report}");

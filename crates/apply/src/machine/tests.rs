@@ -60,7 +60,7 @@ fn invalid_entries_fail_with_their_index_and_the_reason() {
     let version = |ver: &str| Some(ClusterVersionSetRequest { ver: ver.to_owned() });
     let mut machine = machine();
     for (request, reason) in [
-        (request(|_| {}), "an operation that this version does not apply"),
+        (request(|_| {}), "this version does not support the operation"),
         (request(|req| req.cluster_version_set = version("3")), "3"),
         (
             request(|req| req.cluster_version_set = version("99.0.0")),
@@ -79,7 +79,7 @@ fn invalid_entries_fail_with_their_index_and_the_reason() {
     };
     for (data, reason) in [
         (vec![0xff], "failed to decode"),
-        (add.encode_to_vec(), "context of a membership change is no member"),
+        (add.encode_to_vec(), "context of a membership change is not a valid member"),
     ] {
         let entry = machine.next_entry(data);
         let error = machine.apply_change(&entry).expect_err(reason).to_string();

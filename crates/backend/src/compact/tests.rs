@@ -119,7 +119,7 @@ fn the_compactor_backs_off_after_a_failed_rewrite() {
 #[test]
 fn damage_in_an_old_file_is_reported() {
     // The start of the first commit is overwritten with the magic number of a footer, or with arbitrary bytes.
-    for (bytes, found) in [(b"QFTR", "a footer"), (b"lost", "no frame head")] {
+    for (bytes, found) in [(b"QFTR", "a footer"), (b"lost", "an invalid frame header")] {
         let mut store = TestStore::new(OPTIONS);
         store.put(900);
         store.put(100);
@@ -161,7 +161,7 @@ fn a_record_whose_key_is_not_a_revision_is_reported() {
     file.write_at(&frame, FIRST_FRAME as u64).unwrap();
     let result = store.opened.compactor.step(&UnusedRevisions(&store.unused), 10_000);
     let error = result.unwrap_err().to_string();
-    let expected = "expected a frame, found a record whose key is no revision";
+    let expected = "expected a frame, found a record with an invalid revision key";
     assert!(error.ends_with(expected), "{error}");
 }
 

@@ -46,7 +46,7 @@ fn a_store_continues_after_an_unreadable_last_segment() {
     let logs = Logs::record("quorate_backend");
     let mut store = TestStore::reopen(store.fs, options);
     let expected = format!(
-        "set aside a segment without a readable frame: it was never synced, or is damaged path={}.broken",
+        "renamed a segment without a readable frame: it was never synced, or is damaged path={}.broken",
         path.display()
     );
     assert_eq!(logs.take(Level::WARN), [expected]);
@@ -93,8 +93,11 @@ fn zeros_after_the_last_frame_are_removed_without_a_copy() {
     let logs = Logs::record("quorate_backend");
     let store = TestStore::reopen(store.fs, Options::default());
     assert_eq!(store.opened.store.consistent_index(), 1);
-    let expected =
-        format!("cutting a torn write path={} offset={}", path.display(), FIRST_FRAME + 100);
+    let expected = format!(
+        "truncating an incomplete write path={} offset={}",
+        path.display(),
+        FIRST_FRAME + 100
+    );
     assert_eq!(logs.take(Level::INFO), [expected]);
     assert_eq!(
         store.fs.read_dir(Path::new("/store")).unwrap().len(),

@@ -162,8 +162,7 @@ impl K8s {
         self.busy[object] = true;
         self.operations[slot] = Operation::Update(object);
         let revision = self.revisions[object];
-        // `share` returns a random number in `0.0..1.0`. An outdated update compares with a revision that is one too
-        // low, which forces a conflict.
+        // An outdated update compares with a revision that is one too low, which forces a conflict.
         let is_outdated = !self.creating && self.rng.fraction() * 100.0 < self.flags.conflicts;
         let key = self.key(object);
         let compare = Compare {
@@ -243,12 +242,12 @@ impl Load for K8s {
             let object = usize::try_from(context.number).unwrap_or_default();
             return self.update(slot, object, message);
         }
-        let share = self.rng.fraction() * 100.0;
-        if share < self.flags.lists {
+        let percent = self.rng.fraction() * 100.0;
+        if percent < self.flags.lists {
             let kind = self.rng.below(self.flags.kinds);
             self.operations[slot] = Operation::List { kind, revision: 0, found: 0 };
             self.list(kind, prefix(kind).into(), 0, message)
-        } else if share < self.flags.lists + self.flags.leases {
+        } else if percent < self.flags.lists + self.flags.leases {
             self.operations[slot] = Operation::Grant;
             let grant = LeaseGrantRequest { ttl: EVENT_SECONDS, id: 0 };
             grant.encode(message).expect("writing to a vector succeeds");

@@ -119,7 +119,7 @@ struct Lists {
 impl Load for Lists {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
         message.extend_from_slice(&self.request);
-        // For a `Counted` call, the engine passes only the length of the response, to `counted_response`.
+        // For a `LengthOnly` call, the engine calls `response_length` instead of `response`.
         let kind = if self.is_large { CallKind::LengthOnly } else { CallKind::Call };
         Call { method: Method::Range, recorder: 0, kind }
     }

@@ -113,7 +113,7 @@ pub(crate) fn check_revision(response: &[u8]) -> Step {
     if scan::revision(response) > 0 {
         Step::Done
     } else {
-        Step::Failed("the response to a write has no revision")
+        Step::Failed("the response to a put or transaction has no revision")
     }
 }
 

@@ -78,7 +78,7 @@ impl RangeLoad {
     }
 
     fn next_call(&self) -> Call {
-        // The responses to ranges can be large, so the engine only counts their bytes (`CallKind::Counted`). It does
+        // The responses to ranges can be large, so the engine only counts their bytes (`CallKind::LengthOnly`). It does
         // not call `response` for them, so their content is not checked. With `CallKind::Call`, it does call
         // `response`. Pages need that, because the next page starts after their last key.
         let is_single_key = self.template.range_end.is_empty();

@@ -159,7 +159,7 @@ impl StmClient {
         accesses: &[(Bytes, bool)],
     ) -> Result<(), Failure> {
         let failure = |error: client::concurrency::Error| {
-            Failure::new(Code::Unknown, format!("acquiring the lock failed: {error}"))
+            Failure::new(Code::Unknown, format!("acquiring or releasing the lock failed: {error}"))
         };
         let lock = session.lock(LOCK_NAME).await.map_err(failure)?;
         let result = self.run_txn(accesses).await;
@@ -174,7 +174,10 @@ impl StmClient {
         accesses: &[(Bytes, bool)],
     ) -> Result<(), Failure> {
         let failure = |status: tonic::Status| {
-            Failure::new(Code::Unknown, format!("acquiring the lock failed: {}", status.message()))
+            Failure::new(
+                Code::Unknown,
+                format!("acquiring or releasing the lock failed: {}", status.message()),
+            )
         };
         let request = LockRequest { name: LOCK_NAME.into(), lease: session.lease() };
         let key = service.lock(request).await.map_err(failure)?.into_inner().key;

@@ -121,7 +121,7 @@ impl Load for Puts {
 impl Load for Mixed {
     fn request(&mut self, context: RequestContext, message: &mut Vec<u8>) -> Call {
         let ratio = self.flags.rw_ratio;
-        // `ratio` is the number of reads per write, and `share` returns a random number in `0.0..1.0`.
+        // `ratio` is the number of reads per write.
         let is_read = self.rng.fraction() < ratio / (1.0 + ratio);
         let op = if is_read {
             // The range starts at the first possible key. Without `--end-key`, it has no end.

@@ -171,7 +171,7 @@ impl Decoder {
 
     fn indexed(&self, index: usize, head: &mut Head) -> Result<(), Malformed> {
         match index {
-            0 => return Err(Malformed("a header without an index")),
+            0 => return Err(Malformed("an indexed header with index 0")),
             8..=14 => head.http = Some(STATIC_STATUS[index - 8]),
             1..=STATIC_ENTRIES => {}
             _ => {
@@ -253,11 +253,11 @@ impl Head {
 /// Decodes an integer whose prefix has `bits` bits.
 fn integer(rest: &mut &[u8], bits: u32) -> Result<usize, Malformed> {
     let mask = (1_usize << bits) - 1;
-    let (first, mut after) = rest.split_first().ok_or(Malformed("a block that ends early"))?;
+    let (first, mut after) = rest.split_first().ok_or(Malformed("a truncated header block"))?;
     let mut value = usize::from(*first) & mask;
     if value == mask {
         for shift in (0..).step_by(7) {
-            let (byte, next) = after.split_first().ok_or(Malformed("a block that ends early"))?;
+            let (byte, next) = after.split_first().ok_or(Malformed("a truncated header block"))?;
             if shift > 28 {
                 return Err(Malformed("an integer that is too large"));
             }
@@ -276,8 +276,7 @@ fn integer(rest: &mut &[u8], bits: u32) -> Result<usize, Malformed> {
 fn decode_string(rest: &mut &[u8]) -> Result<Vec<u8>, Malformed> {
     let is_huffman = rest.first().is_some_and(|first| first & 0x80 != 0);
     let length = integer(rest, 7)?;
-    let (text, after) =
-        rest.split_at_checked(length).ok_or(Malformed("a string that ends early"))?;
+    let (text, after) = rest.split_at_checked(length).ok_or(Malformed("a truncated string"))?;
     *rest = after;
     if is_huffman {
         return huffman::decode(text).ok_or(Malformed("an invalid Huffman code"));

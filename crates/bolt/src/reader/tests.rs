@@ -127,7 +127,10 @@ fn cycles_of_pages_are_reported() {
     let child = branch * PAGE + element_at(0) + 8;
     write_at(&mut file, child, &(root as u64).to_le_bytes());
     let message = error_of(file);
-    assert!(message.contains(&format!("a page not met before, found page {root}")), "{message}");
+    assert!(
+        message.contains(&format!("a page with only one reference, found page {root}")),
+        "{message}"
+    );
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn two_references_to_one_page_are_reported() {
     // The second element now also refers to page 2, the child of the first element.
     write_at(&mut file, branch * PAGE + element_at(1) + 8, &2_u64.to_le_bytes());
     let message = error_of(file);
-    assert!(message.contains("a page not met before, found page 2"), "{message}");
+    assert!(message.contains("a page with only one reference, found page 2"), "{message}");
 }
 
 #[test]
@@ -148,7 +151,7 @@ fn invalid_page_ids_are_reported() {
         let branch = pages(&file, 0x01)[0];
         write_at(&mut file, branch * PAGE + element_at(1) + 8, &id.to_le_bytes());
         let message = error_of(file);
-        assert!(message.contains(&format!("to below {page_count}, found {id}")), "{message}");
+        assert!(message.contains(&format!("and below {page_count}, found {id}")), "{message}");
     }
 }
 
@@ -187,7 +190,7 @@ fn keys_outside_their_branch_are_reported() {
             let last = branch * PAGE + element_at(count) + 4 * count - 1;
             file[last] += 1;
         },
-        "expected a first key from",
+        "expected a first key at or after",
     );
 }
 
@@ -377,7 +380,7 @@ fn two_buckets_with_the_same_page_are_reported() {
     // `a`, and the name `b`.
     let root = 4 * PAGE + element_at(2) + 1 + BUCKET_BYTES + 1;
     write_at(&mut file, root, &2_u64.to_le_bytes());
-    assert!(error_of(file.clone()).contains("a page not met before, found page 2"));
+    assert!(error_of(file.clone()).contains("a page with only one reference, found page 2"));
     // A cursor does not detect the shared page: each bucket is valid on its own, and contains the item of `a`.
     let reader = Reader::open(file).unwrap();
     for bucket in reader.buckets().unwrap() {

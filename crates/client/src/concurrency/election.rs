@@ -213,7 +213,7 @@ impl Client {
 /// The leadership of an election. Dropping it resigns in the background; [`resign`](Leadership::resign) waits for the
 /// result.
 #[derive(Debug)]
-#[must_use = "the lead ends when this is dropped"]
+#[must_use = "dropping this value resigns the leadership"]
 pub struct Leadership(EntryGuard);
 
 impl Leadership {

@@ -109,7 +109,7 @@ impl Session {
 /// reject a change with a lower revision than an earlier one. If the resource is in the same cluster, change it in a
 /// transaction with the condition [`held_condition`](Lock::held_condition).
 #[derive(Debug)]
-#[must_use = "the lock is given back when this is dropped"]
+#[must_use = "dropping this value releases the lock"]
 pub struct Lock(pub(super) EntryGuard);
 
 impl Lock {

@@ -30,7 +30,7 @@ macro_rules! retry {
         loop {
             match $call.await {
                 Err(error) if error.is_temporary() => {
-                    tracing::debug!(%error, "a request of a lock or an election is repeated");
+                    tracing::debug!(%error, "retrying a lock or election request");
                     sleep(jittered(REPEAT_PAUSE.get())).await;
                 }
                 result => break result,

@@ -28,7 +28,7 @@ pub enum KeyProperty {
 /// let absent = Compare::version("owner").equal(0);
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "a transaction must be given it"]
+#[must_use = "a condition has no effect until it is passed to `Txn::when`"]
 pub struct Compare<O = KeyProperty> {
     request: Message,
     property: O,

@@ -10,7 +10,7 @@ use std::pin::Pin;
 /// A request that deletes a key or a range. It is sent when it is awaited. For a [`Txn`](super::Txn), create it with
 /// [`Delete::new`].
 #[derive(Debug, Clone)]
-#[must_use = "it is sent when it is awaited"]
+#[must_use = "the request is not sent until it is awaited"]
 pub struct Delete<K = ()> {
     /// The [`Kv`] that sends the request, such as a client; `()` for a deletion within a transaction.
     store: K,

@@ -13,7 +13,7 @@ use std::pin::Pin;
 ///
 /// `K` is the client that sends the request, or `()` for a request in a transaction.
 #[derive(Debug, Clone)]
-#[must_use = "it is sent when it is awaited"]
+#[must_use = "the request is not sent until it is awaited"]
 pub struct Get<K = ()> {
     store: K,
     request: RangeRequest,

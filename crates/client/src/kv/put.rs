@@ -9,7 +9,7 @@ use std::pin::Pin;
 
 /// A request that sets a key. It is sent when it is awaited. For a [`Txn`](super::Txn), create it with [`Put::new`].
 #[derive(Debug, Clone)]
-#[must_use = "it is sent when it is awaited"]
+#[must_use = "the request is not sent until it is awaited"]
 pub struct Put<K = ()> {
     /// The `Kv` that executes the request, such as a `Client` or a `Namespace`. `()` for a put in a transaction.
     store: K,

@@ -27,7 +27,7 @@ use std::pin::Pin;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "it is sent when it is awaited"]
+#[must_use = "the request is not sent until it is awaited"]
 pub struct Txn<K = ()> {
     store: K,
     request: TxnRequest,

@@ -20,7 +20,7 @@ use std::pin::Pin;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "it begins when it is awaited"]
+#[must_use = "the watch does not start until it is awaited"]
 pub struct Watch<K> {
     store: K,
     request: WatchCreateRequest,

@@ -187,7 +187,7 @@ impl Leasing {
 
     /// Starts a task that releases a key on request, unless such a task runs already or the lease was replaced.
     fn start_release_task(&self, state: &mut State, key: &Bytes, lease: i64) {
-        // `start_watch` only records that the key has such a task, and returns false if it had one before.
+        // `mark_watched` returns false if the key already has such a task.
         if state.keep_alive.lease() == lease && state.owned_keys.mark_watched(key) {
             tokio::spawn(boxed(self.clone().release_on_request(key.clone(), lease)));
         }

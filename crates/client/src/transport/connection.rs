@@ -97,7 +97,7 @@ impl Connection {
                     tracing::debug!(endpoint = %shared_by_task.endpoint, %error, "a connection ended");
                 },
                 () = unresponsive => {
-                    tracing::debug!(endpoint = %shared_by_task.endpoint, "a member does not answer any more");
+                    tracing::debug!(endpoint = %shared_by_task.endpoint, "a member stopped responding");
                 }
             }
         };
@@ -132,7 +132,7 @@ impl Connection {
         let message = reader.message(endpoint).await?;
         reader.status(endpoint).await?;
         message.ok_or_else(|| {
-            let message = "the answer has no message".to_owned();
+            let message = "the response has no message".to_owned();
             Failure::from_response(Error::InvalidResponse { code: Code::Internal, message })
         })
     }

@@ -29,7 +29,7 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Error> {
 }
 
 fn decode_error(error: DecodeError) -> Error {
-    let message = format!("the answer cannot be read: {error}");
+    let message = format!("cannot decode the response: {error}");
     Error::InvalidResponse { code: Code::Internal, message }
 }
 

@@ -53,7 +53,7 @@ impl ResponseReader {
                 if !self.messages.is_incomplete() {
                     return Ok(None);
                 }
-                let cause = "the answer ends inside a message".into();
+                let cause = "the response ended in the middle of a message".into();
                 let endpoint = Arc::clone(endpoint);
                 return Err(Failure::from_response(Error::Lost { endpoint, cause }));
             };
@@ -71,7 +71,7 @@ impl ResponseReader {
         match trailers.as_ref().and_then(status) {
             Some(status) => status.map_err(Failure::from_response),
             None => {
-                let cause = "the answer ends without a status".into();
+                let cause = "the response ended without a gRPC status".into();
                 Err(Failure::from_response(Error::Lost { endpoint: Arc::clone(endpoint), cause }))
             }
         }

@@ -134,9 +134,9 @@ async fn run(caller: Caller, commands: Commands) {
         };
         drop(call);
         watches.reset_stream();
-        tracing::debug!(%error, "the stream of watches ended");
-        // If the token was rejected, `renew_token` discards it, so that the next stream logs in again. It returns true
-        // after an authentication error that a new stream can resolve.
+        tracing::debug!(%error, "the watch stream ended");
+        // If the token was rejected, `prepare_auth_retry` discards it, so that the next stream logs in again. It
+        // returns true after an authentication error that a new stream can resolve.
         if !caller.prepare_auth_retry(&error) && !caller.is_stream_retryable(&error) {
             watches.end_all(&error);
         }
@@ -220,7 +220,7 @@ fn send(call: &mut Call, request: RequestUnion) {
     let frame = encode(&WatchRequest { request_union: Some(request) });
     // If sending fails, the stream has ended, and the next read returns the reason.
     let sent = frame.map(|frame| call.send(frame, false).is_ok());
-    tracing::trace!(?sent, "sent a request on the stream of watches");
+    tracing::trace!(?sent, "sent a request on the watch stream");
 }
 
 impl Watches {

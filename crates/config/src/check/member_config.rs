@@ -284,7 +284,7 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
                 tracing::warn!(
                     auto_compaction_retention = text,
                     revisions = nanos,
-                    "--auto-compaction-retention is a time, but --auto-compaction-mode=revision counts \
+                    "--auto-compaction-retention is a duration, but --auto-compaction-mode=revision counts \
                      revisions: set the mode to periodic, or the retention to a number"
                 );
             }

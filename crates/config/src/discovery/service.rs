@@ -31,7 +31,7 @@ pub struct Service {
     pub keepalive: (Duration, Duration),
     /// The paths of the client certificate, its key, and the CA certificates for the service. Each is empty if unset.
     pub tls_files: [String; 3],
-    /// Whether endpoints without a scheme are used without TLS. It has no effect if `files` contains a path or
+    /// Whether endpoints without a scheme are used without TLS. It has no effect if `tls_files` contains a path or
     /// `insecure_skip_verify` is set: such endpoints then use TLS.
     pub insecure_transport: bool,
     /// Whether any certificate of the service is accepted, without verification.
@@ -111,7 +111,7 @@ impl Service {
                 Ok(None) => return Err("discovery: cluster is full".to_owned()),
                 Err(JoinError::InvalidSize(text)) => return Err(text),
                 Err(JoinError::Request(error)) => {
-                    tracing::warn!(%error, "the discovery service does not answer");
+                    tracing::warn!(%error, "a request to the discovery service failed; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(DISCOVERY_RETRY_DELAY_MAX.get());
                 }

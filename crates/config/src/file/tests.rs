@@ -218,7 +218,7 @@ fn probable_mistakes_are_noted() {
         notes,
         [
             ("data_dir", "did you mean data-dir?"),
-            ("grpc-keepalive-interval", "5 is 5ns: 5000000000 is 5s"),
+            ("grpc-keepalive-interval", "5 means 5ns; for 5s, write 5000000000"),
             ("--wal-dir", "\"\u{201c}/w\u{201d}\" is read as \"/w\""),
         ]
     );

@@ -51,15 +51,17 @@ impl Rotation {
         let json: Value = serde_json::from_str(json)
             .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;
         let invalid = |what: &str| format!("invalid log rotation config: {what}");
-        let fields = json.as_object().ok_or_else(|| invalid("it is no object"))?;
+        let fields = json.as_object().ok_or_else(|| invalid("it must be a JSON object"))?;
         let number = |name| {
             let given = fields.get(name).map_or(Some(0), Value::as_u64);
             let given = given.and_then(|number| u32::try_from(number).ok());
-            given.ok_or_else(|| invalid(&format!("{name} is no whole number from 0 up")))
+            given.ok_or_else(|| {
+                invalid(&format!("{name} must be a whole number from 0 to 4294967295"))
+            })
         };
         let switch = |name| {
             let given = fields.get(name).map_or(Some(false), Value::as_bool);
-            given.ok_or_else(|| invalid(&format!("{name} is neither true nor false")))
+            given.ok_or_else(|| invalid(&format!("{name} must be true or false")))
         };
         let megabytes = number("maxsize")?;
         let megabytes = if megabytes == 0 { DEFAULT_MEGABYTES } else { megabytes };
@@ -297,9 +299,9 @@ mod tests {
         let error = |text: &str| Rotation::parse(text).expect_err(text);
         assert!(error("{").starts_with("improperly formatted log rotation config: "));
         for (text, reason) in [
-            ("{\"maxsize\":\"1\"}", "maxsize is no whole number from 0 up"),
-            ("{\"compress\":1}", "compress is neither true nor false"),
-            ("[]", "it is no object"),
+            ("{\"maxsize\":\"1\"}", "maxsize must be a whole number from 0 to 4294967295"),
+            ("{\"compress\":1}", "compress must be true or false"),
+            ("[]", "it must be a JSON object"),
         ] {
             assert_eq!(error(text), format!("invalid log rotation config: {reason}"));
         }

@@ -110,8 +110,7 @@ async fn check_rate(call: &mut Call, rate: u32, count: u64, writers: usize) -> R
         }
     }
     if let Some(signal) = stop.received() {
-        // The cleanup is finished. `Stop::end` terminates the process with the signal, or returns an exit status if
-        // that fails.
+        // The cleanup is finished. `Stop::exit_by_signal` returns only if the signal does not terminate the process.
         return Err(Stop::exit_by_signal(signal));
     }
     let (lines, has_passed) = evaluate(&outcome, f64::from(rate));

@@ -1,6 +1,6 @@
 //! The commands `member`, `alarm`, `move-leader` and `downgrade`.
 //!
-//! A `Summary` is a response with its text for the simple output format. Its field `has_hex_ids` selects whether
+//! `Preformatted` is a response with its text for the simple output format. Its field `has_hex_ids` selects whether
 //! `--hex` applies to the ids in JSON.
 
 use super::{no_arguments, one_argument, utf8_name};

@@ -37,7 +37,7 @@ pub(crate) async fn ls(call: &mut Call) -> Result<(), Exit> {
 
 pub(crate) async fn search(call: &mut Call) -> Result<(), Exit> {
     if call.args.is_empty() {
-        return Err(Exit::bad_args("search requires a text"));
+        return Err(Exit::bad_args("search requires a search term"));
     }
     let words: Vec<String> = call.args.iter().map(utf8_name).collect::<Result<_, _>>()?;
     let request = SearchRequest {

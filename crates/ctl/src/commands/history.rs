@@ -94,7 +94,7 @@ pub(crate) async fn revert(call: &mut Call) -> Result<(), Exit> {
     let (key, to) = match &call.args[..] {
         [key] => (key.clone(), None),
         [key, to] => (key.clone(), Some(parse_int(to, 10).map_err(Exit::bad_args)?)),
-        _ => return Err(Exit::bad_args("revert requires a key, and accepts a revision")),
+        _ => return Err(Exit::bad_args("revert requires a key and an optional revision")),
     };
     // The server would read such a revision as the current one.
     if to.is_some_and(|revision| revision < 1) {

@@ -162,7 +162,7 @@ fn field_bytes(object: &Map<String, Value>, name: &str) -> Result<Vec<u8>, Strin
     match (text.and_then(Value::as_str), encoded.and_then(Value::as_str)) {
         (Some(text), None) => Ok(text.as_bytes().to_vec()),
         (None, Some(encoded)) => decode(&encoded_name, encoded),
-        _ => Err(format!("the object has no field {name} or {encoded_name} with a string")),
+        _ => Err(format!("the object needs one string field, {name} or {encoded_name}")),
     }
 }
 

@@ -142,7 +142,7 @@ mod tests {
         for (words, error) in [
             (&["diff"][..], "diff requires one or two revisions"),
             (&["tree", "a", "b"], "tree accepts at most one prefix"),
-            (&["revert"], "revert requires a key, and accepts a revision"),
+            (&["revert"], "revert requires a key and an optional revision"),
             (&["history"], "history requires one key"),
             (&["edit"], "edit requires one key"),
             (&["role", "grant-permission", "r"], roles::GRANT),

@@ -58,7 +58,7 @@ async fn save_as(call: &mut Call, file: &Path) -> Result<(), Exit> {
         }
         signal = stop.wait() => {
             drop(std::fs::remove_file(&part));
-            // `Stop::end` terminates the process with the signal, and normally does not return.
+            // `Stop::exit_by_signal` normally does not return.
             return Err(Stop::exit_by_signal(signal));
         }
     };

@@ -117,7 +117,7 @@ fn parse_operation(call: &mut Call, line: &[u8]) -> Result<pb::RequestOp, Exit> 
     let mut operation_call = Call::new(call.program, parsed, Vec::new(), Io::none());
     let request = match command {
         Some("get") => Request::RequestRange(get_request(&operation_call)?),
-        // `deletion` also returns a warning about deleting a range, which is not printed in a transaction.
+        // `delete_request` also returns a warning about deleting a range, which is not printed in a transaction.
         Some("del") => Request::RequestDeleteRange(delete_request(&operation_call)?.0),
         _ => Request::RequestPut(put_request(&mut operation_call)?),
     };

@@ -150,7 +150,7 @@ mod tests {
             test_server.server.set_next_outcome("Storage", not_implemented());
         }
         let ended = test_server.run(&["usage"], "");
-        assert!(ended.code == 1 && ended.errors.contains("has no usage figures"), "{ended:?}");
+        assert!(ended.code == 1 && ended.errors.contains("has no usage statistics"), "{ended:?}");
     }
 
     #[test]

@@ -106,7 +106,7 @@ fn check_password(password: &str) -> Result<(), Exit> {
         return Err(Exit::bad_args("empty password"));
     }
     if password.contains(['\r', '\n', '\0', '\u{feff}']) {
-        let text = "the password contains a line end or a byte-order mark, probably from a file of Windows: remove this character";
+        let text = "the password contains a line break or a byte-order mark, probably from a Windows file: remove this character";
         return Err(Exit::bad_args(text));
     }
     Ok(())

@@ -1,5 +1,5 @@
 //! Formats the responses of the commands `member`, `endpoint` and `alarm`. The `endpoint` commands list one response
-//! for each contacted member. [`Summary`] also serves other commands, such as `move-leader` and `user list`.
+//! for each contacted member. [`Preformatted`] also serves other commands, such as `move-leader` and `user list`.
 //!
 //! [`Printable`] has a method for each format of `--write-out`; `rows` is for the format `table`. `fields` returns true
 //! if that format is supported. `Rows::simple` writes a table as comma-separated lines without headings.

@@ -1,7 +1,7 @@
 //! Formats responses about keys and events.
 //!
 //! `Printable` has a method for each format of `--write-out`. `fields` returns true if that format is supported.
-//! `TextOutput::pair` writes a key and its value on a line each.
+//! `TextOutput::key_and_value` writes a key and its value on a line each.
 
 use super::json::Value as _;
 use super::{Json, Printable, TextOutput};

@@ -26,8 +26,8 @@ fn json_ids_are_hexadecimal_only_if_the_response_supports_it() {
     let header = Some(ResponseHeader { member_id: 255, ..ResponseHeader::default() });
     for (has_hex_ids, id) in [(true, "\"ff\""), (false, "255")] {
         let response = pb::MoveLeaderResponse { header };
-        let summary = Preformatted { text: String::new(), response, has_hex_ids };
-        let json = text(&summary, Format::Json, true);
+        let output = Preformatted { text: String::new(), response, has_hex_ids };
+        let json = text(&output, Format::Json, true);
         assert!(json.contains(&format!("\"member_id\":{id}")), "{json}");
     }
 }
@@ -133,8 +133,8 @@ fn encoded_responses_can_be_decoded() {
     let expected = ResponseHeader { revision: 7, ..ResponseHeader::default() };
     let header = Some(expected);
     let moved = || pb::MoveLeaderResponse { header };
-    let summary = Preformatted { text: String::new(), response: moved(), has_hex_ids: false };
-    let encoded = show(&summary, Format::Protobuf, false);
+    let output = Preformatted { text: String::new(), response: moved(), has_hex_ids: false };
+    let encoded = show(&output, Format::Protobuf, false);
     assert_eq!(pb::MoveLeaderResponse::decode(&*encoded), Ok(moved()));
     let alarms = vec![pb::AlarmMember { member_id: 16, alarm: pb::AlarmType::Nospace.into() }];
     let alarms = pb::AlarmResponse { header, alarms };

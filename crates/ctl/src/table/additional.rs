@@ -65,7 +65,7 @@ pub(super) static DIFF: Command = Command::leaf(
 ])
 .flags(&[
     Flag::text("prefix", "prefix of the keys to compare"),
-    Flag::text("with", "endpoint of another cluster, to which the second revision then belongs"),
+    Flag::text("with", "endpoint of another cluster, from which the second revision is read"),
 ])
 .only_in_quorate();
 

@@ -127,14 +127,14 @@ pub(super) static MEMBER: Command = Command::group(
             |call| block_on(scale_down::run(call)),
             "scale-down",
             "<set> <count>",
-            "Removes the members whose pods a smaller StatefulSet has stopped",
+            "Removes the members whose pods were stopped by scaling down a StatefulSet",
         )
         .details(
             "The pods of a StatefulSet are <set>-0, <set>-1 and so on. The command removes the members with\n\
              these names from <set>-<count> on, and does not change other members. It waits until they have\n\
-             stopped, and fails if one still runs after --command-timeout. A member on a lost node counts as\n\
-             stopped after 45 seconds without a response. Run the command in a pod, because it connects to\n\
-             the peer ports.",
+             stopped, and fails if one still runs after 2 minutes, or after --command-timeout if you set it.\n\
+             A member on a lost node counts as stopped after 45 seconds without a response. Run the command\n\
+             in a pod, because it connects to the peer ports.",
         )
         .examples(&["member scale-down quorate 3 # removes quorate-3, quorate-4 and so on"])
         .only_in_quorate(),

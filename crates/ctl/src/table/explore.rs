@@ -35,7 +35,7 @@ pub(super) static SEARCH: Command = Command::leaf(
 .details("A key matches if its name contains each text, in any order. Values are not searched.")
 .examples(&["search web prod --prefix /registry/pods/ # pods whose name contains web and prod"])
 .flags(&[
-    Flag::text("prefix", "searches only keys with this prefix, in the part after it"),
+    Flag::text("prefix", "searches only keys with this prefix; the prefix itself is not searched"),
     Flag::switch("match-case", "distinguishes upper and lower case"),
     LIMIT,
     REV,

@@ -48,7 +48,7 @@ pub(super) static TOP: Command = Command::leaf(
     Flag::new("interval", Kind::Duration, "2s", "time between two updates, from 100ms to 10m; 0 only with --once"),
     Flag::number("limit", "maximum number of rows").default("20"),
     Flag::text("lease", "prints the clients that use the lease with this hexadecimal ID, and exits"),
-    Flag::switch("once", "prints one table and exits, as without a terminal"),
+    Flag::switch("once", "prints one table and exits; the default without a terminal"),
 ])
 .only_in_quorate();
 
@@ -59,7 +59,7 @@ pub(super) static USAGE: Command = Command::leaf(
     "Shows which prefixes need the most space",
 )
 .details(
-    "SIZE and KEYS concern the current keys and values. OLD-SIZE and OLD-REVISIONS concern earlier\n\
+    "SIZE and KEYS count the current keys and values. OLD-SIZE and OLD-REVISIONS count earlier\n\
      values and deletions, which the next compaction removes. Only members of Quorate have these\n\
      figures. With authentication, only root may see them.",
 )
@@ -70,7 +70,7 @@ pub(super) static USAGE: Command = Command::leaf(
 .flags(&[
     Flag::number(
         "depth",
-        "number of slashes after [prefix] that a row contains; 0 for one more than all keys share",
+        "number of levels below [prefix] to group by; 0 for the first level at which keys differ",
     ),
     Flag::number("limit", "maximum number of rows").default("20"),
 ])

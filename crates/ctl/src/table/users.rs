@@ -56,7 +56,7 @@ pub(super) static USER: Command = Command::group(
                 INTERACTIVE,
                 Flag::text(
                     "new-user-password",
-                    "password of the user, which the list of processes shows to others",
+                    "password of the user; other users can see it in the process list",
                 ),
                 Flag::switch(
                     "no-password",

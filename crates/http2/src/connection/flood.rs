@@ -63,7 +63,9 @@ impl Flood {
     /// Records a frame without a useful effect.
     pub(super) fn record_idle_frame(&mut self, now: Instant) -> Result<(), Violation> {
         let is_allowed = self.idle_frames.increase(now);
-        is_allowed.then_some(()).ok_or(Violation::excessive_load("frames without a request"))
+        is_allowed
+            .then_some(())
+            .ok_or(Violation::excessive_load("too many control or empty frames"))
     }
 
     /// Records a frame that starts or continues a request or a response.

@@ -34,9 +34,8 @@ impl<T: StreamData> Connection<T> {
         head: FrameHead,
         payload: &[u8],
     ) -> Result<Option<Event>, Violation> {
-        // Id 0 stands for the whole connection, not for a stream.
         if head.id == 0 {
-            return Err(Violation::protocol("HEADERS of no stream"));
+            return Err(Violation::protocol("HEADERS on stream 0"));
         }
         let part = &payload[head.content(payload)?];
         let end_stream = head.has(frame::END_STREAM);
@@ -54,7 +53,7 @@ impl<T: StreamData> Connection<T> {
     ) -> Result<Option<Event>, Violation> {
         // A CONTINUATION frame must continue an incomplete header block of the same stream.
         let block = self.block.as_mut().filter(|block| block.id == head.id);
-        let block = block.ok_or(Violation::protocol("CONTINUATION of no block"))?;
+        let block = block.ok_or(Violation::protocol("unexpected CONTINUATION frame"))?;
         block.bytes.extend_from_slice(payload);
         block.frames += 1;
         // Limit the number of frames too. Otherwise, a client could keep the server busy with tiny or empty frames, and
@@ -65,7 +64,7 @@ impl<T: StreamData> Connection<T> {
             || block.frames as usize > frames_max
         {
             // The block is too large or has too many frames. This is also an error if this frame completes the block.
-            return Err(Violation::excessive_load("a block of fields without end"));
+            return Err(Violation::excessive_load("header block too large or in too many frames"));
         }
         if !head.has(frame::END_HEADERS) {
             return Ok(None);
@@ -84,20 +83,21 @@ impl<T: StreamData> Connection<T> {
     ) -> Result<Option<Event>, Violation> {
         self.decoder.decode(block, &mut self.fields).map_err(|_| Violation {
             reason: Reason::COMPRESSION_ERROR,
-            description: "a block of fields cannot be decoded",
+            description: "failed to decode a header block",
         })?;
         header_log::log(&self.fields);
         if let Some(key) = self.streams.find(id) {
             return self.handle_trailers(key, end);
         }
         if id.is_multiple_of(2) {
-            return Err(Violation::protocol("a client's streams have odd ids"));
+            return Err(Violation::protocol("a client's stream id must be odd"));
         }
         if id <= self.last_id {
             // The client can have sent these trailers before it learned that the server has finished the stream
             // (`closing.rs`).
             if self.closing.ignores(id) {
-                // `idle_frame` counts a frame without effect. It is unrelated to the stream state "idle" of the RFC.
+                // `record_idle_frame` counts a frame without effect. It is unrelated to the stream state "idle" of the
+                // RFC.
                 self.flood.record_idle_frame(self.now)?;
                 if end {
                     self.closing.remove(id);
@@ -105,7 +105,7 @@ impl<T: StreamData> Connection<T> {
                 return Ok(None);
             }
             let reason = Reason::STREAM_CLOSED;
-            return Err(Violation { reason, description: "HEADERS of a stream that is over" });
+            return Err(Violation { reason, description: "HEADERS on a closed stream" });
         }
         if !self.shutdown.accepts(id) {
             // The server is shutting down. The client knows from the GOAWAY that it must retry the request on another
@@ -189,7 +189,7 @@ impl<T: StreamData> Connection<T> {
             pending_parts: None,
             end: ResponseEnd::Open,
         });
-        debug_assert!(self.phase == Phase::Open, "SETTINGS come before requests");
+        debug_assert!(self.phase == Phase::Open, "SETTINGS must precede requests");
         Event::Head { key, end }
     }
 }

@@ -213,7 +213,7 @@ impl<T: StreamData> Connection<T> {
         if self.phase == Phase::Preface {
             let len = input.len().min(PREFACE.len());
             if input[..len] != PREFACE[..len] {
-                return Err(Violation::protocol("the client does not begin as HTTP/2 does"));
+                return Err(Violation::protocol("invalid HTTP/2 connection preface"));
             }
             if len < PREFACE.len() {
                 return Ok(None);
@@ -223,7 +223,7 @@ impl<T: StreamData> Connection<T> {
         }
         while let Some(head) = FrameHead::read(input) {
             if head.len > self.frame_bytes_max() as usize {
-                return Err(Violation::frame_size("a frame is larger than announced"));
+                return Err(Violation::frame_size("a frame exceeds MAX_FRAME_SIZE"));
             }
             if input.len() < frame::FRAME_HEAD_LEN + head.len {
                 return Ok(None);
@@ -361,7 +361,7 @@ impl<T: StreamData> Connection<T> {
 
     /// Ends the connection with a GOAWAY that contains the reason. The driver must still send it.
     pub(crate) fn fail(&mut self, violation: Violation) {
-        tracing::debug!(reason = %violation.reason, what = violation.description, "a client broke HTTP/2");
+        tracing::debug!(reason = %violation.reason, what = violation.description, "HTTP/2 connection error");
         self.phase = Phase::Failed;
         self.put_go_away(self.last_id, violation.reason, violation.description.as_bytes());
     }

@@ -5,8 +5,7 @@
 //! count frames and requests that cause work without a result, and fail if there are too many (`flood.rs`).
 //! An *idle frame* is such a frame. The term is unrelated to the stream state "idle" of RFC 9113.
 //!
-//! The stream id 0 stands for the whole connection. In the texts of violations, a frame "of no stream" has the id 0 but
-//! needs another one, and a frame "of a stream" has another id but needs 0.
+//! The stream id 0 stands for the whole connection.
 
 use super::{Connection, Event, Phase, StreamData};
 use crate::error::{Reason, Violation};
@@ -25,7 +24,7 @@ impl<T: StreamData> Connection<T> {
             return Err(Violation::protocol("the first frame is not SETTINGS"));
         }
         if self.block.is_some() && head.kind != frame::CONTINUATION {
-            return Err(Violation::protocol("another frame inside a block of fields"));
+            return Err(Violation::protocol("expected a CONTINUATION frame"));
         }
         if head.kind == frame::DATA {
             input.advance(frame::FRAME_HEAD_LEN);
@@ -67,10 +66,10 @@ impl<T: StreamData> Connection<T> {
 
     fn data(&mut self, head: FrameHead, mut payload: Bytes) -> Result<Option<Event>, Violation> {
         if head.id == 0 {
-            return Err(Violation::protocol("DATA of no stream"));
+            return Err(Violation::protocol("DATA on stream 0"));
         }
         if !self.receive_window.receive(head.len) {
-            return Err(Violation::flow_control("more DATA than the connection's window"));
+            return Err(Violation::flow_control("DATA exceeds the connection's window"));
         }
         let content = head.content(&payload)?;
         payload.truncate(content.end);
@@ -119,19 +118,19 @@ impl<T: StreamData> Connection<T> {
 
     fn settings(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id != 0 {
-            return Err(Violation::protocol("SETTINGS of a stream"));
+            return Err(Violation::protocol("SETTINGS on a nonzero stream"));
         }
         if head.has(frame::ACK) {
             // An acknowledgement must have no payload.
             if !payload.is_empty() {
-                return Err(Violation::frame_size("an acknowledgement with SETTINGS"));
+                return Err(Violation::frame_size("SETTINGS ACK with a payload"));
             }
             self.timeouts.settings_acknowledged();
             return Ok(());
         }
         // The payload must consist of complete settings, of six bytes each.
         if !payload.len().is_multiple_of(frame::SETTING_LEN) {
-            return Err(Violation::frame_size("a part of a setting"));
+            return Err(Violation::frame_size("SETTINGS length is not a multiple of 6"));
         }
         let mut window = None;
         for (id, value) in frame::settings(payload) {
@@ -168,7 +167,7 @@ impl<T: StreamData> Connection<T> {
             }
             frame::SETTINGS_MAX_FRAME_SIZE => {
                 if !(frame::FRAME_BYTES_MIN..=frame::FRAME_BYTES_MAX).contains(&value) {
-                    return Err(Violation::protocol("MAX_FRAME_SIZE is out of its bounds"));
+                    return Err(Violation::protocol("MAX_FRAME_SIZE is out of range"));
                 }
                 self.peer_settings.frame_bytes_max = value as usize;
             }
@@ -183,7 +182,7 @@ impl<T: StreamData> Connection<T> {
     fn set_initial_window(&mut self, window: u32) -> Result<(), Violation> {
         // The largest permitted window is 2^31 - 1 bytes, the same number as the largest stream id.
         if window > frame::ID_MAX {
-            return Err(Violation::flow_control("an initial window above the largest"));
+            return Err(Violation::flow_control("INITIAL_WINDOW_SIZE exceeds 2^31-1"));
         }
         let difference = i64::from(window) - i64::from(self.peer_settings.initial_window);
         self.peer_settings.initial_window = window;
@@ -191,7 +190,7 @@ impl<T: StreamData> Connection<T> {
             let stream = self.streams.get_mut(key).expect("each key belongs to an open stream");
             // `adjust` fails if the window would exceed the largest permitted size.
             if !stream.send_window.adjust(difference) {
-                return Err(Violation::flow_control("a window above the largest"));
+                return Err(Violation::flow_control("window size exceeds 2^31-1"));
             }
             self.schedule(key);
         }
@@ -209,7 +208,7 @@ impl<T: StreamData> Connection<T> {
                 return Err(Violation::protocol("WINDOW_UPDATE with the increment 0"));
             }
             if !self.send_window.adjust(increment) {
-                return Err(Violation::flow_control("a window above the largest"));
+                return Err(Violation::flow_control("window size exceeds 2^31-1"));
             }
             return Ok(());
         }
@@ -230,7 +229,7 @@ impl<T: StreamData> Connection<T> {
 
     fn rst_stream(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id == 0 {
-            return Err(Violation::protocol("RST_STREAM of no stream"));
+            return Err(Violation::protocol("RST_STREAM on stream 0"));
         }
         if payload.len() != 4 {
             return Err(Violation::frame_size("RST_STREAM is not four bytes long"));
@@ -254,13 +253,13 @@ impl<T: StreamData> Connection<T> {
 
     fn go_away(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id != 0 {
-            return Err(Violation::protocol("GOAWAY of a stream"));
+            return Err(Violation::protocol("GOAWAY on a nonzero stream"));
         }
         if payload.len() < 8 {
             return Err(Violation::frame_size("GOAWAY is shorter than eight bytes"));
         }
         let reason = Reason(frame::read_u32(&payload[4..]));
-        tracing::debug!(%reason, "a client goes away");
+        tracing::debug!(%reason, "received GOAWAY from a client");
         self.shutdown.goaway_received();
         Ok(())
     }
@@ -268,7 +267,7 @@ impl<T: StreamData> Connection<T> {
     /// Checks the form of a PRIORITY frame. RFC 9113 has deprecated priorities.
     fn priority(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id == 0 {
-            return Err(Violation::protocol("PRIORITY of no stream"));
+            return Err(Violation::protocol("PRIORITY on stream 0"));
         }
         if payload.len() == frame::PRIORITY_LEN {
             return Ok(());
@@ -292,6 +291,6 @@ impl<T: StreamData> Connection<T> {
         let was_opened = is_known && !id.is_multiple_of(2);
         was_opened
             .then_some(())
-            .ok_or(Violation::protocol("a frame of a stream that did not begin"))
+            .ok_or(Violation::protocol("frame on a stream that was never opened"))
     }
 }

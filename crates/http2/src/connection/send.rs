@@ -19,7 +19,7 @@ impl<T: StreamData> Connection<T> {
     /// Sends the header block of a response. `end` means that the response has no body.
     pub(crate) fn send_head(&mut self, key: Key, block: &[u8], end: bool) {
         let Some(stream) = self.streams.get_mut(key) else { return };
-        debug_assert!(!stream.head_sent, "a response has one header block");
+        debug_assert!(!stream.head_sent, "the headers must be sent only once");
         stream.head_sent = true;
         self.put_block(key.id, block, end);
         if end {
@@ -44,7 +44,7 @@ impl<T: StreamData> Connection<T> {
         let window = self.send_window.available().min(self.peer_settings.frame_bytes_max);
         let is_output_full = self.is_output_full();
         let Some(stream) = self.streams.get_mut(key) else { return };
-        debug_assert!(stream.end == ResponseEnd::Open, "the response has not ended");
+        debug_assert!(stream.end == ResponseEnd::Open, "the response must still be open");
         if stream.queue.is_empty()
             && !is_output_full
             && len <= window.min(stream.send_window.available())
@@ -55,13 +55,13 @@ impl<T: StreamData> Connection<T> {
             self.put_frame(FrameHead { len, kind: frame::DATA, flags: 0, id: key.id });
             let before = self.out.len();
             write(&mut self.out);
-            assert_eq!(self.out.len() - before, len, "the message has the given length");
+            assert_eq!(self.out.len() - before, len, "`write` must append `len` bytes");
             self.record_progress();
             return;
         }
         let mut buffer = Buffer::with_capacity(len.min(QUEUE_CAPACITY_MAX));
         write(&mut buffer);
-        assert_eq!(buffer.len(), len, "the message has the given length");
+        assert_eq!(buffer.len(), len, "`write` must append `len` bytes");
         buffer.drain_into(&mut stream.queue);
         stream.queued += len;
         self.queued += len;
@@ -71,7 +71,7 @@ impl<T: StreamData> Connection<T> {
     /// Sends a message in parts, which must be the last message of the stream.
     pub(crate) fn send_parts(&mut self, key: Key, pending_parts: PendingParts) {
         let Some(stream) = self.streams.get_mut(key) else { return };
-        debug_assert!(stream.end == ResponseEnd::Open, "the response has not ended");
+        debug_assert!(stream.end == ResponseEnd::Open, "the response must still be open");
         stream.pending_parts = Some(pending_parts);
         self.schedule(key);
     }
@@ -113,7 +113,7 @@ impl<T: StreamData> Connection<T> {
     /// would be truncated: see [`Connection::is_open`].
     pub(crate) fn finish(&mut self, key: Key, end: ResponseEnd) {
         let Some(stream) = self.streams.get_mut(key) else { return };
-        debug_assert!(stream.end == ResponseEnd::Open, "a stream ends once");
+        debug_assert!(stream.end == ResponseEnd::Open, "a response must end only once");
         if !stream.queue.is_empty() {
             stream.end = end;
         } else if let ResponseEnd::Trailers(block) = end {

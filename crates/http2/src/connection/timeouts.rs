@@ -81,7 +81,7 @@ impl<T: StreamData> Connection<T> {
     /// Acknowledges a ping, and fails if the client pings too often.
     pub(super) fn ping(&mut self, head: FrameHead, payload: &[u8]) -> Result<(), Violation> {
         if head.id != 0 {
-            return Err(Violation::protocol("PING of a stream"));
+            return Err(Violation::protocol("PING on a nonzero stream"));
         }
         let data: [u8; 8] = payload
             .try_into()
@@ -139,7 +139,7 @@ impl<T: StreamData> Connection<T> {
             return Ok(());
         }
         if is_due(self.timeouts.handshake_deadline) {
-            return Err(MissedDeadline("to start the connection"));
+            return Err(MissedDeadline("to complete the handshake"));
         }
         if is_due(self.timeouts.settings_ack_deadline) {
             return Err(MissedDeadline("to acknowledge settings"));

@@ -225,9 +225,10 @@ where
             // The call ended earlier, and `remove_closed` has already reported this to `deadlines`.
             _ => return,
         }
-        // The heap counts the deadlines of open calls, and `call_ended` subtracts one: here the expired deadline, and
-        // in `remove_closed` each remaining deadline of the call. If the heap has too many deadlines of ended calls,
-        // `call_ended` also removes them all. The closure returns true for the open calls, whose deadlines are kept.
+        // The heap counts the deadlines of open calls, and `release_deadline` subtracts one: here the expired deadline,
+        // and in `remove_closed` each remaining deadline of the call. If the heap has too many deadlines of ended
+        // calls, `release_deadline` also removes them all. The closure returns true for the open calls, whose deadlines
+        // are kept.
         self.deadlines.release_deadline(|key| self.connection.stream(key).is_some());
     }
 
@@ -268,7 +269,7 @@ impl<S, H: Handler, F> Driver<S, H, F> {
                     (call.state, call.has_deadline.into())
                 }
             };
-            // Each `call_ended` subtracts one from the heap's number of deadlines of open calls (see `expire`).
+            // Each `release_deadline` subtracts one from the heap's number of deadlines of open calls (see `expire`).
             for _ in 0..deadline_count {
                 self.deadlines.release_deadline(|key| self.connection.stream(key).is_some());
             }

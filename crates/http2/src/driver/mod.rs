@@ -247,7 +247,7 @@ where
         self.remove_closed();
         self.reopen_windows();
         if self.connection.queued() > self.options.queued_bytes_max {
-            let violation = Violation::excessive_load("the client does not take its answers");
+            let violation = Violation::excessive_load("the client does not read its responses");
             self.connection.fail(violation);
             return Err(violation.into());
         }

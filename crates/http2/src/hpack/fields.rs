@@ -86,21 +86,21 @@ impl Fields {
 
     fn check_field(&mut self, name: Name, legal: bool, value: &[u8]) {
         let error = if !legal {
-            Some("a field's value has invalid characters")
+            Some("a header value has invalid characters")
         } else if name.is_pseudo() {
             if self.has_regular_field {
-                Some("a pseudo-field follows a regular field")
+                Some("a pseudo-header follows a regular header")
             } else if self.has(name) {
-                Some("a pseudo-field occurs twice")
+                Some("a pseudo-header occurs twice")
             } else {
                 None
             }
         } else {
             self.has_regular_field = true;
             if name == Name::ILLEGAL {
-                Some("a field is not allowed in HTTP/2")
+                Some("a header name is not allowed in an HTTP/2 request")
             } else if name == Name::TE && value != b"trailers" {
-                Some("te has another value than trailers")
+                Some("the te header has a value other than trailers")
             } else {
                 None
             }

@@ -2,7 +2,7 @@
 //! checkpoints: etcd's checkpoints, and term checkpoints.
 //!
 //! The last argument of `due` and `due_checkpoints` is the maximum number of results; 9 stands for "more than enough".
-//! `checkpoint(id, remaining_ttl, now)` reports an applied checkpoint, and a `remaining_ttl` of 0 removes it.
+//! In `checkpoint_applied(id, remaining_ttl, now)`, a `remaining_ttl` of 0 removes the checkpoint.
 
 mod checkpoints;
 mod leaders;

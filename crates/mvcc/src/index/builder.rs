@@ -35,7 +35,7 @@ impl IndexBuilder {
         if items.is_empty() {
             return;
         }
-        // `is_full` is true if the keys together exceed the size limit of a leaf, which can happen with few keys.
+        // Even a few keys can together exceed the size limit of a leaf.
         if self.leaf.len() >= initial_len(LEAF_KEYS_MAX.get(), 1) || self.leaf.exceeds_limit() {
             let sep = separator(self.leaf.key(self.leaf.len() - 1), key).to_vec();
             self.end_leaf();

@@ -75,7 +75,7 @@ impl Leaf {
         self.keys.count_below(key)
     }
 
-    /// Returns true if the leaf exceeds a limit, so that it must be split. A leaf exactly at a limit is not full.
+    /// Returns true if the leaf exceeds a limit, so that it must be split.
     pub(crate) fn exceeds_limit(&self) -> bool {
         self.len() > LEAF_KEYS_MAX.get()
             || (self.keys.byte_len() > LEAF_KEY_BYTES_MAX.get() && self.len() > 1)

@@ -367,7 +367,7 @@ fn a_range_fits_into_the_reported_memory() {
 #[test]
 fn the_memory_for_parts_is_that_of_the_locations_and_the_largest_record() {
     let mut member = Member::open(&MemFs::new());
-    let part_bytes = |member: &Member, query: &RangeQuery| {
+    let bytes_in_parts = |member: &Member, query: &RangeQuery| {
         let outcome = member.views.latest().range_within(query, 0).unwrap();
         let RangeOutcome::NeedsMemory(needs) = outcome else { panic!("it needs some") };
         needs.bytes_if_read_in_parts
@@ -376,18 +376,18 @@ fn the_memory_for_parts_is_that_of_the_locations_and_the_largest_record() {
     let by_value = RangeQuery { sort_target: SortTarget::Value, ..all.clone() };
     let keys_only = RangeQuery { keys_only: true, ..all.clone() };
     (0..10).for_each(|number| _ = member.put(&format!("{number}"), "value"));
-    let few = part_bytes(&member, &all).unwrap();
+    let few = bytes_in_parts(&member, &all).unwrap();
     member.put("5", &"v".repeat(5000));
-    let large = part_bytes(&member, &all).unwrap();
+    let large = bytes_in_parts(&member, &all).unwrap();
     assert!((2 * 4990..2 * 5010).contains(&(large - few)), "{few} {large}");
     (10..20).for_each(|number| _ = member.put(&format!("{number}"), "value"));
     let locations = 10 * backend::LOCATED_RECORD_BYTES as u64;
-    let more = part_bytes(&member, &all).unwrap();
+    let more = bytes_in_parts(&member, &all).unwrap();
     assert_eq!(more - large, locations);
     let by_revision = RangeQuery { sort_target: SortTarget::Mod, ..all };
-    assert!(part_bytes(&member, &by_revision).unwrap() > more, "sorting needs the revisions");
+    assert!(bytes_in_parts(&member, &by_revision).unwrap() > more, "sorting needs the revisions");
     for query in [by_value, keys_only] {
-        assert_eq!(part_bytes(&member, &query), None, "it is not read in parts");
+        assert_eq!(bytes_in_parts(&member, &query), None, "it is not read in parts");
     }
 }
 

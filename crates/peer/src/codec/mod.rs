@@ -23,7 +23,7 @@ limits::limit! {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The announced length exceeds the limit.
-    #[error("stream announces {length} bytes, more than {max}")]
+    #[error("message of {length} bytes exceeds the limit of {max}")]
     TooLong {
         /// The announced length.
         length: u64,
@@ -31,10 +31,10 @@ pub enum CodecError {
         max: u64,
     },
     /// The bytes are not a valid protobuf message.
-    #[error("stream holds bytes that do not decode")]
+    #[error("stream contains an invalid protobuf message")]
     Malformed(#[from] prost::DecodeError),
     /// The first byte of a frame in the stream for appends is not a known kind of frame.
-    #[error("stream holds a frame of unknown kind {kind}")]
+    #[error("stream contains a frame of unknown kind {kind}")]
     UnknownKind {
         /// The first byte of the frame.
         kind: u8,

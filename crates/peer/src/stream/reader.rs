@@ -43,7 +43,7 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
                 continue;
             }
             Err(_) => {
-                peer.set_inactive(&url, &"no answer in time");
+                peer.set_inactive(&url, &"the request timed out");
                 continue;
             }
         };
@@ -93,11 +93,15 @@ async fn request_stream(
             if why == CLUSTER_ID_MISMATCH {
                 let remote = exchange.response.headers().get(CLUSTER_ID);
                 let remote = remote.and_then(|id| id.to_str().ok()).unwrap_or_default();
-                warn!(remote, local = format_id(local.cluster_id), "peer is of another cluster");
+                warn!(
+                    remote,
+                    local = format_id(local.cluster_id),
+                    "peer belongs to another cluster"
+                );
             }
             Err(why)
         }
-        status => Err(format!("the peer answered {status}")),
+        status => Err(format!("the peer returned status {status}")),
     }
 }
 
@@ -116,8 +120,8 @@ async fn read(
     let idle_timeout = peer.settings.read_timeout;
     loop {
         let frame = match timeout(idle_timeout, exchange.response.body_mut().frame()).await {
-            Err(_) => return format!("nothing heard for {idle_timeout:?}"),
-            Ok(None) => return "the peer closed it".to_owned(),
+            Err(_) => return format!("no data received for {idle_timeout:?}"),
+            Ok(None) => return "closed by the peer".to_owned(),
             Ok(Some(Err(error))) => return error.to_string(),
             Ok(Some(Ok(frame))) => frame,
         };
@@ -156,7 +160,7 @@ mod tests {
         let logs = Logs::record("quorate_peer");
         let error = request_stream(&member, StreamKind::Append, &url).await.err();
         assert_eq!(error.as_deref(), Some("cluster ID mismatch"));
-        let warning = "peer is of another cluster remote=\"2000\" local=\"1\"";
+        let warning = "peer belongs to another cluster remote=\"2000\" local=\"1\"";
         assert_eq!(logs.take(Level::WARN), [warning]);
     }
 
@@ -180,13 +184,13 @@ mod tests {
         let invalid = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                        2\r\n\0\x09\r\n";
         let ended = read_response(StreamKind::Append, invalid).await;
-        assert_eq!(ended, ("stream holds a frame of unknown kind 9".to_owned(), 0));
+        assert_eq!(ended, ("stream contains a frame of unknown kind 9".to_owned(), 0));
         // One chunk, and then trailers. The chunk has a length prefix of eight bytes, and a raft heartbeat from member
         // 2 to member 1.
         let complete = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n\
                         e\r\n\0\0\0\0\0\0\0\x06\x08\x08\x10\x01\x18\x02\r\n0\r\nX-Trailer: 1\r\n\r\n";
         let ended = read_response(StreamKind::Message, complete).await;
-        assert_eq!(ended, ("the peer closed it".to_owned(), 1));
+        assert_eq!(ended, ("closed by the peer".to_owned(), 1));
     }
 
     #[tokio::test]
@@ -203,7 +207,7 @@ mod tests {
                 second.len()
             );
             let ended = read_response(StreamKind::Message, response.leak()).await;
-            assert_eq!(ended, ("the peer closed it".to_owned(), 4), "{} bytes", first.len());
+            assert_eq!(ended, ("closed by the peer".to_owned(), 4), "{} bytes", first.len());
         }
     }
 
@@ -270,6 +274,6 @@ mod tests {
             request_stream(&member, StreamKind::Message, &url).await.expect("the peer responds");
         let (queues, ..) = raft_queues(&member);
         let reason = read(&member, StreamKind::Message, exchange, &queues).await;
-        assert_eq!(reason, "nothing heard for 5s");
+        assert_eq!(reason, "no data received for 5s");
     }
 }

@@ -102,7 +102,7 @@ pub(super) async fn forward(
 /// Returns the status of a call whose member disconnected. Compat: the code is `Unavailable`, which clients that use
 /// grpc-go also receive for a lost connection, so they retry the call in the same way.
 pub(super) fn member_gone() -> Status {
-    Status::new(Code::Unavailable, "the member is gone")
+    Status::new(Code::Unavailable, "member disconnected")
 }
 
 /// The reason why a stream was not forwarded completely.

@@ -85,7 +85,8 @@ impl KeyViews {
         match (&self.leasing, &self.ordered) {
             // The cache cannot check the permissions of a user.
             (Some(_), _) if token.is_some() => {
-                let text = "--experimental-leasing-prefix does not go together with users";
+                let text =
+                    "a proxy with --experimental-leasing-prefix rejects calls with an auth token";
                 Err(Status::new(Code::FailedPrecondition, text))
             }
             (Some(leasing), _) => self.execute_in_namespace(leasing.clone(), path, messages).await,
@@ -165,7 +166,7 @@ async fn call_store<K: Kv>(
         Some("Put") => messages::frame(&store.put_request(messages.one().await?).await?),
         Some("DeleteRange") => messages::frame(&store.delete_range(messages.one().await?).await?),
         Some("Txn") => messages::frame(&store.txn_request(messages.one().await?).await?),
-        _ => return Err(Status::new(Code::Unimplemented, "there is no such call")),
+        _ => return Err(Status::new(Code::Unimplemented, "unknown method")),
     })
 }
 

@@ -97,7 +97,7 @@ impl Registry {
                 Ok(keep_alive) => {
                     tracing::info!(address = self.address, ?keys, "registered the proxy");
                     let error = keep_alive.lost().await;
-                    tracing::warn!(%error, "the proxy's lease ended; it registers again");
+                    tracing::warn!(%error, "lost the proxy's lease; registering again");
                 }
                 Err(error) => tracing::warn!(%error, "cannot register the proxy"),
             }

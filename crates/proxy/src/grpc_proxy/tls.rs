@@ -51,8 +51,8 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
         let generated = net::self_signed(&folder, &hosts, years).map_err(failed)?;
         (options.cert_file, options.key_file) = (generated.cert_file, generated.key_file);
     }
-    // `is_empty` means that the proxy has neither a certificate nor a key. It would then serve all clients without TLS,
-    // although `--trusted-ca-file` requests that their certificates are verified.
+    // Without a certificate and a key, the proxy would serve all clients without TLS, although `--trusted-ca-file`
+    // requests that their certificates are verified.
     if options.lacks_cert_and_key() && options.trusted_ca_file.is_some() {
         return Err(Exit::error(
             "--trusted-ca-file needs a certificate of the proxy: add --cert-file and --key-file, or --auto-tls",
@@ -89,8 +89,8 @@ fn check_no_common_name(cert: &str) -> Result<(), Exit> {
     match net::common_name(cert.as_ref()) {
         Ok(name) if name.is_empty() => Ok(()),
         Ok(_) => Err(Exit::error(format!(
-            "--cert {cert}: cert has non empty Common Name: members would take every client for that user. Make \
-             one without it"
+            "--cert {cert}: cert has non empty Common Name: members would authenticate every client as that \
+             user; use a certificate without a Common Name"
         ))),
         Err(error) => Err(Exit::error(format!("--cert: {error}"))),
     }

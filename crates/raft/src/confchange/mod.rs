@@ -34,7 +34,7 @@ pub enum ChangeError {
     RemovedAllVoters,
     /// An inconsistent configuration in a stored `ConfState`: an id has two roles or is listed twice, or only some
     /// fields of a joint configuration are set.
-    #[error("no cluster can have this configuration: {0}")]
+    #[error("inconsistent configuration: {0}")]
     Contradiction(Box<ConfStateMismatch>),
     /// A type of change that this version does not support.
     #[error("unexpected conf type {number}")]

@@ -232,7 +232,11 @@ impl<S: Storage> RaftLog<S> {
 
     /// Records that the entries up to `index`, with a total of `size` encoded bytes, were returned for applying.
     pub(crate) fn accept_applying(&mut self, index: u64, size: u64, allow_unstable: bool) {
-        assert!(index <= self.committed, "applying {index}, committed only {}", self.committed);
+        assert!(
+            index <= self.committed,
+            "cannot apply {index}: commit index is {}",
+            self.committed
+        );
         self.applying = index;
         self.applying_size += size;
         // If more entries could be applied, the size limit has cut them off. Pause in that case too: `slice` always

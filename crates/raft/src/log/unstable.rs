@@ -92,7 +92,7 @@ impl Unstable {
     /// index and term. That happens if a snapshot or entries of a later term replaced the entries during the write.
     pub(crate) fn stable_to(&mut self, id: EntryId) {
         if id.index < self.offset || self.term(id.index) != Some(id.term) {
-            debug!(index = id.index, term = id.term, "ignored a write of entries since replaced");
+            debug!(index = id.index, term = id.term, "ignored a write: its entries were replaced");
             return;
         }
         let count = usize::try_from(id.index + 1 - self.offset)

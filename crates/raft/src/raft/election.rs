@@ -53,7 +53,7 @@ impl<S: Storage> Raft<S> {
             return;
         }
         if !self.is_promotable() {
-            warn!(id = %Hex(self.id), "cannot campaign: no voter, or a snapshot is being restored");
+            warn!(id = %Hex(self.id), "cannot start an election: this node is not a voter, or is restoring a snapshot");
             return;
         }
         // A committed change could have removed this node from the voters.
@@ -61,7 +61,7 @@ impl<S: Storage> Raft<S> {
             // This is normal after a restart, so it is not logged as a warning.
             debug!(
                 id = %Hex(self.id), term = self.term,
-                "cannot campaign: membership changes to apply"
+                "cannot start an election: membership changes are not applied yet"
             );
             return;
         }

@@ -36,7 +36,7 @@ impl<S: Storage> Raft<S> {
                 if self.lead == NONE {
                     info!(
                         id = %Hex(self.id), ?kind,
-                        "no leader to forward a request to; dropped it"
+                        "dropped a request: no leader to forward it to"
                     );
                 } else {
                     self.forward(message);
@@ -48,7 +48,7 @@ impl<S: Storage> Raft<S> {
                 if self.lease_based_reads() {
                     warn!(
                         id = %Hex(self.id),
-                        "ignored a call to forget the leader: reads rely on it"
+                        "ignored a call to forget the leader: reads are lease-based"
                     );
                 } else {
                     self.lead = NONE;

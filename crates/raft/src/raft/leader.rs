@@ -60,7 +60,7 @@ impl<S: Storage> Raft<S> {
         let Some(member) = self.tracker.progress.get_mut(&from) else {
             debug!(
                 id = %Hex(self.id), from = %Hex(from), ?kind,
-                "ignored a message from no member"
+                "ignored a message from a non-member"
             );
             return;
         };
@@ -183,7 +183,7 @@ impl<S: Storage> Raft<S> {
         {
             info!(
                 id = %Hex(self.id), to = %Hex(from),
-                "the transferee has caught up; it may campaign"
+                "the transferee has caught up; sending MsgTimeoutNow"
             );
             self.send(message_to(from, MessageType::MsgTimeoutNow));
         }
@@ -205,7 +205,7 @@ impl<S: Storage> Raft<S> {
             // A transfer to the leader itself aborts the current transfer.
             debug!(
                 id = %Hex(self.id), given_up = %Hex(self.lead_transferee.unwrap_or(NONE)),
-                "transfer to oneself"
+                "transferee is already leader; aborted any pending transfer"
             );
             self.lead_transferee = None;
             return;

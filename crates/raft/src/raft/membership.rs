@@ -40,7 +40,7 @@ impl<S: Storage> Raft<S> {
                     let members: Vec<_> = change.changes.iter().map(|one| one.node_id()).collect();
                     info!(
                         id = %Hex(self.id), members = %hex_list(&members), reason,
-                        "put an empty entry for a change"
+                        "rejected a membership change: replaced it with an empty entry"
                     );
                     let normal = Some(EntryType::EntryNormal.into());
                     *entry = Entry { r#type: normal, ..Entry::default() };
@@ -72,7 +72,7 @@ impl<S: Storage> Raft<S> {
         let is_joint = self.tracker.config.is_joint();
         let leaves_joint = change.changes.is_empty();
         if self.pending_conf_index > self.log.applied {
-            Some("another change may be under way")
+            Some("another change may be in progress")
         } else if is_joint && !leaves_joint {
             Some("the joint configuration must be left first")
         } else if !is_joint && leaves_joint {
@@ -170,7 +170,7 @@ impl<S: Storage> Raft<S> {
 /// Returns the membership change that an entry contains, if any. Rejects a change that cannot be decoded or is of an
 /// unknown kind: no node could apply it, so it must not be appended to the log.
 fn decode_change(entry: &Entry) -> Result<Option<ConfChangeV2>, Error> {
-    let malformed = Error::Malformed { what: "a membership change that does not decode" };
+    let malformed = Error::Malformed { what: "an undecodable membership change" };
     let change = match EntryType::try_from(entry.r#type.unwrap_or_default()) {
         Ok(EntryType::EntryNormal) => return Ok(None),
         Ok(EntryType::EntryConfChange) => match ConfChange::decode(entry.data()) {
@@ -245,8 +245,8 @@ mod tests {
         assert_eq!(node.step(proposal), rejected);
         // The same applies to entries that cannot be decoded.
         for (kind, reason) in [
-            (EntryType::EntryConfChange as i32, "a membership change that does not decode"),
-            (EntryType::EntryConfChangeV2 as i32, "a membership change that does not decode"),
+            (EntryType::EntryConfChange as i32, "an undecodable membership change"),
+            (EntryType::EntryConfChangeV2 as i32, "an undecodable membership change"),
             (9, "an entry of an unknown type"),
         ] {
             let (r#type, data) = (Some(kind), Some(vec![0xff].into()));

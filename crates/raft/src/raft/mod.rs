@@ -269,10 +269,10 @@ impl<S: Storage> Raft<S> {
         let kind = message.r#type();
         if matches!(kind, MsgVote | MsgVoteResp | MsgPreVote | MsgPreVoteResp) {
             // These messages can refer to a term other than this node's, so the caller must set the term.
-            assert!(message.term() != 0, "{kind:?} is sent with its term");
+            assert!(message.term() != 0, "term must be set when sending {kind:?}");
         } else {
             // The caller must not set the term, because this function sets it.
-            assert!(message.term() == 0, "{kind:?} is sent with this node's term");
+            assert!(message.term() == 0, "term must not be set when sending {kind:?}");
             // A forwarded request has no term.
             if !matches!(kind, MsgProp | MsgReadIndex) {
                 message.term = Some(self.term);
@@ -288,7 +288,7 @@ impl<S: Storage> Raft<S> {
             // leader's acknowledgement of its own entries and to a candidate's vote for itself.
             self.messages_after_append.push(message);
         } else {
-            assert!(message.to() != self.id, "{kind:?} is never sent to oneself");
+            assert!(message.to() != self.id, "{kind:?} must not be self-addressed");
             self.messages.push(message);
         }
     }

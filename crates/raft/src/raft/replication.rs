@@ -143,7 +143,7 @@ impl<S: Storage> Raft<S> {
         if !member.recent_active {
             debug!(
                 id = %Hex(self.id), to = %Hex(id),
-                "no snapshot to a member that was not heard lately"
+                "not sending a snapshot: the member is not recently active"
             );
             return false;
         }

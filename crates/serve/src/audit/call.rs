@@ -81,7 +81,6 @@ impl Requester {
     ) -> Result<Option<PendingCall>, Status> {
         let Some(class) = class(method, request) else { return Ok(None) };
         if class == Class::Change {
-            // This checks the state of the audit log, not the client.
             self.client.check_log_writable()?;
         }
         let lease =

@@ -51,11 +51,11 @@ fn split_field<const N: usize>(message: &[u8], tag: [u8; N]) -> Option<(&[u8], &
 
 impl AuditedClient {
     /// Adds the line of a successful put. `revision` is the revision after it.
-    pub(super) fn put_completed(&self, names: UserAndKey<'_>, revision: i64) {
-        let UserAndKey { user, key } = names;
+    pub(super) fn put_completed(&self, user_and_key: UserAndKey<'_>, revision: i64) {
+        let UserAndKey { user, key } = user_and_key;
         let rules = &self.log.rules;
         // Without rules, every change is logged.
-        if !rules.is_empty() && !is_logged(rules, names) {
+        if !rules.is_empty() && !is_logged(rules, user_and_key) {
             return;
         }
         self.log.buffer.add(Importance::High, |line| {

@@ -194,7 +194,7 @@ impl Parser<'_> {
         let mut rule = match &*self.value()? {
             "log" => Rule { is_logged: true, ..Rule::default() },
             "skip" => Rule::default(),
-            other => return Err(format!("a rule starts with log or skip, and not with {other:?}")),
+            other => return Err(format!("a rule must start with log or skip, not {other:?}")),
         };
         while !self.skip_spaces().0.is_empty() && !self.accept(';') {
             let (name, values) = self.condition()?;
@@ -236,7 +236,7 @@ impl Parser<'_> {
     fn value(&mut self) -> Result<String, String> {
         if self.0.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(self.0).into_iter::<String>();
-            let invalid = || format!("{} is not a string in JSON", self.0);
+            let invalid = || format!("{} is not a valid JSON string", self.0);
             let value = strings.next().and_then(Result::ok).ok_or_else(invalid)?;
             let length = strings.byte_offset();
             self.take(length);
@@ -361,12 +361,12 @@ mod tests {
     #[test]
     fn errors_name_the_rule_and_the_remedy() {
         for (rules, expected) in [
-            ("audit user=a", r#"rule 1: a rule starts with log or skip, and not with "audit""#),
+            ("audit user=a", r#"rule 1: a rule must start with log or skip, not "audit""#),
             ("log; skip users=a", r#"rule 2: write user=, method= or prefix= instead of "users""#),
             ("log user", r#"rule 1: "user" has no value: write user=, method= or prefix="#),
             ("log prefix=", "rule 1: prefix= has an empty value"),
             ("skip user=a, method=Put", "rule 1: user= has an empty value"),
-            ("log prefix=\"a", "rule 1: \"a is not a string in JSON"),
+            ("log prefix=\"a", "rule 1: \"a is not a valid JSON string"),
             ("log method=Ragne", r#"rule 1: there is no method "Ragne"; did you mean Range?"#),
             (
                 "log method=x",

@@ -77,9 +77,9 @@ impl AuditedClient {
         let revision =
             |response: &dyn WriteResponse| response.header().map(|header| header.revision);
         if let (Method::Put, Some(revision)) = (method, result.ok().and_then(revision))
-            && let Some(names) = UserAndKey::decode(entry)
+            && let Some(user_and_key) = UserAndKey::decode(entry)
         {
-            return self.put_completed(names, revision);
+            return self.put_completed(user_and_key, revision);
         }
         let Entry { header, request } = Entry::decode(entry);
         let response = result.ok();

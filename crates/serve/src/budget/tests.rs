@@ -3,7 +3,7 @@
 //! A share is the memory that is reserved for one response. `MemoryNeed::Whole(n)` reserves `2 * n` bytes, for the
 //! records and for the encoded message, but at most the whole budget. So `Whole(1 << 30)` takes all of it. "The list"
 //! is `holders`, the connections that have a share or recently had one. A client is stalled if it reads nothing of a
-//! response that is ready (`prepared`).
+//! response that is ready (`mark_prepared`).
 //!
 //! A part is a section of a large response that the server reads and encodes at once. A piece is the section of a body
 //! that the server passes to the transport at once, at most `RESPONSE_PIECE_BYTES`.

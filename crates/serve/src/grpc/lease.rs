@@ -101,7 +101,10 @@ pub(crate) async fn grant(
         return Err(status(error));
     }
     if server.lease_count() >= LEASES_MAX.get() {
-        let text = format!("the cluster has {} leases: revoke some of them", LEASES_MAX.get());
+        let text = format!(
+            "the cluster has reached its limit of {} leases: revoke some",
+            LEASES_MAX.get()
+        );
         return Err(Status::new(Code::ResourceExhausted, text));
     }
     if grant.id == 0 {

@@ -99,7 +99,7 @@ pub(crate) async fn hash_kv(
     request: HashKvRequest,
 ) -> Result<HashKvResponse, Status> {
     let hash = call.server().hash_by_revision(request.revision).await;
-    let hash = hash.ok_or_else(|| Status::new(Code::Internal, "hashing was cut short"))?;
+    let hash = hash.ok_or_else(|| Status::new(Code::Internal, "failed to compute the hash"))?;
     let hash = hash.map_err(|error| read_status(&error))?;
     let mut response = HashKvResponse {
         header: None,

@@ -34,8 +34,8 @@ pub(super) struct PendingRange {
     in_parts: bool,
     /// The user who sent the request. `prepare` sets this field.
     identity: Identity,
-    /// The memory that a large response needs; `None` before it was computed. Its `part_bytes` is `Some` only if the
-    /// response is sent in parts. It covers the locations of the records, and twice the largest record.
+    /// The memory that a large response needs; `None` before it was computed. Its `bytes_if_read_in_parts` is `Some`
+    /// only if the response is sent in parts. It covers the locations of the records, and twice the largest record.
     memory: Option<RangeMemory>,
     timer: ReadTimer,
     slow_log: SlowRequestLog,
@@ -137,9 +137,9 @@ impl Read for PendingRange {
                 });
             }
             Err(error) => {
-                let extent = |(): &()| unreachable!("a failed range has no extent");
+                let measure = |(): &()| unreachable!("a failed range has no size");
                 let result = Err::<&(), _>(&error);
-                self.record_and_log(resources, &caller.connection, (0, 0), result, extent);
+                self.record_and_log(resources, &caller.connection, (0, 0), result, measure);
                 done(Err(error));
             }
         }
@@ -164,12 +164,12 @@ impl PendingRange {
             let bytes = records.iter().map(|record| record.len() as u64).sum();
             (visited_keys(&self.request, records.len(), *count), bytes)
         });
-        let extent = |range: &EncodedRange| RangeResponseSize {
+        let measure = |range: &EncodedRange| RangeResponseSize {
             records: range.result.records.len(),
             count: range.result.count,
             bytes: range_len(range),
         };
-        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), extent);
+        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), measure);
         result.map(|range| RangeReply::Whole(BudgetedResponse { response: range, share }))
     }
 
@@ -189,12 +189,12 @@ impl PendingRange {
             let keys = visited_keys(&self.request, range.records.len(), range.records.count);
             (keys, message_len(range) as u64)
         });
-        let extent = |range: &RangeInParts| RangeResponseSize {
+        let measure = |range: &RangeInParts| RangeResponseSize {
             records: range.records.len(),
             count: range.records.count,
             bytes: message_len(range),
         };
-        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), extent);
+        self.record_and_log(resources, connection, (keys, bytes), result.as_ref(), measure);
         result.map(RangeReply::Parts)
     }
 
@@ -211,14 +211,14 @@ impl PendingRange {
 
     /// Records metrics, counts the request, and logs it if it was slow. `keys` is the number of visited keys, and
     /// `bytes` is the size of the records. For a response in parts, `bytes` is the size of the whole encoded
-    /// message. `extent` returns the sizes of a successful response for the log.
+    /// message. `measure` returns the sizes of a successful response for the log.
     fn record_and_log<T>(
         self,
         resources: &Resources,
         connection: &Connection,
         (keys, bytes): (u64, u64),
         result: Result<&T, &Status>,
-        extent: impl Fn(&T) -> RangeResponseSize,
+        measure: impl Fn(&T) -> RangeResponseSize,
     ) {
         let (server, elapsed) = (&resources.server, self.timer.elapsed());
         let (sender, prefix) = (sender(connection, &self.identity), range_prefix(&self.request));
@@ -234,11 +234,11 @@ impl PendingRange {
         // `--warning-unary-request-duration`.
         slow_requests::log_read(server, elapsed.total, "read-only range ", error, || {
             let sizes = result.map(|range| {
-                let RangeResponseSize { records, bytes, .. } = extent(range);
+                let RangeResponseSize { records, bytes, .. } = measure(range);
                 format!("range_response_count:{records} size:{bytes}")
             });
             (describe::range(&self.request), sizes.unwrap_or_default())
         });
-        self.slow_log.log(elapsed.total, || stats::range(&self.request, result.ok().map(extent)));
+        self.slow_log.log(elapsed.total, || stats::range(&self.request, result.ok().map(measure)));
     }
 }

@@ -75,8 +75,8 @@ impl Resources {
         done: impl FnOnce(Result<R::Response, Status>) + Send + 'static,
     ) {
         let server = self.server.clone();
-        // `confirm` requests a read index. It calls the callback when this member has applied the entries up to that
-        // index, or when the request has failed. `outcome.answer` is `Ok` in the first case.
+        // `submit_linearizable_read` requests a read index. It calls the callback when this member has applied the
+        // entries up to that index, or when the request has failed. `outcome.answer` is `Ok` in the first case.
         server.submit_linearizable_read(Box::new(move |outcome| {
             let runtime = self.runtime.clone();
             // This callback runs in the thread that notifies all waiting reads. Reading here would delay the other

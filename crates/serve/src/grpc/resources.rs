@@ -109,7 +109,7 @@ impl Resources {
         self.reserve_memory(MemoryNeed::Whole(bytes), connection).await.map(Some)
     }
 
-    /// Like `reserve`, but always reserves a share, however small `need` is.
+    /// Like `reserve_if_large`, but always reserves a share, however small `need` is.
     pub(super) async fn reserve_memory(
         &self,
         need: MemoryNeed,

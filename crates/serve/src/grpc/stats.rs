@@ -1,5 +1,5 @@
 //! Builds the details that the server logs for a slow range, put, deletion or transaction: counts, sizes in bytes and a
-//! description of the request, but no values of keys. In all functions, `response` or `extent` is `None` if the request
+//! description of the request, but no values of keys. In all functions, `response` or `sizes` is `None` if the request
 //! has returned an error.
 //!
 //! Compat: as in etcd, the request count of ranges and deletions is 0, and so is the response count of puts and
@@ -50,12 +50,12 @@ pub(super) fn delete_range(data: &Bytes, response: Option<&DeleteRangeResponse>)
 }
 
 /// Returns the details of a range.
-pub(super) fn range(request: &RangeRequest, extent: Option<RangeResponseSize>) -> RequestDetails {
+pub(super) fn range(request: &RangeRequest, sizes: Option<RangeResponseSize>) -> RequestDetails {
     RequestDetails {
         request_count: 0,
         request_size: size(request),
-        response_count: extent.as_ref().map_or(0, |extent| extent.count),
-        response_size: extent.map_or(0, |extent| saturating_i64(extent.bytes)),
+        response_count: sizes.as_ref().map_or(0, |sizes| sizes.count),
+        response_size: sizes.map_or(0, |sizes| saturating_i64(sizes.bytes)),
         content: describe::range(request),
     }
 }
@@ -133,8 +133,8 @@ mod tests {
     #[test]
     fn the_stats_of_a_range_count_all_keys_despite_its_limit() {
         let request = RangeRequest { key: "a".into(), limit: 2, ..RangeRequest::default() };
-        let extent = RangeResponseSize { records: 2, count: 5, bytes: 70 };
-        assert_eq!(numbers(&range(&request, Some(extent))), [0, size(&request), 5, 70]);
+        let sizes = RangeResponseSize { records: 2, count: 5, bytes: 70 };
+        assert_eq!(numbers(&range(&request, Some(sizes))), [0, size(&request), 5, 70]);
         assert_eq!(numbers(&range(&request, None)), [0, size(&request), 0, 0]);
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn read_status(error: &mvcc::Error) -> Status {
 
 /// Returns the error for a reply of the state machine that does not match the request.
 pub(crate) fn wrong_reply_type() -> Status {
-    Status::new(Code::Internal, "a request was answered as if it were another")
+    Status::new(Code::Internal, "the state machine's reply does not match the request type")
 }
 
 #[cfg(test)]

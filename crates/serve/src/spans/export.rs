@@ -107,7 +107,7 @@ async fn send(
         if is_last || Instant::now() >= next_warning {
             let dropped = dropped.swap(0, Ordering::Relaxed);
             if dropped > 0 {
-                tracing::warn!(dropped, "spans were left out, as the collector does not keep up");
+                tracing::warn!(dropped, "dropped spans because the collector cannot keep up");
                 next_warning = Instant::now() + SPAN_INTERVAL.get();
             }
         }
@@ -121,10 +121,10 @@ async fn export(collector: &Client, request: ExportRequest) {
     match collector.call::<_, ExportResponse>(EXPORT, &request).await {
         Ok(ExportResponse { partial_success: Some(result) }) if result.rejected_spans > 0 => {
             let (rejected, error) = (result.rejected_spans, result.error_message);
-            tracing::warn!(rejected, error, "the collector did not take all spans");
+            tracing::warn!(rejected, error, "the collector rejected some spans");
         }
         Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "spans do not reach the collector"),
+        Err(error) => tracing::warn!(%error, "failed to send spans to the collector"),
     }
 }
 

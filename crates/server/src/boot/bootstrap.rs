@@ -389,7 +389,7 @@ fn open_log_and_store(
         // accepts them, because it cannot differ from another member. In a larger cluster,
         // `corruption::compare_unchecked` first compares the keys with those of the other members.
         warn!(
-            "the first version of quorate, which had no users, wrote the store: permissions are checked from now on"
+            "the first version of quorate, which did not check permissions, wrote the store: checking them from now on"
         );
         machine.mark_permissions_checked();
         machine.commit_local_changes();
@@ -488,7 +488,7 @@ fn restart_with_incomplete_store(
         );
         let kept_files = match &broken[..] {
             [] => String::new(),
-            names => format!("; what cannot be read of it is kept in {}", names.join(", ")),
+            names => format!("; its unreadable data is kept in {}", names.join(", ")),
         };
         let reason = format!(
             "it ends at entry {applied} and the log begins after entry {snapshot}{kept_files}"
@@ -503,7 +503,7 @@ fn restart_with_incomplete_store(
 fn repeat_first_start(config: &Config, log: &Metadata, raw: &mut RawNode<MemoryStorage>) {
     match InitialMembers::of_config(config) {
         Ok(initial) if initial.log_metadata() == *log => {
-            info!("the first start was cut short; starting the new cluster again");
+            info!("the first start was interrupted; starting the new cluster again");
             raw.bootstrap(&initial.raft_peers()).expect("there are peers, and the log is empty");
         }
         _ => warn!(

@@ -38,14 +38,14 @@ pub(crate) fn remove_others(
     let members = members_at(machine, &contents.entries, commit);
     let Some(is_learner) = members.get(&id) else {
         let reason = format!(
-            "--force-new-cluster: member {} was removed from its cluster and cannot go on alone: \
+            "--force-new-cluster: member {} was removed from its cluster and cannot form a new one: \
              start it on another member's data directory, or restore a backup",
             format_id(id)
         );
         return Err(Fatal::Config { field: "force-new-cluster", reason });
     };
     if members.len() == 1 && !is_learner {
-        info!("--force-new-cluster: the member is alone already; the flag can go");
+        info!("--force-new-cluster: this is already the only member; remove the flag");
         return Ok(false);
     }
     // Promote the member first, because raft does not allow a configuration without a voter.
@@ -73,9 +73,9 @@ pub(crate) fn remove_others(
         commit_index = commit,
         dropped_entries = dropped,
         removed_members = ?removed,
-        "--force-new-cluster: going on alone from the last entry known to be committed. Entries \
-         behind it are dropped, and what only other members had is lost; never start these again on \
-         their old data"
+        "--force-new-cluster: continuing as the only member from the last entry known to be committed. \
+         Later entries are dropped, and writes that only other members had are lost; never start those \
+         members again with their old data"
     );
     let new_commit = entries.last().map(Entry::index);
     wal.save(&HardState { term: Some(term), vote: Some(id), commit: new_commit }, &entries)?;

@@ -95,7 +95,7 @@ pub(crate) fn open_store(dirs: &Dirs) -> Result<Opened, Fatal> {
 /// Removes the received databases of snapshots up to and including `index`, which are not needed any more.
 pub(crate) fn remove_databases(snapshotter: &Snapshotter, index: u64) {
     if let Err(error) = snapshotter.release_snap_dbs(index + 1) {
-        tracing::warn!(%error, "a received database is left behind");
+        tracing::warn!(%error, "failed to remove a received database");
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn complete_replacement(
         return Ok(opened);
     }
     match snapshotter.db_file_path(index) {
-        Ok(path) => tracing::info!(path = %path.display(), "taking in a received database"),
+        Ok(path) => tracing::info!(path = %path.display(), "installing a received database"),
         // The caller looks for the missing entries in the log, and fails if they are not there.
         Err(wal::snap::Error::NoDatabase { .. }) => return Ok(opened),
         Err(error) => return Err(error.into()),

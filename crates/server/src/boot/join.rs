@@ -169,7 +169,7 @@ impl JoinedCluster {
         let is_newer = |version: &Version| version.major_minor() > server_version;
         if let Some(version) = version.filter(is_newer) {
             let reason = format!(
-                "incompatible with current running cluster: it is in version {version}, and this server is {server_version}"
+                "incompatible with current running cluster: the cluster version is {version}, but the server version is {server_version}"
             );
             return Err(Fatal::Config { field: "initial-cluster-state", reason });
         }
@@ -305,7 +305,7 @@ fn match_by_urls<'a>(
         let member = member.filter(|member| matched_ids.insert(member.id));
         let unmatched = || {
             initial_cluster_error(format!(
-                "error validating peerURLs: unmatched member while checking PeerURLs: {name}={} is no member's",
+                "error validating peerURLs: unmatched member while checking PeerURLs: {name}={} matches no member",
                 urls.join(",")
             ))
         };
@@ -330,10 +330,10 @@ pub(super) async fn request_members(
     )
     .await;
     let reply = reply.map_err(|error| error.to_string())?;
-    let cluster_id = reply.cluster_id.ok_or("it does not tell its cluster's id")?;
+    let cluster_id = reply.cluster_id.ok_or("the response has no cluster id")?;
     let members = member::parse_members(&reply.body).map_err(|error| error.to_string())?;
     if members.is_empty() {
-        return Err("it knows no members yet".to_owned());
+        return Err("its member list is still empty".to_owned());
     }
     Ok((cluster_id, members))
 }

@@ -39,8 +39,8 @@ pub(crate) fn continue_log(
     tracing::warn!(
         log_end,
         store_end = index,
-        "the log lacks entries that the store has: going on from the store; writes that were \
-         acknowledged in the last moments before the member ended may be lost"
+        "the log lacks entries that the store has: continuing from the store; writes that were \
+         acknowledged just before the member stopped may be lost"
     );
     let cluster = machine.cluster();
     let conf_state = Some(cluster.conf_state());

@@ -24,7 +24,7 @@ pub(crate) fn set_aside(fs: &dyn Fs, config: &Config) {
         tracing::error!(
             path = %error.path.display(),
             error = &error as &dyn std::error::Error,
-            hint = "the data is the folder member of --data-dir, and the content of --wal-dir if that is set",
+            hint = "the data is in <data-dir>/member, and in --wal-dir if that is set",
             "cannot set the data of the removed member aside; delete it to let the member join again"
         );
     }

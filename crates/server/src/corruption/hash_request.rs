@@ -73,7 +73,7 @@ fn parse_reply(reply: &PeerResponse) -> Result<MemberHash, (HashError, String)> 
     if reply.status == 200 {
         return match HashKvResponse::read(&reply.body) {
             Some(HashKvResponse { hash, revision }) => Ok(MemberHash { keys: hash, revision }),
-            None => Err((HashError::Failed, "the response contains no hash in JSON".to_owned())),
+            None => Err((HashError::Failed, "the response is not JSON with a hash".to_owned())),
         };
     }
     let text = String::from_utf8_lossy(&reply.body);
@@ -106,7 +106,7 @@ mod tests {
     #[tokio::test]
     async fn the_size_of_a_reply_with_a_hash_is_limited() {
         let other = MockMember::start(|path, _| match path {
-            // `json_of` pads the reply to 60 bytes.
+            // `padded_json` pads the reply to 60 bytes.
             "/members/hashkv" => (200, padded_json(60, r#"{"header":{"revision":7},"hash":9}"#)),
             _ => (404, Vec::new()),
         });

@@ -65,7 +65,7 @@ async fn compare_latest(server: &Server, history: &mut History) {
             to_revision = own.to,
             local_hash = own.hash,
             remote_hash = theirs.hash,
-            "another member has applied other changes; compare all keys with `etcdctl endpoint \
+            "another member has applied different changes; compare all keys with `etcdctl endpoint \
              hashkv --cluster`"
         );
     }
@@ -113,7 +113,7 @@ mod tests {
     #[tokio::test]
     async fn the_size_of_a_reply_with_the_hash_of_changes_is_limited() {
         let other = MockMember::start(|path, _| match path {
-            // `json_of` pads the body to 30 bytes.
+            // `padded_json` pads the body to 30 bytes.
             "/quorate/history/2-9" => (200, padded_json(30, r#"{"hash":7,"to":9}"#)),
             _ => (404, Vec::new()),
         });

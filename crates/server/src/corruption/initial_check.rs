@@ -69,7 +69,8 @@ impl InitialCheck {
 
     /// Tries the member's peer URLs in order, until one responds.
     async fn request_hash(&self, member: &Member, revision: i64) -> PeerHash {
-        let (request, mut reply) = (key_hash_request(revision), Err("it has no URLs".to_owned()));
+        let (request, mut reply) =
+            (key_hash_request(revision), Err("the peer has no URLs".to_owned()));
         for url in &member.peer_urls {
             reply = self.send_to(url, &request).await.map_err(|error| format!("{url}: {error}"));
             if reply.is_ok() {

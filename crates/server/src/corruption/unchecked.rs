@@ -36,8 +36,8 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     }
     tracing::warn!(
         path = %shared.dirs.store.display(),
-        "the store was written by a version that knew no users, in a cluster that had some: no \
-         client is served before its keys are compared with the other members'"
+        "the first version of quorate, which did not check permissions, wrote the store in a cluster with \
+         users: this member serves no clients until it has compared its keys with the other members"
     );
     loop {
         // The linearizable read waits until the member has applied all entries that the others have committed.
@@ -48,8 +48,9 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
         match comparison.await {
             Ok(Some(true)) => break,
             Ok(Some(false)) => {
-                let reason = "its keys are not those of the other members: a version that knew no \
-                              users has applied writes that the others refused";
+                let reason = "its keys differ from those of the other members: the first version of \
+                              quorate, which did not check permissions, applied writes that the \
+                              others rejected";
                 let path = shared.dirs.store.clone();
                 return Err(Fatal::Lost { path, reason: reason.to_owned() });
             }
@@ -62,7 +63,7 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     // Mark the store as checked. Errors are ignored: without the mark, the member compares again at its next start.
     let _ = server.send_to_apply(ApplyRequest::Checked { reply });
     let _ = recorded.await;
-    tracing::info!("the keys are those of the other members");
+    tracing::info!("the keys match those of the other members");
     shared.unchecked.send_replace(false);
     Ok(())
 }

@@ -113,7 +113,7 @@ impl Histogram {
     /// # Panics
     /// If `start` is 0.
     fn exponential(start: u64, scale: f64, buckets: usize) -> Self {
-        assert!(start > 0, "the first bucket is not empty");
+        assert!(start > 0, "the first upper bound must be above 0");
         Self::with_bounds((0..buckets).map(|at| start << at).collect(), true, scale)
     }
 

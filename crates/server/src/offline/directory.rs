@@ -84,7 +84,7 @@ impl NewMember<'_> {
         {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "an unfinished member is left"
+                "failed to remove the partly written data directory"
             );
         }
         written
@@ -161,7 +161,7 @@ impl NewMember<'_> {
 pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Fatal> {
     if wal_dir.is_some_and(|wal_dir| absolute(wal_dir) == absolute(data_dir)) {
         let reason =
-            format!("wal-dir \"{}\" is the data directory: name another", data_dir.display());
+            format!("wal-dir \"{}\" must differ from the data directory", data_dir.display());
         return Err(Fatal::Config { field: "wal-dir", reason });
     }
     let dirs = [("data-dir", Some(data_dir)), ("wal-dir", wal_dir)];
@@ -172,7 +172,7 @@ pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) ->
         };
         if names.iter().any(|name| name != PARTIAL && name != LOST_AND_FOUND) {
             let dir = dir.display();
-            let reason = format!("{field} \"{dir}\" is not empty: name one that is new or empty");
+            let reason = format!("{field} \"{dir}\" is not empty: use a new or empty directory");
             return Err(Fatal::Config { field, reason });
         }
     }
@@ -394,7 +394,7 @@ mod tests {
         assert!(error.starts_with("wal-dir ") && error.contains("is not empty"), "{error}");
         let same = check_new(&OsFs, &data_dir, Some(&data_dir.join(".")))
             .map_err(|error| error.to_string());
-        assert!(same.expect_err("both paths name one directory").contains("is the data directory"));
+        assert!(same.expect_err("both paths name one directory").contains("must differ from"));
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(super) fn incompatibility_with(release: Version, entry: &Entry) -> Option<St
     }
     let unknown = versioned_fields(&request).into_iter().find(|(since, _)| *since > release);
     unknown.map(|(since, field)| {
-        format!("it has the field {field}, known since etcd {}.{}", since.major, since.minor)
+        format!("it has the field {field}, added in etcd {}.{}", since.major, since.minor)
     })
 }
 
@@ -100,14 +100,14 @@ mod tests {
         let add = AuthUserAddRequest { hashed_password: "x".to_owned(), ..Default::default() };
         let add = InternalRaftRequest { auth_user_add: Some(add), ..Default::default() };
         let reason = incompatibility_with(release(4), &entry(&add)).unwrap();
-        assert!(reason.contains("auth_user_add.hashedPassword, known since etcd 3.5"), "{reason}");
+        assert!(reason.contains("auth_user_add.hashedPassword, added in etcd 3.5"), "{reason}");
         assert_eq!(incompatibility_with(release(5), &entry(&add)), None);
         let status = InternalRaftRequest {
             auth_status: Some(AuthStatusRequest {}),
             ..InternalRaftRequest::default()
         };
         let reason = incompatibility_with(release(4), &entry(&status)).unwrap();
-        assert!(reason.contains("auth_status, known since etcd 3.5"), "{reason}");
+        assert!(reason.contains("auth_status, added in etcd 3.5"), "{reason}");
         assert_eq!(incompatibility_with(release(5), &entry(&status)), None);
     }
 

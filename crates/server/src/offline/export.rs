@@ -84,7 +84,7 @@ pub fn export(
     let newest = member::SERVER_VERSION.major_minor();
     let release = export.release.or(cluster_version).unwrap_or(newest).major_minor();
     if !(OLDEST_RELEASE..=newest).contains(&release) {
-        let reason = format!("to-version {release} is none of 3.4, 3.5, 3.6 and 3.7");
+        let reason = format!("to-version {release} is not one of 3.4, 3.5, 3.6 or 3.7");
         return Err(Fatal::Config { field: "to-version", reason });
     }
     check_entries(release, &log.entries, export.data_dir)?;
@@ -127,7 +127,7 @@ fn check_entries(release: Version, entries: &[Entry], data_dir: &Path) -> Result
         if let Some(reason) = entries::incompatibility_with(release, entry) {
             let reason = format!(
                 "etcd {}.{} cannot apply entry {} of the log: {reason}. Start quorate on {} once \
-                 more and stop it with SIGTERM, so that the entry is applied, or name a later \
+                 more and stop it with SIGTERM, so that the entry is applied, or specify a later \
                  release",
                 release.major,
                 release.minor,
@@ -158,10 +158,10 @@ fn check_source(dirs: &Dirs, export: &Export<'_>) -> Result<(), Fatal> {
     let data_dir = export.data_dir.display();
     if !exists(&dirs.store)? {
         let reason = if exists(&dirs.snap.join("db"))? {
-            format!("{data_dir} is etcd's own already: etcd starts on it as it is")
+            format!("{data_dir} is already in etcd's format: no export is needed")
         } else {
             format!(
-                "{data_dir} is no data directory of quorate: there is no {}",
+                "{data_dir} is not a quorate data directory: {} does not exist",
                 dirs.store.display()
             )
         };
@@ -197,8 +197,8 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
     let start = snapshots.into_iter().rfind(|snapshot| snapshot.index() <= index);
     let start = start.ok_or_else(|| {
         let reason = format!(
-            "it ends at entry {index}, and the log begins later: start quorate once more, which \
-             takes in what is missing, and stop it"
+            "the store ends at entry {index}, but the log begins later: start quorate once more \
+             so that it installs the missing snapshot, then stop it"
         );
         Fatal::Lost { path: dirs.store.clone(), reason }
     })?;
@@ -364,7 +364,7 @@ mod tests {
         source.revert_to_copy("store");
         let error = source.export(None, 4).expect_err("the log has an entry of etcd 3.5");
         assert!(error.starts_with("etcd 3.4 cannot apply entry "), "{error}");
-        assert!(error.contains("the field auth_status, known since etcd 3.5"), "{error}");
+        assert!(error.contains("the field auth_status, added in etcd 3.5"), "{error}");
         assert_eq!(source.export(None, 5).expect("etcd 3.5 can apply the entry").entries, 1);
     }
 
@@ -387,7 +387,7 @@ mod tests {
         with_learner.revert_to_copy("wal");
         let error =
             with_learner.export(None, 7).expect_err("the other member may have more entries");
-        assert!(error.contains("the store has applied all"), "{error}");
+        assert!(error.contains("the store has applied up to"), "{error}");
     }
 
     #[test]

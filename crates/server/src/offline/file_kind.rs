@@ -29,7 +29,7 @@ pub fn not_a_database(path: &Path) -> io::Result<Option<String>> {
     let metadata = fs::metadata(path)?;
     let unusable = |what: &str| Ok(Some(format!("{} is {what}", path.display())));
     if metadata.is_dir() {
-        return unusable("a directory: name the snapshot file");
+        return unusable("a directory: specify the snapshot file");
     }
     if !metadata.is_file() {
         // Opening a pipe would wait for a writer.
@@ -47,7 +47,7 @@ pub fn not_a_database(path: &Path) -> io::Result<Option<String>> {
     }
     if head.iter().all(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~')) {
         return unusable(
-            "text, for example an error message that a download has saved: use another copy",
+            "a text file, such as the error message of a failed download: use another copy",
         );
     }
     Ok(None)

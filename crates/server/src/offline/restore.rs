@@ -86,7 +86,7 @@ pub fn restore(
     check_file(restore, report_progress)?;
     let reader = open_database(&OsFs, restore.snapshot)?;
     if reader.bucket(KEY_BUCKET).map_err(Fatal::image(restore.snapshot))?.is_none() {
-        let reason = format!("{} is a database, but no etcd's", restore.snapshot.display());
+        let reason = format!("{} is not an etcd database", restore.snapshot.display());
         return Err(Fatal::Config { field: "snapshot", reason });
     }
     let bytes = reader.used_bytes();
@@ -159,7 +159,7 @@ fn check_file(
         if let Err(error) = open_database(&OsFs, path) {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             return invalid(format!(
-                "{} is not a whole snapshot: use another copy ({})",
+                "{} is not a complete snapshot: use another copy ({})",
                 path.display(),
                 cause.unwrap_or_default()
             ));
@@ -210,7 +210,7 @@ pub fn hash_error(
     }
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     Ok(Some(format!(
-        "expected sha256 {}, got {}: {} is not what was saved; use another copy",
+        "expected sha256 {}, got {}: {} is corrupt; use another copy",
         hex(&expected),
         hex(actual.as_ref()),
         path.display()
@@ -244,7 +244,10 @@ impl<R: ReadAt> RestoredDatabase<'_, R> {
         self.reader.visit(KEY_BUCKET, &mut |key, value| {
             let parsed = RevisionKey::parse(key);
             let (revision, _) = parsed.ok_or_else(|| {
-                bolt::Error::source(format!("key {} is no revision", key.escape_ascii()))
+                bolt::Error::source(format!(
+                    "key {} is not a valid revision key",
+                    key.escape_ascii()
+                ))
             })?;
             last = revision;
             emit(key, value)
@@ -481,10 +484,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let error = restore_database(dir.path(), &mut no_key_bucket, |_| ())
             .expect_err("the key bucket is missing");
-        assert!(error.contains("backup.db is a database, but no etcd's"), "{error}");
+        assert!(error.contains("backup.db is not an etcd database"), "{error}");
         let error = restore_database(dir.path(), &mut invalid_key, |_| ())
             .expect_err("the key is not a revision");
-        assert!(error.contains("key no revision is no revision"), "{error}");
+        assert!(error.contains("key no revision is not a valid revision key"), "{error}");
         let error = restore_database(dir.path(), &mut invalid_key, |restore| {
             restore.initial_cluster = "default=localhost:2380";
         });

@@ -122,7 +122,7 @@ pub(super) async fn admit(server: &Server, request: Request<Incoming>) -> Respon
     };
     let new = match Member::from_json(&body) {
         Ok(new) if !new.peer_urls.is_empty() => new,
-        _ => return http_error(StatusCode::BAD_REQUEST, "the body is a member with peerURLs"),
+        _ => return http_error(StatusCode::BAD_REQUEST, "the body must be a member with peerURLs"),
     };
     match server.admit_member(&new).await {
         Ok(cluster) => http_response(StatusCode::OK, JSON, member::members_json(cluster.members())),

@@ -92,7 +92,7 @@ fn members(server: &Server) -> Response<ResponseBody> {
         // try the next member, whereas an empty list would make its start fail.
         return http_error(
             StatusCode::SERVICE_UNAVAILABLE,
-            "this member joins and has no data yet",
+            "this member is still joining the cluster and has no data yet",
         );
     }
     json(member::members_json(cluster.members()))
@@ -128,7 +128,7 @@ async fn hash_kv(server: &Server, request: Request<Incoming>) -> Response<Respon
     };
     let current_revision = server.view().revision();
     let Some(hashed) = server.hash_by_revision(revision).await else {
-        return http_error(StatusCode::INTERNAL_SERVER_ERROR, "hashing was cut short");
+        return http_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to compute the hash");
     };
     match hashed {
         Ok(hash) => json(HashKvResponse { hash, revision: current_revision }.to_json()),
@@ -152,12 +152,15 @@ async fn hash_history(
     }
     let bounds = revisions.split_once('-').map(|(from, to)| (from.parse(), to.parse()));
     let Some((Ok(from), Ok(to))) = bounds else {
-        return http_error(StatusCode::BAD_REQUEST, "the path ends with two revisions, like 2-9");
+        return http_error(
+            StatusCode::BAD_REQUEST,
+            "the path must end with two revisions, like 2-9",
+        );
     };
     match server.hash_history(from, to).await {
         Some(Ok(hash)) => json(HistoryResponse { hash: hash.hash, to: hash.to }.to_json()),
         Some(Err(failure)) => http_error(StatusCode::BAD_REQUEST, &failure.to_string()),
-        None => http_error(StatusCode::INTERNAL_SERVER_ERROR, "hashing was cut short"),
+        None => http_error(StatusCode::INTERNAL_SERVER_ERROR, "failed to compute the hash"),
     }
 }
 
@@ -256,7 +259,13 @@ mod tests {
             ),
             ("POST /quorate/history/2-9", "", b"", 405, bad_method),
             ("GET /quorate/history/2-9", "c1", b"", 412, "cluster ID mismatch"),
-            ("GET /quorate/history/2", "", b"", 400, "the path ends with two revisions, like 2-9"),
+            (
+                "GET /quorate/history/2",
+                "",
+                b"",
+                400,
+                "the path must end with two revisions, like 2-9",
+            ),
             (
                 "GET /quorate/history/2-9",
                 "",
@@ -271,7 +280,7 @@ mod tests {
             ("POST /leases/internal", "", b"", 400, bad_body),
             ("GET /quorate/join", "", b"", 405, bad_method),
             ("POST /quorate/join", "c1", b"", 412, "cluster ID mismatch"),
-            ("POST /quorate/join", "", b"{}", 400, "the body is a member with peerURLs"),
+            ("POST /quorate/join", "", b"{}", 400, "the body must be a member with peerURLs"),
             ("GET /members/promote/9", "", b"", 405, bad_method),
             ("POST /members/promote/x", "", b"", 404, "member x not found in cluster"),
             ("POST /members/promote/9", "", b"", 404, "membership: ID not found"),

@@ -79,7 +79,7 @@ fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     for url in urls {
         match PeerUrl::parse(url) {
             Ok(url) => parsed.push(url),
-            Err(error) => tracing::warn!(%url, %error, "a peer URL that cannot be used"),
+            Err(error) => tracing::warn!(%url, %error, "ignored an invalid peer URL"),
         }
     }
     parsed
@@ -139,7 +139,7 @@ pub(crate) async fn serve_peers(
     let serving = runtime.spawn(boxed(async move { transport.serve(port, fallback).await }));
     // Ignore a `JoinError`: when the member stops, the raft thread cancels this task.
     if let Ok(Err(error)) = serving.await {
-        tracing::error!(%error, "the peer port has ended");
+        tracing::error!(%error, "failed to serve the peer port");
     }
 }
 

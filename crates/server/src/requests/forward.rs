@@ -245,7 +245,7 @@ mod tests {
             let times = LeaseInternalResponse { lease_time_to_live_response: Some(times) };
             let renewed = LeaseKeepAliveResponse { header: None, id, ttl };
             let members = format!(r#"[{{"id":{count},"peerURLs":["http://h:1"]}}]"#);
-            // `message_of` and `json_of` pad a reply to the given number of bytes.
+            // The first argument is the length of the padded reply in bytes.
             match path {
                 _ if *count > 2 => (404, Vec::new()),
                 "/leases" => (200, padded_message(40 + excess, &renewed)),

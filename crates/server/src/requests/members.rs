@@ -187,8 +187,8 @@ impl Server {
         };
         let failure = tokio::select! {
             () = transferred => return,
-            () = self.transfer_to_connected() => "no other voter answers",
-            () = sleep(shared.config.election_timeout()) => "it took too long",
+            () = self.transfer_to_connected() => "no other voting member is connected",
+            () = sleep(shared.config.election_timeout()) => "timed out",
         };
         tracing::warn!(reason = failure, "leadership transfer failed");
     }

@@ -142,7 +142,7 @@ impl Server {
                 return Err(api::Error::Stopped.into());
             }
             Ok(Err(_)) => return Err(api::Error::TooManyRequests.into()),
-            Err(_) => tracing::info!(before, after, "defragmenting goes on in the background"),
+            Err(_) => tracing::info!(before, after, "defragmentation continues in the background"),
         }
         Ok(())
     }
@@ -252,7 +252,7 @@ impl Server {
             }
         }
         let Reply::Compaction(mut response) = reply? else {
-            return Err(Error::Other("a compaction was answered as something else".to_owned()));
+            return Err(Error::Other("unexpected reply type for a compaction".to_owned()));
         };
         // Compat: the revision after the compaction, not the one at which the request was applied.
         let revision = mvcc::Read::revision(&self.view());

@@ -262,7 +262,7 @@ impl Driver {
             committed: basic.hard_state.commit(),
             last_index: self.raw.last_index(),
             stable: self.raw.stable_index(),
-            // Stricter than raft's method of the same name: true only if reads need no read index.
+            // Stricter than raft's `is_single_voter_leader`: true only if reads need no read index.
             has_local_reads: self.local_reads_from.is_some_and(|from| from <= self.applied),
         }
     }
@@ -439,7 +439,7 @@ impl Driver {
         if self.fast_election.peer_exited(id, &self.raw.basic_status(), self.ticks) {
             tracing::info!(
                 leader = format_args!("{id:x}"),
-                "the leader's port is closed; another one is elected"
+                "the leader's peer port is closed; electing a new leader"
             );
             self.raw.forget_leader();
             self.campaign_in_turn();

@@ -107,7 +107,7 @@ impl LogRetention {
                 tracing::info!(
                     after = compactable,
                     kept_bytes = retained,
-                    "keeping the log behind a snapshot until its follower has caught up"
+                    "keeping the log entries after a snapshot until the follower has caught up"
                 );
                 return compactable;
             }
@@ -116,7 +116,7 @@ impl LogRetention {
                 tracing::warn!(
                     follower = format_args!("{id:x}"),
                     kept_bytes = retained,
-                    "the log kept for a follower's snapshot grows too large: it is cut, and the \
+                    "the log kept for a slow follower is too large: it is compacted, and the \
                      follower needs another snapshot"
                 );
             }

@@ -106,7 +106,7 @@ impl SnapshotWriter {
         let compact = Input::Compact { snapshot: Box::new(saved.snapshot), keep };
         if self.shared.inbox.try_send(compact).is_err() {
             // The driver's queue is full, so raft does not compact its entries in memory until the next snapshot.
-            tracing::warn!("raft is too busy to drop entries");
+            tracing::warn!("skipped compacting the raft log: the queue is full");
         }
         tracing::info!(snapshot_index = index, "saved snapshot to disk");
     }
@@ -267,7 +267,7 @@ mod tests {
             lock_to: 0,
             applied_bytes: 0,
         });
-        assert_eq!(logs.take(Level::WARN), ["raft is too busy to drop entries"]);
+        assert_eq!(logs.take(Level::WARN), ["skipped compacting the raft log: the queue is full"]);
     }
 
     #[tokio::test]

@@ -120,7 +120,11 @@ impl FailureReporter {
     pub(crate) fn report(&self, stage: &'static str, result: Result<(), Fatal>) {
         if let Err(error) = result {
             self.shared.waiters.close(self.shared.now());
-            tracing::error!(stage, error = &error as &dyn std::error::Error, "the member ends");
+            tracing::error!(
+                stage,
+                error = &error as &dyn std::error::Error,
+                "the member stops because of a fatal error"
+            );
             self.failure.send_replace(Some(Arc::new(error)));
         }
     }

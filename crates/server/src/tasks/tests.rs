@@ -217,7 +217,7 @@ async fn remaining_times_that_cannot_be_recorded_are_logged() {
     let logs = Logs::record("quorate_server");
     checkpoint(&single.handle(&running)).await;
     let error = api::Error::TooManyRequests.text();
-    let line = format!("cannot note how long leases have left error={error}");
+    let line = format!("failed to checkpoint the remaining TTL of leases error={error}");
     assert_eq!(logs.take(Level::WARN), [line]);
     running.stop().await;
 }

@@ -144,27 +144,29 @@ impl Signer {
             let (header, claims) = signed.split_once('.')?;
             (!claims.contains('.')).then_some((signed, header, claims, signature))
         });
-        let (signed, header, claims, signature) = parts.ok_or("it has not three parts")?;
+        let (signed, header, claims, signature) =
+            parts.ok_or("the token does not have three parts")?;
         let object = |part: &str| {
             let json = BASE64.decode(part).ok()?;
             serde_json::from_slice::<Value>(&json).ok().filter(Value::is_object)
         };
-        let header = object(header).ok_or("its header is no JSON")?;
+        let header = object(header).ok_or("the header is not a JSON object")?;
         if header["alg"].as_str() != Some(&self.options.sign_method) {
-            return Err("it is signed by another method");
+            return Err("the token has a different signing method");
         }
-        let signature = BASE64.decode(signature).map_err(|_| "its signature is no base64")?;
+        let signature =
+            BASE64.decode(signature).map_err(|_| "the signature is not valid base64")?;
         if !self.keys.verify(signed.as_bytes(), &signature) {
-            return Err("its signature is not of this key");
+            return Err("the signature does not match the configured key");
         }
-        Claims::of(&object(claims).ok_or("its claims are no JSON")?)
+        Claims::of(&object(claims).ok_or("the claims are not a JSON object")?)
     }
 }
 
 impl Claims {
     fn of(claims: &Value) -> Result<Self, &'static str> {
-        let username = claims["username"].as_str().ok_or("it names no user")?;
-        let revision = claims["revision"].as_f64().ok_or("it has no revision")?;
+        let username = claims["username"].as_str().ok_or("the token has no username")?;
+        let revision = claims["revision"].as_f64().ok_or("the token has no revision")?;
         Ok(Self {
             username: username.into(),
             #[allow(
@@ -180,8 +182,8 @@ impl Claims {
 
     fn check_validity_period(&self, now: i64) -> Result<(), &'static str> {
         match now {
-            _ if now >= self.expires_at => Err("it has expired"),
-            _ if now < self.not_before => Err("it is not valid yet"),
+            _ if now >= self.expires_at => Err("the token has expired"),
+            _ if now < self.not_before => Err("the token is not valid yet"),
             _ => Ok(()),
         }
     }
@@ -191,7 +193,7 @@ impl Claims {
 fn time_claim(claims: &Value, name: &str, default: i64) -> Result<i64, &'static str> {
     let Some(time) = claims.get(name) else { return Ok(default) };
     // Compat: 0 means that there is no time, and fractions of a second are ignored.
-    match time.as_f64().ok_or("one of its times is no number")? {
+    match time.as_f64().ok_or("the claim exp or nbf is not a number")? {
         0.0 => Ok(default),
         #[allow(
             clippy::cast_possible_truncation,
@@ -398,7 +400,7 @@ mod tests {
             r#"{"username":"a","revision":3,"exp":1700000005}"#,
         );
         assert!(jwt.user_at(&token, NOW).is_ok());
-        assert_eq!(jwt.user_at(&token, NOW + 5), Err("it has expired"));
+        assert_eq!(jwt.user_at(&token, NOW + 5), Err("the token has expired"));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 pub enum JwtError {
     /// The signing method does not exist. Compat: etcd's text, with details that etcd only writes to its log.
     #[error(
-        "auth: invalid auth options: sign-method={0:?} is none of RS256, RS384, RS512, PS256, \
+        "auth: invalid auth options: sign-method={0:?} is not one of RS256, RS384, RS512, PS256, \
          PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384, HS512"
     )]
     Method(String),

@@ -150,7 +150,7 @@ impl Private {
             Self::Rsa(key, _) => algorithm.parse_public(key.public_key().as_ref()),
             Self::Ecdsa(key) => algorithm.parse_public(key.public_key().as_ref()),
             Self::Ed25519(key) => algorithm.parse_public(key.public_key().as_ref()),
-            Self::Hmac(_) => Err("it has none".to_owned()),
+            Self::Hmac(_) => Err("an HMAC secret has no public key".to_owned()),
         };
         public.map_err(|reason| JwtError::Key { option: "priv-key", reason })
     }
@@ -369,7 +369,7 @@ mod tests {
                 "{error}, not {expected}"
             );
         };
-        check(load("ES1", None, None), "sign-method=\"ES1\" is none of");
+        check(load("ES1", None, None), "sign-method=\"ES1\" is not one of");
         check(load("HS256", Some(&public), None), "missing key data: priv-key");
         check(load("ES256", None, None), "missing key data: pub-key or priv-key");
         // Each call of `ec` generates a new key, so this private key does not belong to `public`.

@@ -31,7 +31,8 @@ pub(super) fn channel(parker: &Parker) -> (Watches, ChangesSender, Receiver<Inpu
 ///
 /// The first stream misses no change, because each side writes before it reads:
 /// - The apply stage publishes a change, and then reads this number.
-/// - The stream increases this number, and then the watch thread reads the published state (`HubStage::take`).
+/// - The stream increases this number, and then the watch thread reads the published state
+///   (`HubStage::process_inputs`).
 ///
 /// So either the apply stage sees the stream and sends the change, or the published state contains the change. Both
 /// sides need a fence between their two steps.

@@ -44,7 +44,7 @@ impl Snapshotter {
         if matches!(self.fs.exists(&temporary), Ok(true))
             && let Err(error) = self.remove_database(&temporary)
         {
-            tracing::warn!(%error, "a temporary database is left behind");
+            tracing::warn!(%error, "failed to remove a temporary database");
         }
         saved
     }
@@ -164,7 +164,7 @@ mod tests {
         let names = fs.read_dir(Path::new("/snap")).unwrap();
         assert!(names.len() == 1 && names[0].starts_with("tmp.0000000000000007."), "{names:?}");
         let warnings = logs.take(Level::WARN);
-        assert!(warnings[0].starts_with("a temporary database is left behind"), "{warnings:?}");
+        assert!(warnings[0].starts_with("failed to remove a temporary database"), "{warnings:?}");
     }
 
     #[test]

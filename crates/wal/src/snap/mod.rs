@@ -111,7 +111,7 @@ impl Snapshotter {
         if written.is_err()
             && let Err(error) = self.fs.remove(&path)
         {
-            tracing::warn!(%error, "a snapshot written in part is left behind");
+            tracing::warn!(%error, "failed to remove a partly written snapshot");
         }
         written
     }
@@ -191,7 +191,7 @@ impl Snapshotter {
                 Ok(snapshot) if matches(term, index) => return Ok(snapshot),
                 Ok(_) => {}
                 Err(error @ Error::Corrupt { .. }) => {
-                    tracing::warn!(%error, "set aside an unreadable snapshot");
+                    tracing::warn!(%error, "renaming an unreadable snapshot file to .broken");
                     let broken = self.dir.join(format!("{name}.broken"));
                     self.fs.rename(&path, &unused_name(&*self.fs, &broken)?)?;
                 }

@@ -118,7 +118,7 @@ fn a_segment_with_remains_near_the_end_of_the_log_is_copied_before_they_are_eras
         let logs = Logs::record("quorate_wal");
         drop(open(&fs, 0));
         let line =
-            format!("there are bytes behind the log's end path={} offset=1024", path.display());
+            format!("found data after the end of the log path={} offset=1024", path.display());
         assert_eq!(logs.take(Level::WARN), is_kept.then_some(line).as_slice(), "{distance}");
         let kept: Vec<_> =
             names(&fs).into_iter().filter(|name| name.ends_with(".broken")).collect();
@@ -290,11 +290,11 @@ fn records_that_contradict_each_other_are_reported() {
     };
     check(
         &|encoder| encoder.push_entry(&entry(4, 2)),
-        "expected the committed entry, found another entry for its index",
+        "expected the committed entry, found a different entry at the same index",
     );
     check(
         &|encoder| encoder.push_entry(&Entry { data: None, ..entry(3, 3) }),
-        "expected the entry of this term, found another entry for its index",
+        "expected the entry already written in this term, found a different entry at the same index",
     );
     check(
         &|encoder| encoder.push_entry(&entry(2, 3)),

@@ -163,7 +163,7 @@ fn entries_that_contradict_the_log_are_not_written() {
     wal.save(&state(3, 0, 2), &entries).unwrap();
     for (entries, expected) in [
         (vec![entry(3, 5, b"")], "entry with a gap before it"),
-        (vec![entry(4, 2, b"")], "entry in the place of a committed one"),
+        (vec![entry(4, 2, b"")], "entry would overwrite a committed entry"),
         (vec![entry(3, 4, b""), entry(3, 6, b"")], "entries that are not consecutive"),
         (
             vec![entry(4, 4, b""), entry(3, 5, b"")],

@@ -85,7 +85,7 @@ fn new_passwords_are_complete_lines() {
     add("ann", b"").fails("empty password");
     add("ann", b"Z\xfcrich\n").fails("not valid UTF-8");
     etcdctl(&server, &["user", "add", "ann:"]).fails("empty password");
-    etcdctl(&server, &["user", "add", "ann:secret\r"]).fails("line end");
+    etcdctl(&server, &["user", "add", "ann:secret\r"]).fails("line break");
     add("ann", b" correct horse battery \r\n").succeeds();
     add("bob", b"secret").succeeds();
     for input in saved_on_windows("K\u{f6}nig\n") {
@@ -176,7 +176,7 @@ fn keys_are_imported_from_files_of_other_programs() {
     import(b"{\"key\":\"city\",\"value\":\"Z\xfcrich\"}")
         .fails("line 1: the text is not valid UTF-8");
     import(b"\n\n{\"key\":\"a\",\"value\":\"1\"}\n\n{\"key\":\"b\",\"value\":2}\n").fails(
-        "line 5: the object has no field value or value64 with a string; 1 keys were set before",
+        "line 5: the object needs one string field, value or value64; 1 keys were set before",
     );
     import(b"\n{\"key\":\"a\",\n\"value\":}")
         .fails("line 3: the text is not valid JSON: expected value");

@@ -69,7 +69,7 @@ fn a_diverged_member_does_not_serve_clients() {
     let quorate = start(&subject(), &cluster, "new");
     assert!(quorate.exits_within(TIMEOUT), "the member does not exit: {}", quorate.log());
     let log = quorate.log();
-    assert!(log.contains("its keys are not those of the other members"), "{log}");
+    assert!(log.contains("its keys differ from those of the other members"), "{log}");
     assert!(log.contains("etcdctl member remove"), "{log}");
     assert!(!log.contains("serving client traffic"), "{log}");
     assert!(quorate.data_dir().join("member/store/00000000-00000000-00000000.seg").exists());
@@ -83,7 +83,11 @@ async fn a_member_with_equal_data_serves_users() {
     let other = start(&etcd, &cluster, "a");
     let mut quorate = start(&subject(), &cluster, "new");
     tokio::task::block_in_place(|| [&other, &quorate].map(Server::wait_ready));
-    assert!(quorate.log().contains("the keys are those of the other members"), "{}", quorate.log());
+    assert!(
+        quorate.log().contains("the keys match those of the other members"),
+        "{}",
+        quorate.log()
+    );
     assert_auth_enabled(&quorate).await;
     // The next start does not compare the keys again.
     tokio::task::block_in_place(|| {
@@ -91,7 +95,7 @@ async fn a_member_with_equal_data_serves_users() {
         quorate.wait_for_exit();
         quorate.restart();
     });
-    assert!(!quorate.log().contains("knew no users"), "{}", quorate.log());
+    assert!(!quorate.log().contains("serves no clients until"), "{}", quorate.log());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -272,7 +272,7 @@ async fn a_leader_reports_a_member_whose_history_differs() {
     let new_leader = 3 - leader - follower;
     cluster.transfer_leadership(new_leader).await;
     let new_leader = &mut cluster.members[new_leader];
-    let report = wait_for_log(new_leader, "has applied other changes").await;
+    let report = wait_for_log(new_leader, "has applied different changes").await;
     assert!(report.contains(&format!(r#""remote-peer-id":"{id:x}""#)), "{report}");
     let mut page =
         ureq::get(format!("http://{}/metrics", new_leader.client_address())).call().unwrap();

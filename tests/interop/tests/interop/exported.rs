@@ -65,12 +65,12 @@ async fn invalid_exports_fail_and_leave_no_files() {
     member.terminate();
     member.wait_for_exit();
     expect_error(&from, &to, "3.3", "3.4");
-    expect_error(&from.join("member"), &to, "3.7", "no data directory of quorate");
+    expect_error(&from.join("member"), &to, "3.7", "not a quorate data directory");
     expect_error(&from, member.folder(), "3.7", "is not empty");
     // The files of an interrupted export must not prevent the next one.
     std::fs::create_dir_all(to.join("member.partial/wal")).unwrap();
     assert!(export(&from, &to, "3.7").status.success());
     assert_eq!(std::fs::read_dir(&to).unwrap().count(), 1);
-    expect_error(&to, &member.folder().join("again"), "3.7", "etcd starts on it as it is");
+    expect_error(&to, &member.folder().join("again"), "3.7", "already in etcd's format");
     member.restart();
 }

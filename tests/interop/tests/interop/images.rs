@@ -193,7 +193,7 @@ fn corrupt_databases_are_rejected_by_quorate_and_etcd() {
     let mut twice = valid.clone();
     twice[child(2)].copy_from_slice(&valid[child(1)]);
     for (file, expected, by_all) in
-        [(swapped, "expected keys below", false), (twice, "a page not met before", true)]
+        [(swapped, "expected keys below", false), (twice, "a page with only one reference", true)]
     {
         std::fs::write(&path, &file).unwrap();
         let response = Reader::open(&file).unwrap().check().unwrap_err().to_string();

@@ -87,7 +87,10 @@ async fn force_new_cluster_keeps_committed_entries() {
     last.set_flags(FORCED);
     last.restart();
     let log = last.log();
-    assert!(log.contains("going on alone") && log.contains("removed-members"), "{log}");
+    assert!(
+        log.contains("continuing as the only member") && log.contains("removed-members"),
+        "{log}"
+    );
     assert_alone(last, KEYS).await;
 }
 

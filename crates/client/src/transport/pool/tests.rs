@@ -285,8 +285,7 @@ async fn the_log_contains_the_endpoints_of_failed_connections() {
     server.pause();
     client.get("a").await.expect_err("the member does not respond");
     let lines = logs.take(Level::DEBUG);
-    for text in ["a connection ended", "a call is sent again", "a member does not answer any more"]
-    {
+    for text in ["a connection ended", "retrying a call", "a member stopped responding"] {
         let has_endpoint = |line: &String| line.contains("endpoint=http://in-process:0");
         let line = lines.iter().find(|line| line.starts_with(text));
         assert!(line.is_some_and(has_endpoint), "{text}: {lines:?}");

@@ -91,16 +91,16 @@ async fn an_incomplete_response_is_an_error() {
     // message starts with five bytes: the compressed flag and the length.
     for (bytes, has_status, messages, expected) in [
         (&two[..], true, 2, None),
-        (&two[..], false, 2, Some("the answer ends without a status")),
-        (&two[..two.len() - 1], true, 1, Some("the answer ends inside a message")),
-        (&two[..message.len() + 3], true, 1, Some("the answer ends inside a message")),
+        (&two[..], false, 2, Some("the response ended without a gRPC status")),
+        (&two[..two.len() - 1], true, 1, Some("the response ended in the middle of a message")),
+        (&two[..message.len() + 3], true, 1, Some("the response ended in the middle of a message")),
         (
             b"\x01\0\0\0\0",
             true,
             0,
             Some("grpc: compressed flag set with identity or empty encoding"),
         ),
-        (b"\0\0\0\0\x01\xff", true, 0, Some("the answer cannot be read")),
+        (b"\0\0\0\0\x01\xff", true, 0, Some("cannot decode the response")),
     ] {
         let (snapshot, mut stream, _connection) = download().await;
         send(&mut stream, bytes);

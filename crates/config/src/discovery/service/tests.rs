@@ -24,7 +24,6 @@ async fn start() -> (FakeServer, Service) {
         request_timeout: Duration::from_secs(9),
         // The interval and the timeout of pings.
         keepalive: (Duration::ZERO, Duration::from_secs(9)),
-        // The paths of the TLS files: none.
         tls_files: Default::default(),
         insecure_transport: true,
         insecure_skip_verify: false,
@@ -79,7 +78,8 @@ async fn a_member_waits_for_the_others_and_repeats_failed_requests() {
     service.user.0 = "root:secret".to_owned();
     let (cluster, ()) = tokio::join!(join(&service), others);
     assert_eq!(cluster.as_deref(), Ok("a=http://a:1,a=http://a:2,b=http://b:1"));
-    let warning = "the discovery service does not answer error=etcdserver: permission denied";
+    let warning =
+        "a request to the discovery service failed; retrying error=etcdserver: permission denied";
     assert_eq!(logs.take(Level::WARN), [warning; 3]);
 }
 

@@ -125,8 +125,8 @@ async fn write(
         if nth >= load.count || stop.received().is_some() {
             return;
         }
-        if let Some(pause) = load.put_interval {
-            let nanos = u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX);
+        if let Some(put_interval) = load.put_interval {
+            let nanos = u64::try_from(put_interval.as_nanos()).unwrap_or(u64::MAX);
             tokio::select! {
                 () = sleep_until(start + Duration::from_nanos(nanos.saturating_mul(nth))) => {}
                 _ = stop.wait() => return,
@@ -173,9 +173,12 @@ mod tests {
     }
 
     /// Writes keys with three clients, and returns the results.
-    async fn write_keys(server: &FakeServer, count: u64, pause: Option<Duration>) -> Outcome {
-        let load =
-            Load { prefix: "k".to_owned(), key_len: 16, value_len: 1, put_interval: pause, count };
+    async fn write_keys(
+        server: &FakeServer,
+        count: u64,
+        put_interval: Option<Duration>,
+    ) -> Outcome {
+        let load = Load { prefix: "k".to_owned(), key_len: 16, value_len: 1, put_interval, count };
         let clients = (0..3).map(|_| connect(server)).collect();
         put_all(load, clients, &Stop::new().expect("the signal handlers are installed")).await
     }

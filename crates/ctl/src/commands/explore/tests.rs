@@ -271,7 +271,7 @@ fn server_errors_and_invalid_arguments_are_reported() {
     for (words, code, text) in [
         (&["ls", "a", "b"][..], 128, "ls accepts at most one prefix"),
         (&["ls", "--limit", "-1"], 4, "--limit must not be negative"),
-        (&["search"], 128, "search requires a text"),
+        (&["search"], 128, "search requires a search term"),
         (&["undo", "a", "--revision", "0"], 4, "--revision must be at least 1"),
         (&["undo", "--revision", "1"], 128, "undo requires one key"),
     ] {

@@ -77,7 +77,7 @@ impl SortColumn {
         let wanted = name.replace('_', "-").to_lowercase();
         all().position(|known| known == wanted).map(SortColumn).ok_or_else(|| {
             let all = all().collect::<Vec<_>>().join(", ");
-            Exit::bad_flag_value(format!("--sort has no column {name:?}: choose one of {all}"))
+            Exit::bad_flag_value(format!("unknown --sort column {name:?}: choose one of {all}"))
         })
     }
 

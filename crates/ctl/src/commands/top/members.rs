@@ -42,11 +42,11 @@ async fn activity(
 pub(crate) fn usage_error_text(error: &Error) -> String {
     match error {
         Error::Other { code: Code::Unimplemented, .. } => {
-            "this member has no usage figures, as it does not run a current version of Quorate"
+            "this member has no usage statistics, as it does not run a current version of Quorate"
                 .to_owned()
         }
         Error::Refused(EtcdError::PermissionDenied | EtcdError::UserEmpty) => {
-            format!("{}: only root may see the usage figures; use --user root", error_text(error))
+            format!("{}: only root may see usage statistics; use --user root", error_text(error))
         }
         // Unlike `error_text`, this text includes the time limit.
         Error::TimedOut { .. } => error.to_string(),
@@ -161,7 +161,7 @@ mod tests {
         let members = [("m".to_owned(), connect(&server))];
         let mut sampler = Sampler::start(&members, Group::Client, millis(100), millis(2000));
         let (_, first) = sampler.next().await.expect("the task runs");
-        assert!(first.result.is_err_and(|why| why.contains("no usage figures")));
+        assert!(first.result.is_err_and(|why| why.contains("no usage statistics")));
         let (_, second) = sampler.next().await.expect("the task runs");
         assert_eq!(second.result.map(|response| response.period), Ok(7));
     }

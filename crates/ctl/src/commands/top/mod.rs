@@ -48,7 +48,7 @@ fn group_name(group: Group) -> &'static str {
 /// Explains an empty table.
 fn no_rows_text(group: Group) -> &'static str {
     match group {
-        Group::User => "no requests of users; without authentication, requests have no user",
+        Group::User => "no requests by users; without authentication, requests have no user",
         Group::Client | Group::Prefix => "no requests",
     }
 }
@@ -68,7 +68,9 @@ impl Options {
     fn of(call: &Call) -> Result<Options, Exit> {
         let by = call.text("by");
         let group = GROUPS.iter().find(|(name, _)| *name == by).ok_or_else(|| {
-            Exit::bad_flag_value(format!("--by has no group {by:?}: choose client, prefix or user"))
+            Exit::bad_flag_value(format!(
+                "invalid --by value {by:?}: choose client, prefix or user"
+            ))
         })?;
         let limit = usize::try_from(call.number("limit")).ok().filter(|limit| *limit > 0);
         Ok(Options {
@@ -137,7 +139,7 @@ async fn once(
         }
     }
     match snapshot.members {
-        0 => Err(Exit::error("no member has returned its usage figures")),
+        0 => Err(Exit::error("no member returned usage statistics")),
         _ => Ok(()),
     }
 }

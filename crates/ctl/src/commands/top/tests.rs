@@ -57,7 +57,7 @@ fn members_without_figures_are_named() {
     let ended = test_server.run(&words, "");
     // The output has the headings, and the two rows of the other member.
     assert_eq!((ended.code, ended.output.lines().count()), (0, 3), "{ended:?}");
-    let note = format!("Note: {}: this member has no usage figures", test_server.address);
+    let note = format!("Note: {}: this member has no usage statistics", test_server.address);
     assert!(ended.errors.starts_with(&note), "{ended:?}");
 
     for _ in 0..2 {
@@ -66,8 +66,8 @@ fn members_without_figures_are_named() {
     }
     let ended = test_server.run(&words, "");
     assert_eq!((ended.code, &*ended.output), (1, ""));
-    assert!(ended.errors.contains("only root may see the usage figures"), "{ended:?}");
-    assert!(ended.errors.ends_with("Error: no member has returned its usage figures\n"));
+    assert!(ended.errors.contains("only root may see usage statistics"), "{ended:?}");
+    assert!(ended.errors.ends_with("Error: no member returned usage statistics\n"));
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn the_clients_of_a_lease_are_listed() {
 fn invalid_flags_are_rejected() {
     let test_server = TestServer::start();
     for (words, text) in [
-        (&["top", "--by", "host"][..], "--by has no group \"host\""),
-        (&["top", "--sort", "size"], "--sort has no column \"size\""),
+        (&["top", "--by", "host"][..], "invalid --by value \"host\""),
+        (&["top", "--sort", "size"], "unknown --sort column \"size\""),
         (&["top", "--lease", "x"], "--lease must be a hexadecimal ID"),
         (&["top", "--limit", "0"], "--limit must be at least 1"),
         (&["top", "--once", "--interval", "1ms"], "--interval must be at least 100ms"),

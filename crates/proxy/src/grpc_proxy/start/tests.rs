@@ -195,7 +195,7 @@ fn startup_fails_with_a_used_port_a_rejected_lease_or_no_endpoint() {
     let error = error_with_used_port(&server, &["--experimental-leasing-prefix=owners/"]);
     assert!(error.contains("permission denied"), "{error}");
     let error = error_with_addresses("", &free_address().to_string(), &[]);
-    assert!(error.contains("no endpoint is given"), "{error}");
+    assert!(error.contains("no endpoints: specify at least one"), "{error}");
 }
 
 /// A command that runs the proxy, and asserts that no task is alive when the proxy fails. This shows that the proxy

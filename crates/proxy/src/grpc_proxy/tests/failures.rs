@@ -202,7 +202,7 @@ async fn incomplete_member(stream: DuplexStream, part: Bytes, disconnects: bool)
 async fn calls_are_unavailable_after_their_member_has_disconnected() {
     let request = frame(&LeaderRequest { name: "a".into() });
     let is_member_gone = |status: &Status| {
-        status.code == grpc::Code::Unavailable && status.message == "the member is gone"
+        status.code == grpc::Code::Unavailable && status.message == "member disconnected"
     };
     for namespace in ["", "ns/"] {
         let server = FakeServer::default();
@@ -292,7 +292,7 @@ async fn calls_fail_when_the_member_does_not_acknowledge_a_ping() {
     server.pause();
     let start = Instant::now();
     let (_, status) = call(&proxy, LOCK, &frame(&LockRequest::default())).await;
-    assert_eq!(status.message, "the member is gone");
+    assert_eq!(status.message, "member disconnected");
     // The proxy sends a ping every ten seconds, and waits ten seconds for the acknowledgement.
     assert!((10..=20).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
 }

@@ -46,10 +46,10 @@ pub(super) struct ClientWatch {
     pub(super) space: Option<OwnedPermit<Bytes>>,
 }
 
-/// A generation counter for the stream of one client, not the number of its lagging watches: it never decreases. It
-/// increases whenever the client starts a watch, and whenever one of its watches falls behind its group. If it changes
-/// while a progress request is pending, the client gets no response: the response could confirm a revision whose events
-/// that watch has not sent yet. Clones share the counter.
+/// A generation counter for the stream of one client. It never decreases. It increases whenever the client starts a
+/// watch, and whenever one of its watches falls behind its group. If it changes while a progress request is pending,
+/// the client gets no response: the response could confirm a revision whose events that watch has not sent yet. Clones
+/// share the counter.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ProgressGeneration(Arc<Mutex<u64>>);
 
@@ -68,8 +68,8 @@ impl ProgressGeneration {
 /// the last group has released the request.
 #[derive(Debug)]
 pub(super) struct ProgressRequest {
-    lagging_watches: ProgressGeneration,
-    /// The value of the counter `lagging_watches` at the time of the request.
+    progress_generation: ProgressGeneration,
+    /// The value of the counter `progress_generation` at the time of the request.
     generation_at_request: u64,
     /// The lowest revision that a group has reported, or `i64::MAX` before the first report. A group that cannot
     /// confirm a revision sets it to 0. The client then gets no response.
@@ -79,12 +79,12 @@ pub(super) struct ProgressRequest {
 
 impl ProgressRequest {
     pub(super) fn new(
-        lagging_watches: ProgressGeneration,
+        progress_generation: ProgressGeneration,
         sender: Sender<Bytes>,
     ) -> ProgressRequest {
         let (min_revision, generation_at_request) =
-            (AtomicI64::new(i64::MAX), *lagging_watches.generation());
-        ProgressRequest { lagging_watches, generation_at_request, min_revision, sender }
+            (AtomicI64::new(i64::MAX), *progress_generation.generation());
+        ProgressRequest { progress_generation, generation_at_request, min_revision, sender }
     }
 }
 
@@ -92,7 +92,7 @@ impl Drop for ProgressRequest {
     fn drop(&mut self) {
         let revision = *self.min_revision.get_mut();
         // Keeps the lock, so that no watch starts before the response is in the queue.
-        let generation = self.lagging_watches.generation();
+        let generation = self.progress_generation.generation();
         if revision > 0 && revision < i64::MAX && *generation == self.generation_at_request {
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
             let response = WatchResponse { header, watch_id: NO_WATCH, ..WatchResponse::default() };
@@ -106,7 +106,7 @@ impl ClientWatch {
     /// Sends a response with the id of this watch. `bytes` is the encoded `response`, whose `watch_id` must be 0.
     /// Returns false if the queue is full.
     pub(super) fn send(&mut self, response: &WatchResponse, bytes: &[u8]) -> bool {
-        debug_assert_eq!(response.watch_id, 0, "this function adds the client's id");
+        debug_assert_eq!(response.watch_id, 0, "the caller must not set the watch id");
         // A decoder merges the fields of concatenated messages. So all clients can share `bytes`.
         let id = WatchResponse { watch_id: self.id, ..WatchResponse::default() }.encode_to_vec();
         let message = grpc::frame(&[&id, bytes]);

@@ -66,13 +66,13 @@ struct StreamWatches {
     /// A generation counter, which never decreases. It increases when the client creates a watch on this stream, and
     /// when such a watch falls behind its group. A pending progress request then gets no response, because the response
     /// could confirm events that this watch has yet to send.
-    lagging_watches: ProgressGeneration,
+    progress_generation: ProgressGeneration,
 }
 
 impl StreamWatches {
     fn new(shared_groups: Arc<Watches>, sender: Sender<Bytes>) -> StreamWatches {
-        let (memberships, lagging_watches) = (HashMap::new(), ProgressGeneration::default());
-        StreamWatches { shared_groups, sender, memberships, next_id: 0, lagging_watches }
+        let (memberships, progress_generation) = (HashMap::new(), ProgressGeneration::default());
+        StreamWatches { shared_groups, sender, memberships, next_id: 0, progress_generation }
     }
 
     fn handle(&mut self, request: Option<RequestUnion>) {
@@ -129,7 +129,7 @@ impl StreamWatches {
         let has_ended = Arc::default();
         let watch = ClientWatch {
             has_ended: Arc::clone(&has_ended),
-            progress_generation: self.lagging_watches.clone(),
+            progress_generation: self.progress_generation.clone(),
             number,
             id,
             next_revision: request.start_revision,
@@ -141,7 +141,7 @@ impl StreamWatches {
             // No slot in the queue of `sender` is reserved yet. A watch reserves one after it has found the queue full.
             space: None,
         };
-        self.lagging_watches.increment();
+        self.progress_generation.increment();
         // Compat: as in etcd, an empty key stands for `\0`, the smallest possible key.
         let key = if request.key.is_empty() { &[0] } else { &*request.key };
         // Copy the keys: as slices, they would keep the whole read buffer of the client's connection in memory.
@@ -154,7 +154,7 @@ impl StreamWatches {
     /// Passes a progress request to the groups of all watches. The response has the lowest revision that a group
     /// reports, and is sent when the last reference to the `ProgressRequest` is dropped.
     fn request_progress(&self) {
-        let progress = ProgressRequest::new(self.lagging_watches.clone(), self.sender.clone());
+        let progress = ProgressRequest::new(self.progress_generation.clone(), self.sender.clone());
         let progress = Arc::new(progress);
         for membership in self.memberships.values() {
             drop(membership.commands.push(Command::Progress(Arc::clone(&progress))));

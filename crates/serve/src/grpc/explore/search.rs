@@ -27,7 +27,7 @@ pub(crate) async fn search(
 ) -> Result<BoxStream<'static, Result<SearchResponse, Status>>, Status> {
     let (len, max) = (request.text.len(), SEARCH_TEXT_BYTES_MAX.get());
     if len > max {
-        let text = format!("text: it has {len} bytes, shorten it to {max}");
+        let text = format!("text: {len} bytes is too long, shorten it to {max}");
         return Err(Status::new(Code::InvalidArgument, text));
     }
     let reader = Reader::new(call, request.serializable).await?;

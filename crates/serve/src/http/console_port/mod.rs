@@ -62,7 +62,7 @@ impl ConsolePort {
         if self.requires_auth && !self.grpc.resources.server().is_auth_enabled() {
             tracing::warn!(
                 url,
-                "the console is closed until authentication is enabled, because other machines reach it; see \
+                "the console is closed until authentication is enabled, because other machines can reach it; see \
                  --console-allow-without-auth"
             );
         }

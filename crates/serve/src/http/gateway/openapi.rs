@@ -18,7 +18,7 @@ pub(super) fn description() -> String {
             "details": {"type": "array", "items": {"type": "object"}},
         }}),
     );
-    let about = "Keys and values are in base64. Numbers of 64 bits are strings. A response with several messages has \
+    let about = "Keys and values are in base64. 64-bit integers are strings. A response with several messages has \
                  a line for each. If authentication is enabled, send the token from /v3/auth/authenticate in the \
                  header Authorization.";
     let description = json!({

@@ -35,7 +35,7 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
     page.family(
         "quorate_history_differences_total",
         "counter",
-        "Times that another member's latest changes differed from this leader's.",
+        "Number of times that another member's latest changes differed from this leader's.",
         |family| {
             let differences = metrics.histories_differ.get();
             if differences > 0 {

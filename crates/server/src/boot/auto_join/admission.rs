@@ -96,7 +96,7 @@ fn own_identity(
     members: Vec<Member>,
 ) -> Result<JoinedCluster, String> {
     let own = members.iter().find(|member| search.is_own(member));
-    let id = own.ok_or("the list of members does not contain this one")?.id;
+    let id = own.ok_or("the member list does not contain this member")?.id;
     let version = clusters.iter().find_map(|cluster| cluster.version);
     JoinedCluster::new(id, clusters[0].id, version, members).map_err(|error| error.to_string())
 }
@@ -167,7 +167,7 @@ impl Server {
             tracing::warn!(
                 member_id = id,
                 name = old.name,
-                "a member returns without its data: replacing its entry by a learner"
+                "a member is rejoining without its data: removing it and adding it as a learner"
             );
             self.remove_member(old.id).await?;
         }

@@ -37,7 +37,7 @@ pub(super) async fn admission(
     let entries: BTreeSet<Option<(u64, bool)>> = clusters.iter().map(own_entry).collect();
     if let Some((id, _)) = entries.iter().flatten().find(|(_, was_active)| *was_active) {
         change(search, clusters, "remove", &json!({ "ID": id.to_string() })).await?;
-        return Err("its old entry was removed".to_owned());
+        return Err("removed this member's old id from the cluster".to_owned());
     }
     if entries.len() > 1 {
         return Err("some members do not know the newest list of members yet".to_owned());
@@ -45,7 +45,7 @@ pub(super) async fn admission(
     if entries.contains(&None) {
         let urls = &search.config.advertise_peer_urls;
         change(search, clusters, "add", &json!({ "peerURLs": urls, "isLearner": true })).await?;
-        return Err("a new entry was added".to_owned());
+        return Err("added this member as a learner".to_owned());
     }
     Ok(clusters[0].members.clone())
 }
@@ -67,7 +67,7 @@ async fn change(
         }
     }
     Err(format!(
-        "`etcdctl member {kind}` is necessary for this member, and no client URL accepts it: {}",
+        "this member needs `etcdctl member {kind}`, but the request failed on all client URLs: {}",
         failures.join("; ")
     ))
 }

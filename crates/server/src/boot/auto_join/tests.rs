@@ -150,7 +150,7 @@ async fn the_details_of_a_failed_admission_contain_its_reason() {
     // The status and body for `/quorate/join`, the body for `/version`, and a part of the expected details.
     for (status, reply, version, expected) in [
         (200, "{}", "", "expected a sequence"),
-        (200, "[]", "", "the list of members does not contain this one"),
+        (200, "[]", "", "the member list does not contain this member"),
         (200, &*members, newer, "incompatible with current running cluster"),
         (421, "6", "", "http://user@h:3: "),
         // The status 0 makes the response invalid HTTP.

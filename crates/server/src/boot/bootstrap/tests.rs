@@ -500,7 +500,7 @@ fn the_error_for_a_misplaced_directory_explains_the_fix() {
     let with_wal_dir = Config { wal_dir: Some("/log".into()), ..config.clone() };
     rejected(with_wal_dir, ["--wal-dir", "/data/member/wal"]);
     let too_deep = Config { data_dir: MEMBER.into(), ..config.clone() };
-    rejected(too_deep, ["--data-dir", "the directory above it, /data"]);
+    rejected(too_deep, ["--data-dir", "its parent directory, /data"]);
     directory
         .fs
         .rename(Path::new(MEMBER), Path::new("/backup"))

@@ -56,12 +56,12 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
     let data_dir_text = data_dir.display();
     let remedy = match (data_dir.file_name(), data_dir.parent()) {
         (Some(name), Some(parent)) if name == "member" && parent != Path::new("") => {
-            format!("name the directory above it, {}", parent.display())
+            format!("specify its parent directory, {}", parent.display())
         }
         _ => format!("move its content into {data_dir_text}/member"),
     };
     let reason =
-        format!("--data-dir: {data_dir_text} is the inner part of a data directory: {remedy}");
+        format!("--data-dir: {data_dir_text} has files that belong in <data-dir>/member: {remedy}");
     Err(Fatal::Config { field: "data-dir", reason })
 }
 
@@ -106,10 +106,10 @@ fn missing_log_error(
     let reason = format!(
         "{path} has the data of a member, and its log is not in {log}. If the log is in another \
          directory, name it with --wal-dir. If the other members of its cluster ({}) still run, replace \
-         this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data \
-         directory and --initial-cluster-state=existing. If they are lost, --force-new-cluster and the \
-         --name of this member continue from this file alone, or `quorate restore --skip-hash-check` \
-         makes a new data directory from it",
+         this one: `etcdctl member remove`, `etcdctl member add`, then start it with an empty data \
+         directory and --initial-cluster-state=existing. If they are lost, start with --force-new-cluster \
+         and the --name of this member to continue from this file alone, or create a new data directory \
+         from it with `quorate restore --skip-hash-check`",
         names.join(", ")
     );
     Fatal::Config { field: "wal-dir", reason }

@@ -1,9 +1,10 @@
 //! Tests the requests that a member without data sends before its first start. The other members are mocks. Unless a
 //! test sets another name, the starting member is `a`.
 //!
-//! `Fatal::Forgotten` is the error for a member that has started before and has lost its data. `NEW_CLUSTER_REPLY_TIMEOUT`
-//! is the time that an initial member waits for the other initial members. A joining member waits equally long for
-//! further replies after the first matching one, so tests that need all replies increase this limit.
+//! `Fatal::Forgotten` is the error for a member that has started before and has lost its data.
+//! `NEW_CLUSTER_REPLY_TIMEOUT` is the time that an initial member waits for the other initial members. A joining member
+//! waits equally long for further replies after the first matching one, so tests that need all replies increase this
+//! limit.
 
 use super::*;
 use crate::peer_api::mock::{MockMember, padded_json};
@@ -177,7 +178,7 @@ async fn errors_name_the_members_without_a_usable_reply() {
     let etcd_prefix = "cannot fetch cluster info from peer urls: could not retrieve cluster \
                        information from the given URLs (";
     assert!(error.starts_with(etcd_prefix), "{error}");
-    assert!(error.contains(&format!("{}: it knows no members yet", joining.url)), "{error}");
+    assert!(error.contains(&format!("{}: its member list is still empty", joining.url)), "{error}");
     assert!(error.contains(&invalid.url) && error.contains(&down.url), "{error}");
     assert!(error.contains("must not contain a user name"), "{error}");
 }

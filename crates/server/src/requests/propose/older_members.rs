@@ -90,9 +90,9 @@ impl Server {
             auth::check_permission(grant)?;
         }
         Permissions::without_lease_checks(&auth, user).check(request)?;
-        // `for_reads` does not check leases. To revoke a lease or attach a key to it, the user needs write permission
-        // for all keys of the lease. Root is exempt only in a transaction: for a revocation, members of 3.5.1 require a
-        // current auth revision even from root, and `check_write` checks that revision.
+        // To revoke a lease or attach a key to it, the user needs write permission for all keys of the lease. Root is
+        // exempt only in a transaction: for a revocation, members of 3.5.1 require a current auth revision even from
+        // root, and `check_write` checks that revision.
         let mut leases = Vec::new();
         if let Some(revoke) = &request.lease_revoke {
             leases.push(revoke.id);

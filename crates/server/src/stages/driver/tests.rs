@@ -377,7 +377,7 @@ fn proposals_are_delayed_for_a_short_time() {
 }
 
 /// A leader may skip the confirmation of a linearizable read only if it is the only member. A learner may have served
-/// entries that the leader has not applied yet. So despite its name, `is_single_voter_leader` is false with a learner.
+/// entries that the leader has not applied yet. So `has_local_reads` is false with a learner.
 #[test]
 fn a_single_voter_with_learners_confirms_reads() {
     let skips_confirmation = |learners| {

@@ -115,7 +115,7 @@ impl Watching {
 
     /// Runs the stage until it has no work left.
     fn settle(&mut self) {
-        // `take(None)` processes the queued inputs without waiting. It returns false if the stage must stop.
+        // `process_inputs` does not wait for inputs. It returns false if the stage must stop.
         assert!(self.stage.process_inputs(None));
         while self.stage.has_lagging() {
             self.stage.catch_up();
@@ -165,8 +165,8 @@ fn progress_is_sent_after_a_period_without_events() {
     }
 }
 
-/// `ChangesSender::replaced` reports that a snapshot has replaced the store, but does not send the changes in that
-/// snapshot. The stage must read them from the store.
+/// `ChangesSender::send_store_replaced` reports that a snapshot has replaced the store, but does not send the changes
+/// in that snapshot. The stage must read them from the store.
 #[test]
 fn events_of_an_installed_snapshot_are_sent() {
     let mut watching = Watching::start();

@@ -75,7 +75,7 @@ fn key_presses_change_the_sorting_and_the_grouping() {
 #[test]
 fn a_view_without_rows_has_an_explanation() {
     let mut view = view();
-    let no_users = "no requests of users; without authentication, requests have no user";
+    let no_users = "no requests by users; without authentication, requests have no user";
     for (key, text) in [('u', no_users), ('c', "no requests")] {
         view.press(Key::Character(key));
         view.replies[0] = Some(reply(0));

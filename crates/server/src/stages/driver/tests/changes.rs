@@ -38,7 +38,7 @@ fn proposals_lost_in_two_leader_changes_are_reported_together() {
     assert_eq!(lost, [8]);
 }
 
-/// The only voter normally serves linearizable reads without a read index (`is_single_voter_leader`). But the removed
+/// The only voter normally serves linearizable reads without a read index (`has_local_reads`). But the removed
 /// member can already have shown a committed put to its clients, so the leader must apply that put first.
 #[test]
 fn local_reads_stay_disabled_until_entries_committed_with_a_removed_member_are_applied() {
