@@ -199,8 +199,8 @@ impl SnapshotTask {
         self.wal.try_send(request).map_err(Fatal::ended("wal"))?;
         recorded.await.map_err(Fatal::ended("wal"))?;
         self.snapshot_writer.finish(saved);
-        let snapshot_writer = self.snapshot_writer.clone();
-        run_blocking(move || snapshot_writer.purge()).await
+        self.purge().await;
+        Ok(())
     }
 }
 
