@@ -122,8 +122,9 @@ impl Buffer {
         }
         assert_eq!(count, self.tail.len(), "`count` must not exceed the buffer's length");
         self.tail.clear();
-        // Frees the memory that a burst needed: the connection may be idle for days.
-        if self.tail.capacity() > IDLE_OUTPUT_BYTES_MAX.get() {
+        // Frees the memory that a burst needed: the connection may be idle for days. Unlike `capacity`, `try_reclaim`
+        // also counts the part of the allocation that partial writes have passed.
+        if self.tail.try_reclaim(IDLE_OUTPUT_BYTES_MAX.get() + 1) {
             self.tail = BytesMut::new();
         }
     }
@@ -168,6 +169,11 @@ mod tests {
             buffer.advance(len);
             assert_eq!(buffer.tail.capacity(), kept);
         }
+        let mut buffer = Buffer::with_capacity(100);
+        buffer.put_slice(&[0; 100]);
+        buffer.advance(95);
+        buffer.advance(5);
+        assert_eq!(buffer.tail.capacity(), 0, "the output was written in two parts");
     }
 
     #[test]
