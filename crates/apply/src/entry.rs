@@ -5,7 +5,8 @@
 //! protobuf library is stricter in two cases, for which this module has fallbacks:
 //!
 //! - The library rejects messages that are nested more than 100 levels deep. Each nested transaction takes two levels,
-//!   so the limit is about 50 transactions. In etcd, the limit is about the value of `--max-txn-ops`.
+//!   so the library allows roughly 50 transactions. etcd allows a depth of roughly `--max-txn-ops`, because each nested
+//!   transaction counts as at least one operation towards that limit.
 //! - The library rejects names of users, roles and members that are not valid UTF-8. Members before etcd 3.7 accept
 //!   them. So in a decoded request, each invalid byte is escaped as a character: 0xF6 becomes U+10FFF6 (`names.rs`).
 //!   Encoding restores the bytes. Compat: a member of etcd 3.7 exits at such an entry; this member applies it.
@@ -38,7 +39,9 @@ pub enum EntryError {
     /// The request is of a kind that this version does not know.
     #[error("this version does not support the operation")]
     Unknown,
-    /// The name of a new user or role is too long. Members of etcd stop when they apply such an entry.
+    /// The name of a new user or role is too long. An etcd member would exit when applying the entry, so the entry must
+    /// not enter the log. If it is already committed, Quorate applies it and continues. The limit for the name is
+    /// then 65,535 bytes.
     #[error("the name of a user or role is longer than {} bytes", auth::NAME_BYTES_MAX)]
     LongName,
     /// The membership change or the version is invalid.
@@ -55,9 +58,10 @@ const PUT_TAG: u8 = 4 << 3 | 2;
 /// The first byte of an encoded request with a transaction: the tag of field 6.
 const TXN_TAG: u8 = 6 << 3 | 2;
 
-/// Returns true if an entry certainly takes only microseconds to apply: a small put, or a small transaction that
+/// Returns true if an entry normally takes only microseconds to apply: a small put, or a small transaction that
 /// accesses only single keys and has no nested transaction. The thread that runs raft (the driver) can then apply the
-/// entry itself, without delaying raft's messages. `data` is the payload of the entry.
+/// entry itself, without delaying raft's messages. `data` is the payload of the entry. The sizes of stored values that
+/// the entry reads, for example with `prev_kv`, are not checked.
 #[must_use]
 pub fn is_quick(data: &[u8]) -> bool {
     let accesses_one_key = |op: &RequestOp| match &op.request {
@@ -164,9 +168,9 @@ pub fn request_id(data: &Bytes) -> u64 {
 pub fn encode_request(request: &InternalRaftRequest) -> Bytes {
     let data = request.encode_to_vec();
     let user = request.header.as_ref().map_or("", |header| &header.username);
-    // Searching for escaped names costs a copy, so most requests skip it. This member only proposes such names in the
-    // header, and in requests about users and roles. For each of those requests, `needs_admin` or
-    // `is_login_or_auth_read` is true.
+    // Searching for escaped names costs a copy, so most requests skip it. In a request that this member proposes, an
+    // escaped name can only be in the header, or in an operation on users or roles. No permission is checked here:
+    // `needs_admin` and `is_login_or_auth_read` are used because together they match all of these operations.
     let may_have_escaped_names =
         !user.is_ascii() || needs_admin(request) || is_login_or_auth_read(request);
     let unescaped = if may_have_escaped_names { names::unescape(&data) } else { None };
@@ -425,6 +429,7 @@ mod tests {
     fn auth_requests_with_non_utf8_names_round_trip() {
         // The name consists of the byte 0xff, which is not valid UTF-8.
         let name = || "\u{10ffff}".to_owned();
+        // `user` and `role` are copies of the closure, so all three return the same name.
         let (user, role) = (name, name);
         let empty = InternalRaftRequest::default;
         let perm = Some(Permission { key: "k".into(), ..Permission::default() });

@@ -1,10 +1,12 @@
 //! The replicated state machine: applies log entries to the store, and returns replies and changes.
 //!
-//! The crate is in layer F5 of `ARCHITECTURE.md`. It is the only one that changes several parts of the state: keys
+//! The crate is in layer F5 of `ARCHITECTURE.md`. No other crate changes more than one part of the state: keys
 //! (`mvcc`), leases (`lease`), members (`member`), users (`auth`) and alarms. These parts share one [`backend::Store`].
 //! So all changes of a batch of entries are written in one commit of the store, together with the index of the batch's
 //! last entry (the consistent index). The apply stage (`crates/server/src/stages/apply.rs`) owns the [`StateMachine`].
 //! Start reading at [`StateMachine::apply`].
+//!
+//! An `Image` is the state at one log index. It is written as an etcd database for a snapshot or a backup.
 //!
 //! Invariants:
 //! - The same entries produce the same stored bytes on every member: there is no clock, randomness, unordered map or

@@ -79,7 +79,7 @@ impl RangeQuery {
     /// Returns true if the limit applies in the order of the keys, so that, without filters, only the first keys must
     /// be visited. Compat: this is true for every sort target if the request has no sort direction; see
     /// [`SortOrder::None`].
-    fn is_in_key_order(&self) -> bool {
+    fn limits_in_key_order(&self) -> bool {
         self.sort_order == SortOrder::None
             || (self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Ascend)
     }
@@ -101,7 +101,7 @@ impl RangeQuery {
     /// Returns true if a read visits all keys of the range in the index, and not only the first ones.
     #[must_use]
     pub fn visits_all_keys(&self) -> bool {
-        !self.is_in_key_order() || self.has_filters() || self.limit <= 0
+        !self.limits_in_key_order() || self.has_filters() || self.limit <= 0
     }
 
     /// Returns the maximum number of keys to visit. Unless all keys must be visited, this is one more than the limit,
@@ -136,6 +136,7 @@ impl RangeQuery {
         let within = |revision: i64, min: i64, max: i64| {
             (max == 0 || revision <= max) && (min == 0 || revision >= min)
         };
+        // The main revision of a put is its mod revision.
         within(item.main(), self.min_mod_revision, self.max_mod_revision)
             && within(item.create_revision(), self.min_create_revision, self.max_create_revision)
     }
@@ -175,7 +176,7 @@ pub struct RangeMemory {
     pub bytes_if_read_in_parts: Option<u64>,
 }
 
-/// The input of a read: an index and its readable revisions.
+/// The index that a read uses, with the range of readable revisions: from `compact_revision` to the current `revision`.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
     pub(crate) index: &'a Index,
@@ -353,7 +354,7 @@ fn visit_matches(
     mut take: impl FnMut(&[u8], &Item),
 ) -> usize {
     let mut visited = 0;
-    // With the revision 0, `visit` skips no keys.
+    // `visit` can skip keys that have not changed since a given revision. The argument 0 turns this off.
     let _ = index.visit(query.keys(), 0, |key, history| {
         let Some(item) = history.at(at) else { return ControlFlow::Continue(()) };
         visited += 1;

@@ -23,8 +23,8 @@ pub struct Acceptor {
     config: Arc<ServerConfig>,
     /// The certificate revocation list; `None` without a CRL file.
     revoked: Option<Revoked>,
-    /// Whether a client must connect from an address that its certificate contains.
-    checks_origin: bool,
+    /// Whether a client's IP address must match the subject alternative names (SANs) of its certificate.
+    checks_client_address: bool,
     port_kind: PortKind,
 }
 
@@ -79,7 +79,7 @@ impl Acceptor {
         Ok(Acceptor {
             config: Arc::new(config),
             revoked: options.crl_file.clone().map(Revoked::new),
-            checks_origin: port_kind == PortKind::Peer && !options.skip_client_san_verify,
+            checks_client_address: port_kind == PortKind::Peer && !options.skip_client_san_verify,
             port_kind,
         })
     }
@@ -150,10 +150,12 @@ impl Acceptor {
         from: Option<IpAddr>,
     ) -> Result<(), String> {
         let Some(leaf) = presented.first() else { return Ok(()) };
-        if self.checks_origin
+        if self.checks_client_address
             && let Some(from) = from
         {
-            // `names_of` needs the crypto provider for the random IDs of its DNS queries.
+            // `verify_origin` compares the address with the SANs. For DNS names, it uses the forward lookup
+            // `addresses_of` and the reverse lookup `names_of`. `names_of` needs the crypto provider for the random IDs
+            // of its DNS queries.
             let reverse_lookup = |address| names_of(address, self.config.crypto_provider());
             verify_origin(leaf, from, addresses_of, reverse_lookup).await?;
         }

@@ -1,4 +1,5 @@
-//! Errors in the configuration of listeners and connections. Errors that etcd also has use etcd's texts.
+//! Errors in the configuration of listeners and connections. Errors that etcd also has use etcd's texts, except that
+//! an error of the system keeps Rust's wording.
 //!
 //! The text of an error includes its cause. The errors therefore return no `source`: a log line with the chain of
 //! sources would contain the cause twice.

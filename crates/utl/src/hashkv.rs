@@ -14,8 +14,9 @@ use ctl::output::{Json, Printable, Rows, TextOutput};
 use ctl::{Call, Exit, path};
 use std::collections::{HashMap, HashSet};
 
+/// The hash of the history of all keys, with the revisions that it covers.
 #[derive(Debug, PartialEq, Eq)]
-struct KeyHash {
+struct HistoryHash {
     hash: u32,
     /// The last revision that the hash covers.
     revision: i64,
@@ -32,7 +33,7 @@ pub(crate) fn hashkv(call: &mut Call) -> Result<(), Exit> {
 }
 
 /// Hashes the history up to the revision `requested`; 0 means the latest revision.
-fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
+fn hash(database: &mut Database, requested: i64) -> Result<HistoryHash, Exit> {
     // A compaction that is scheduled but not finished counts too.
     let mut compacted = -1;
     let visited = database.visit(b"meta", &mut |key, value| {
@@ -61,8 +62,10 @@ fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
     let visited = database.visit(b"key", &mut |key, value| {
         let (revision, is_deletion) = parse_revision_key(key)?;
         // The last compaction may not have removed all of its records yet, and the hash must not depend on its
-        // progress. So up to the compact revision, only the records in `kept` are hashed. Compat: if `kept` is empty,
-        // only the deletions at the compact revision are left out.
+        // progress. So up to the compact revision, only the records in `kept` are hashed.
+        // Compat: as in etcd, `kept` is computed at `at`, and not at the compact revision. So the hash omits a record
+        // that the compaction keeps, if its key has changed again by `at`. If `kept` is empty, only the deletions at
+        // the compact revision are left out.
         let is_left_out = revision.main <= compacted
             && ((!kept.is_empty() && !kept.contains(&revision))
                 || (is_deletion && revision.main == compacted));
@@ -72,7 +75,7 @@ fn hash(database: &mut Database, requested: i64) -> Result<KeyHash, Exit> {
         Ok(())
     });
     visited.map_err(|error| database.error_exit(&error))?;
-    Ok(KeyHash { hash, revision: at, compacted })
+    Ok(HistoryHash { hash, revision: at, compacted })
 }
 
 /// Returns, for each key that exists at revision `at`, the revision of its last put up to `at`. A compaction at `at`
@@ -95,7 +98,7 @@ fn kept(database: &mut Database, at: i64) -> bolt::Result<HashSet<Revision>> {
     Ok(last.into_values().collect())
 }
 
-impl Printable for KeyHash {
+impl Printable for HistoryHash {
     fn simple(&self, out: &mut TextOutput) {
         self.rows().unwrap_or_default().simple(out);
     }

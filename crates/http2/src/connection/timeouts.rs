@@ -117,7 +117,9 @@ impl<T: StreamData> Connection<T> {
             timeouts.settings_ack_deadline,
             self.keepalive_deadline(),
             timeouts.idle_since.and_then(|since| since.checked_add(options.idle_max?)),
+            // The second GOAWAY of the connection's graceful shutdown.
             self.shutdown.next_timeout(),
+            // The reset of a stream whose response is complete, but whose request is not.
             self.closing.next_timeout(),
         ];
         deadlines.into_iter().flatten().min()
@@ -159,6 +161,7 @@ impl<T: StreamData> Connection<T> {
         if is_due(self.shutdown.next_timeout()) {
             self.send_final_goaway();
         }
+        // Resets each stream whose response is complete, and whose client has stopped sending without ending it.
         self.reset_silent_half_closed();
         Ok(())
     }

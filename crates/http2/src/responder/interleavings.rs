@@ -1,5 +1,6 @@
-//! Tests responders that other threads use while the connection's task runs. The crate `schedules` (`tests/schedules`)
-//! runs the threads in many interleavings. Each message must reach the client once, and no thread may wait forever.
+//! A test in which other threads use a `Responder` while the connection's task runs. The crate `schedules`
+//! (`tests/schedules`) runs the threads in many interleavings. Each message must reach the client once, and no thread
+//! may wait forever.
 //!
 //! From `support`, `call` encodes the header block of a gRPC call, and `message` adds the gRPC prefix to a text.
 
@@ -55,6 +56,7 @@ fn respond(responder: Responder<Bytes>, pause: PauseGuard<Bytes>, message: &Byte
     for _ in 0..2 {
         responder.send(message.clone());
         if message == "wait" {
+            // `wake_when_drained` returns true if the caller must still wait.
             block_on(poll_fn(|cx| match responder.wake_when_drained(0, cx.waker()) {
                 true => Poll::Pending,
                 false => Poll::Ready(()),
@@ -69,6 +71,7 @@ fn respond(responder: Responder<Bytes>, pause: PauseGuard<Bytes>, message: &Byte
         return thread.expect("the thread starts").join().expect("the thread does not panic");
     }
     responder.finish(Status::OK);
+    // `wake_when_closed` returns true while the call is still open.
     block_on(poll_fn(|cx| match second_handle.wake_when_closed(cx.waker()) {
         true => Poll::Pending,
         false => Poll::Ready(()),

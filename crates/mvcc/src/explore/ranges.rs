@@ -28,7 +28,7 @@ impl KeyRanges {
             match merged.last_mut() {
                 Some(last) if last.end.as_ref().is_none_or(|end| next.begin <= *end) => {
                     let next_ends_later =
-                        |end: &Bytes| next.end.as_ref().is_none_or(|next| next > end);
+                        |end: &Bytes| next.end.as_ref().is_none_or(|next_end| next_end > end);
                     if last.end.as_ref().is_some_and(next_ends_later) {
                         last.end = next.end;
                     }
@@ -45,7 +45,7 @@ impl KeyRanges {
         Self(vec![Interval { begin: Bytes::new(), end: None }])
     }
 
-    /// Returns true if any range can contain a key with this prefix.
+    /// Returns true if any of the ranges overlaps the range of all keys with this prefix.
     #[must_use]
     pub fn overlap_prefix(&self, prefix: &[u8]) -> bool {
         self.within(prefix, super::prefix_end(prefix).as_deref()).next().is_some()

@@ -14,17 +14,19 @@ limits::limit! {
     pub(super) const WAITING_REQUESTS_MAX: usize = 1024, random_min 1;
 }
 
-/// The sender of waiting requests. `G` is a guard that keeps the window closed.
+/// The sending half of the queue. `G` is a guard that keeps the window closed.
 pub(super) struct RequestQueue<T, G>(Arc<SharedQueue<T, G>>);
 
-/// The receiver of waiting requests.
+/// The receiving half of the queue.
 pub(super) struct RequestReceiver<T, G>(Arc<SharedQueue<T, G>>);
 
+/// The state that the two halves share.
 struct SharedQueue<T, G> {
     queue: Mutex<Queue<T, G>>,
     changed: Notify,
 }
 
+/// The part of the shared state that the mutex protects.
 struct Queue<T, G> {
     requests: VecDeque<(T, Option<G>)>,
     /// The sender was dropped.

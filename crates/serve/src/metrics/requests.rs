@@ -1,7 +1,8 @@
 //! Metrics of gRPC calls: counts by method and code, messages, bytes, durations.
 //!
 //! Fast calls are the calls of the most frequent methods, which `fast_calls` handles in the task of their connection.
-//! They are counted separately for each connection (`connection_counter.rs`).
+//! `connection_counter.rs` counts them, in separate counters for each connection (`connection_counts.rs`).
+//!
 //! For all other calls, `counted_call.rs` and `grpc/service.rs` call [`RequestMetrics::started`],
 //! [`RequestMetrics::received`], [`RequestMetrics::sent`] and [`RequestMetrics::finished`]. The metrics page contains
 //! the sum.
@@ -66,7 +67,7 @@ pub struct RequestMetrics {
     sent_bytes: Counter,
     versions: Vec<Version>,
     connections: Mutex<AllConnections>,
-    /// Counts requests for keys by client, prefix and user.
+    /// The usage statistics: the requests of each client, of each key prefix and of each user.
     pub(crate) usage: Usage,
     /// Records spans, if tracing is enabled.
     tracer: OnceLock<Tracer>,
@@ -132,7 +133,7 @@ impl RequestMetrics {
         }
     }
 
-    /// Enables spans, which `tracer` sends to the collector.
+    /// Sets the tracer, which enables tracing. `tracer` sends the spans of calls to the collector.
     pub(crate) fn trace(&self, tracer: Tracer) {
         // Only the first tracer is used.
         let _ = self.tracer.set(tracer);

@@ -1,7 +1,7 @@
 //! The watch of a client of the proxy, and the messages that the client receives for it.
 //!
-//! Watches of the same range form a group (`group.rs`), which shares one watch at the members. A watch that lags behind
-//! its group gets a separate watch at the members until it has caught up.
+//! Watches of the same range form a group (`group.rs`), which shares a single upstream watch on the cluster. A watch
+//! that lags behind its group gets a separate upstream watch until it has caught up.
 
 use super::super::messages::frame;
 use bytes::Bytes;
@@ -41,15 +41,16 @@ pub(super) struct ClientWatch {
     pub(super) progress_generation: ProgressGeneration,
     /// The queue of messages to the client.
     pub(super) sender: Sender<Bytes>,
-    /// Space in the queue that is reserved for the next message. Without the reservation, two slow watches of the
-    /// client could take the space from each other for ever, and neither would send anything.
+    /// The slot in the queue that `wait_for_space` has reserved for the next message. If a watch released the slot
+    /// before sending, another waiting watch of the client would get it. Two watches could then pass the slot back and
+    /// forth forever, and neither would send anything.
     pub(super) space: Option<OwnedPermit<Bytes>>,
 }
 
 /// A generation counter for the stream of one client. It never decreases. It increases whenever the client starts a
 /// watch, and whenever one of its watches falls behind its group. If it changes while a progress request is pending,
-/// the client gets no response: the response could confirm a revision whose events that watch has not sent yet. Clones
-/// share the counter.
+/// the client gets no response: the response could report a revision whose events the new or lagging watch has not sent
+/// yet. Clones share the counter.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ProgressGeneration(Arc<Mutex<u64>>);
 
@@ -72,7 +73,7 @@ pub(super) struct ProgressRequest {
     /// The value of the counter `progress_generation` at the time of the request.
     generation_at_request: u64,
     /// The lowest revision that a group has reported, or `i64::MAX` before the first report. A group that cannot
-    /// confirm a revision sets it to 0. The client then gets no response.
+    /// report a revision sets it to 0. The client then gets no response.
     pub(super) min_revision: AtomicI64,
     pub(super) sender: Sender<Bytes>,
 }
@@ -122,8 +123,8 @@ impl ClientWatch {
         }
     }
 
-    /// Notifies the client that the watch has started, with `revision` in the header of the response. Returns false if
-    /// the queue is full. The caller must store the result in `is_created`.
+    /// Sends the `created` response, which notifies the client that the watch has started. Its header contains
+    /// `revision`. Returns false if the queue is full. The caller must store the result in `is_created`.
     pub(super) fn confirm(&mut self, revision: i64) -> bool {
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         let response = WatchResponse { header, created: true, ..WatchResponse::default() };

@@ -34,6 +34,7 @@ pub(crate) async fn history(
     let key_to_read = key.clone();
     let reading = reader.page(HISTORY_PAGE_BYTES.get(), move |view, reserved_bytes| {
         let page_limits = PageLimits { entries: max_entries, bytes: reserved_bytes };
+        // `revisions` reads no values, but adds their sizes to `page.bytes` unless `keys_only` is set.
         let page = view.revisions(&key_to_read, before, !keys_only, page_limits);
         // A single revision can exceed `reserved_bytes`. Its value is then not read yet: `Reader::page` discards
         // this result, reserves more memory, and calls this closure again.
@@ -42,8 +43,9 @@ pub(crate) async fn history(
             if reads_values { with_values(view, &page)? } else { without_values(&page) };
         Ok(((revisions, page.more), page.bytes))
     });
+    // `share` is the reservation in the memory budget. The response keeps it until it is sent.
     let ReadResult { view, result: (revisions, more), bytes, share } = reading.await?;
-    // Add the read to the usage statistics.
+    // `count` records the read in the usage statistics.
     reader.count(&key, revisions.len() as u64, bytes);
     let header = Some(call.server().headers().at(view.revision()));
     let compact_revision = view.compact_revision().max(0);

@@ -26,6 +26,7 @@ async fn send(port: &ConsolePort, request: &str, fields: &str) -> (u16, String) 
     for (name, value) in fields.lines().filter_map(|line| line.trim().split_once(": ")) {
         builder = builder.header(name, value);
     }
+    // `whole` creates an HTTP body from bytes in memory.
     let request = builder.body(whole(r#"{"key":"YQ=="}"#)).expect("a valid request");
     let response = port.handle(request, &Caller::default()).await;
     let status = response.status().as_u16();
@@ -90,6 +91,7 @@ async fn the_port_accepts_api_calls_only_from_the_console_page() {
 /// browsers also add cookies to requests of other sites.
 #[tokio::test]
 async fn a_token_in_a_cookie_does_not_authenticate_a_user() {
+    // `client_cert_auth` only matters for the caller that `enable_auth` returns, which this test does not use.
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
     let member = Member::start_with(config).await;
     let port = port(&member, "http://127.0.0.1:1", &ConsoleSettings::default());
@@ -107,7 +109,8 @@ async fn a_token_in_a_cookie_does_not_authenticate_a_user() {
 /// While authentication is disabled, a console port that other machines can reach rejects requests with 403 and logs a
 /// warning, unless `--console-allow-without-auth` is set. Loopback addresses and Unix sockets are not restricted.
 #[tokio::test]
-async fn a_non_loopback_port_is_closed_until_authentication_is_enabled() {
+async fn a_non_loopback_port_rejects_requests_until_authentication_is_enabled() {
+    // `client_cert_auth` only matters for the caller that `enable_auth` returns, which this test does not use.
     let config = server::Config { client_cert_auth: true, ..server::Config::default() };
     let member = Member::start_with(config).await;
     let allowed = ConsoleSettings { allows_without_auth: true, ..ConsoleSettings::default() };
@@ -122,6 +125,7 @@ async fn a_non_loopback_port_is_closed_until_authentication_is_enabled() {
     assert_eq!(get_page("unix:///run/console.sock", &ConsoleSettings::default()).await.0, 200);
     let logs = Logs::record("quorate_serve");
     let has_warning = |url: &str| {
+        // `announce` writes the port's log lines at startup.
         port(&member, url, &ConsoleSettings::default()).announce(url);
         logs.take(Level::WARN).iter().any(|line| line.starts_with("the console is closed until"))
     };

@@ -40,7 +40,7 @@ pub struct EmptyMember {
 }
 
 impl EmptyMember {
-    /// Checks the data directory, and returns an `EmptyMember` if the member has no data.
+    /// Reads the data directory on a blocking thread, and returns an `EmptyMember` if the member has no data.
     ///
     /// Returns `None` if the member has data, or if the configuration leaves no choice between a new and an existing
     /// cluster: [`Config::auto_join`] or [`Config::new_cluster`] is off, or [`Config::force_new_cluster`] is on.
@@ -53,6 +53,7 @@ impl EmptyMember {
         }
         let config = config.clone();
         let state = spawn_blocking(move || check_empty(&config)).await;
+        // The outer error means that the blocking task has panicked or was canceled. "start" is its name in the error.
         let state = state.map_err(Fatal::ended("start"))??;
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         Ok(state.map(|Empty { new_cluster_id }| Self { new_cluster_id, connections }))
