@@ -1,6 +1,13 @@
 //! The [`Compactor`], which removes unused records from the files. The store stage of `crates/server` owns it and calls
 //! [`Compactor::step`] regularly.
 //!
+//! Terms:
+//! - A *segment* is a numbered sequence of frames. A *file* contains one segment, or several consecutive segments if a
+//!   rewrite has combined them. Despite its name, the type `Segment` is an open file.
+//! - The *small buckets* are all data of the store except the revisions. A *checkpoint* is a copy of them.
+//! - A *compaction* is the operation of `mvcc` that makes old revisions unused. It removes nothing from the files. In
+//!   this module's log messages and in `COMPACTION_REST_STEPS`, however, the word means a rewrite.
+//!
 //! A *rewrite* selects the file with the highest percentage of waste, and neighbors that are small or also have much
 //! waste. It copies their live records into a new file, and then deletes the old files. *Waste* is what a rewrite does
 //! not copy: unused records, records of the small buckets, and headers.
@@ -9,8 +16,8 @@
 //! - The new file is complete and synced before it gets its name, and readers use it before the old files are deleted.
 //!   After a crash at any point, the new file or all old files exist. If both do, the next start uses the new file.
 //! - Existing locations stay valid, because [`Slot::moved`] contains the new offset of each record.
-//! - A segment is rewritten only after the checkpoint of a later segment is synced. A checkpoint is a copy of the small
-//!   buckets (all data except revisions), so they can be restored without the rewritten segment.
+//! - A file is rewritten only after the checkpoint of a later segment is synced, so that the small buckets can be
+//!   restored without that file.
 //! - A deletion (a tombstone) is removed only after all records that it deleted. Otherwise, the next start would treat
 //!   an older record of the key as live. So a rewrite keeps an unused deletion while an older file can contain records
 //!   that it deleted. Once these kept deletions use a tenth of the store, a *sweep* removes them: it rewrites all files
@@ -125,14 +132,14 @@ pub struct Compactor {
     _lock: Arc<dyn File>,
 }
 
-/// Percentage of a file that must be unused for a rewrite, if thorough rewrites are enabled. This is the value of
-/// release builds, also if a test changes the limit.
+/// Percentage of a file that must be unused for a rewrite, if thorough rewrites are enabled. It exports the value
+/// that the private limit `THOROUGH_REWRITE_PERCENT` has in release builds, even if a test changes that limit.
 pub const THOROUGH_PERCENT: u64 = THOROUGH_REWRITE_PERCENT.in_release();
 
 /// A rewrite in progress.
 #[derive(Debug)]
 struct Rewrite {
-    /// The files to rewrite, in the order of their segments.
+    /// The files to rewrite, in ascending order of their segment numbers.
     inputs: Vec<Arc<Segment>>,
     /// For each input: the old and the new offset of each copied record.
     moves: Vec<MovedOffsets>,
@@ -201,10 +208,10 @@ impl Compactor {
         if self.thorough { usual.min(THOROUGH_REWRITE_PERCENT.get()) } else { usual }
     }
 
-    /// Reads about `bytes` of old segments, and copies their live records.
+    /// Reads about `bytes` of the old files, and copies their live records.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if an old segment is damaged; the segment is not changed. Disk errors. After an error, every
+    /// [`Error::Corrupt`] if an old file is damaged; that file is not changed. Disk errors. After an error, every
     /// later call returns the same error. A failure to write or rename the new file is not an error: the result is
     /// [`Step::Waiting`], and a later step starts the rewrite again.
     pub fn step(&mut self, liveness: &impl Liveness, bytes: u64) -> Result<Step> {
@@ -255,7 +262,7 @@ impl Compactor {
     /// sweep, this is the next file of the sweep. Otherwise, it is the file with the highest percentage of waste, if
     /// that reaches `rewrite_percent`. Returns `None` if no file needs a rewrite.
     fn pick(&mut self, compacted_to: i64) -> Option<Vec<Arc<Segment>>> {
-        // Only the files before the segment with the last synced checkpoint may be rewritten.
+        // A file may be rewritten only if all its segments precede the segment with the last synced checkpoint.
         let checkpoint_segment = self.shared.last_checkpoint_segment();
         let state = self.shared.snapshot();
         let files: Vec<_> =
@@ -327,7 +334,9 @@ impl Compactor {
         let (first, last) = (inputs[0].name.first, inputs[inputs.len() - 1].name.last);
         let state = self.shared.snapshot();
         let older = state.files().take_while(|file| file.name.last < first);
-        // A deletion can be removed if no older file has records that compactions up to its revision made unused.
+        // A deletion at revision R can be removed only if no older file still has a record that it deleted. A file's
+        // `cleaned_to` is the revision up to which the file has no records that compactions made unused. So R must not
+        // exceed the `cleaned_to` of any older file.
         let drop_tombstones_to = older.map(|file| file.cleaned_to()).fold(compacted_to, i64::min);
         let generation_max =
             inputs.iter().map(|input| input.name.generation).max().unwrap_or_default();
@@ -378,7 +387,9 @@ impl Compactor {
         segment.set_cleaned(rewrite.compacted_to, rewrite.kept_tombstone_bytes);
         self.publish(&segment, &rewrite.inputs, &rewrite.moves);
         // Records that became unused after they were copied must be counted as unused in the new file. Their size is
-        // that of all unused records of the old files, minus those that the rewrite has already found to be unused.
+        // the difference of two sums:
+        // - all bytes that the old files count as unused, including the deletions that earlier rewrites have kept;
+        // - the bytes that this rewrite has found to be unused: the dropped records and the kept deletions.
         // Compute it after `publish`, because from then on nothing is added to the counters of the old files.
         let unused =
             rewrite.inputs.iter().map(|input| input.unused_bytes() + input.kept_tombstone_bytes());

@@ -10,8 +10,9 @@
 //! - If the last [`Responder`] of a call is dropped without a status, the connection ends the call
 //!   with an error: the status `Unavailable`, or a reset of the stream. So no client waits forever.
 //!
-//! Both kinds of calls use the outbox: gRPC calls of the connection's `Handler`, and all other HTTP requests, which
-//! *the service* (`driver/service.rs`) handles.
+//! Both kinds of calls use the outbox: the gRPC calls that the connection's `Handler` processes, and all other
+//! requests. *The service* handles the latter: it is the connection's `Service`, which receives an `http::Request` and
+//! returns an `http::Response` (`driver/service.rs`).
 
 use crate::body::Window;
 use crate::error::Reason;
@@ -106,8 +107,9 @@ impl<M: ResponseMessage> Responder<M> {
         &self.state
     }
 
-    /// Records that the call needs no status from any of its handles, because it ends in another way. Dropping the last
-    /// handle then does not end the call with an error.
+    /// Records that the call needs no status from any of its handles: the connection rejects the call or passes it to
+    /// the service, or the service has sent its response. Dropping the last handle then does not end the call with an
+    /// error.
     pub(crate) fn mark_status_handled(&mut self) {
         self.status_handled = true;
     }
@@ -167,7 +169,7 @@ pub(crate) struct CallState<M> {
     closed: AtomicBool,
     /// Bytes of responses that were added to the outbox and are not in the connection's output yet.
     queued: AtomicUsize,
-    /// The number of [`PauseGuard`]s, which keep the receive window of the stream closed.
+    /// The number of [`PauseGuard`]s. While one exists, the receive window of the stream is not reopened.
     pauses: AtomicU32,
     /// `waiters` may contain a waker. While this is false, `remove_queued` and `close` do not take the lock.
     has_waker: AtomicBool,
@@ -221,8 +223,8 @@ impl<M> CallState<M> {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Returns true if the receive window of the stream must stay closed: the client does not read
-    /// its responses, or a [`PauseGuard`] exists.
+    /// Returns true if the receive window of the stream must not be reopened: the client does not read its responses,
+    /// or a [`PauseGuard`] exists.
     pub(crate) fn is_paused(&self) -> bool {
         self.queued_bytes() > UNREAD_RESPONSE_BYTES_MAX.get()
             || self.pauses.load(Ordering::Relaxed) > 0

@@ -73,10 +73,11 @@ impl View {
         query: &SizeQuery,
         is_cancelled: impl Fn() -> bool,
     ) -> Option<(Vec<KeySizes>, KeySizes)> {
-        let mut rows = Rows { rows: Vec::new(), max: query.rows, total: KeySizes::default() };
+        let mut rows = Rows { largest: Vec::new(), max: query.rows, total: KeySizes::default() };
         // The index is sorted, so the keys of a row follow each other. `is_folder` is true if the name of `row` is a
-        // prefix that further keys can share. The 0 below makes `visit` include keys of all revisions.
+        // prefix that further keys can share.
         let (mut row, mut is_folder) = (KeySizes::default(), false);
+        // The argument `since` of `visit` is 0, so that no key is skipped because of its age.
         let visited = self.scope().index.visit(KeyRange::From(&query.prefix), 0, |key, history| {
             if !key.starts_with(&query.prefix) || is_cancelled() {
                 return ControlFlow::Break(());
@@ -95,7 +96,7 @@ impl View {
         }
         rows.add(row);
         rows.sort_and_truncate();
-        Some((rows.rows, KeySizes { name: query.prefix.to_vec(), ..rows.total }))
+        Some((rows.largest, KeySizes { name: query.prefix.to_vec(), ..rows.total }))
     }
 }
 
@@ -109,7 +110,7 @@ fn folder<'a>(key: &'a [u8], query: &SizeQuery) -> Option<&'a [u8]> {
 
 /// Collects the `max` rows that need the most space, and the total of all rows.
 struct Rows {
-    rows: Vec<KeySizes>,
+    largest: Vec<KeySizes>,
     max: usize,
     total: KeySizes,
 }
@@ -118,17 +119,17 @@ impl Rows {
     fn add(&mut self, row: KeySizes) {
         self.total.merge(&row);
         if row.keys + row.old_revisions > 0 && row.name.len() <= SIZE_NAME_BYTES_MAX.get() {
-            self.rows.push(row);
+            self.largest.push(row);
         }
         // Sort only from time to time: when there are more than twice as many rows as requested, and more than 64.
-        if self.rows.len() > self.max.saturating_mul(2).max(64) {
+        if self.largest.len() > self.max.saturating_mul(2).max(64) {
             self.sort_and_truncate();
         }
     }
 
     fn sort_and_truncate(&mut self) {
-        self.rows.sort_by_key(|row| std::cmp::Reverse(row.bytes + row.old_bytes));
-        self.rows.truncate(self.max);
+        self.largest.sort_by_key(|row| std::cmp::Reverse(row.bytes + row.old_bytes));
+        self.largest.truncate(self.max);
     }
 }
 

@@ -18,8 +18,8 @@ pub struct TlsOptions {
     pub cert_file: Option<PathBuf>,
     /// The key of `cert_file`.
     pub key_file: Option<PathBuf>,
-    /// The certificate that this side presents as a client, for example when it connects to a peer. A dialer uses it
-    /// only if `cert_file` is set too.
+    /// The certificate that this side presents as a client, for example when it connects to a peer. If neither
+    /// `cert_file` nor `key_file` is set, `Dialer` ignores this option and presents no certificate.
     pub client_cert_file: Option<PathBuf>,
     /// The key of `client_cert_file`.
     pub client_key_file: Option<PathBuf>,
@@ -90,7 +90,7 @@ impl TlsOptions {
         self.cert_file.is_none() && self.key_file.is_none()
     }
 
-    /// Returns true if a server requests certificates from its clients, and rejects clients without one.
+    /// Returns true if a server requires certificates from its clients: it rejects a client without one.
     #[must_use]
     pub fn requests_client_certificates(&self) -> bool {
         self.trusted_ca_file.is_some() || self.client_cert_auth

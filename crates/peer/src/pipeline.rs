@@ -1,6 +1,9 @@
 //! The pipeline of a peer: sends messages in separate POST requests. It is used for messages for which the peer has no
-//! stream open, and for messages that contain a snapshot, which would block a stream. A snapshot with a separate
-//! database is sent by `snapshot.rs` instead.
+//! stream open.
+//!
+//! There are two ways to send a snapshot. `Transport::send` posts only the `MsgSnap` message, and always uses the
+//! pipeline for it, because a large message would block a stream. `Transport::send_snapshot`, which the server uses,
+//! sends the message followed by the database. It does not use the pipeline (`snapshot.rs`).
 
 use crate::local::{CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION};
 use crate::peer_state::PeerState;

@@ -123,29 +123,29 @@ fn initial_member_count(applied: &Cluster, config: &Config) -> usize {
 }
 
 /// Compacts the store at intervals if this member leads. A follower only records the current revision at intervals, so
-/// that it knows which revision to compact if it becomes the leader. `keep` is the history that remains.
-pub(crate) async fn compact(server: Server, keep: AutoCompaction) {
+/// that it knows which revision to compact if it becomes the leader. `retention` specifies how much history is kept.
+pub(crate) async fn compact(server: Server, retention: AutoCompaction) {
     let shared = &server.shared;
     let revision_now = || mvcc::Read::revision(&server.view());
-    let mut compactor = Compactor::new(keep, shared.now(), revision_now());
+    let mut compactor = Compactor::new(retention, shared.now(), revision_now());
     loop {
         tokio::time::sleep(compactor.wake_at().saturating_sub(shared.now())).await;
         let Some(revision) = compactor.step(shared.now(), revision_now(), shared.leads()) else {
             continue;
         };
         let began = shared.now();
-        log_compaction(keep, revision, "starting", None);
+        log_compaction(retention, revision, "starting", None);
         let request = CompactionRequest { revision, physical: false };
         let compacted = match server.compact(request).await {
             // `Compacted` means that another request has already compacted this revision.
             Ok(_) | Err(Error::Api(api::Error::Compacted)) => {
                 let took = shared.now().saturating_sub(began);
-                log_compaction(keep, revision, "completed", Some(took));
+                log_compaction(retention, revision, "completed", Some(took));
                 Some(revision)
             }
             Err(error) => {
                 // `record_period` is also the time until the next attempt.
-                log_failed_compaction(keep, revision, compactor.record_period(), &error);
+                log_failed_compaction(retention, revision, compactor.record_period(), &error);
                 None
             }
         };
@@ -154,9 +154,9 @@ pub(crate) async fn compact(server: Server, keep: AutoCompaction) {
 }
 
 /// Compat: etcd's log texts and fields, because users search for them.
-fn log_compaction(keep: AutoCompaction, revision: i64, status: &str, took: Option<Duration>) {
+fn log_compaction(retention: AutoCompaction, revision: i64, status: &str, took: Option<Duration>) {
     let took = took.map(format_duration);
-    match keep {
+    match retention {
         AutoCompaction::Periodic(period) => tracing::info!(
             revision,
             compact_period = format_duration(period),
@@ -173,9 +173,9 @@ fn log_compaction(keep: AutoCompaction, revision: i64, status: &str, took: Optio
 }
 
 /// Compat: etcd's log texts and fields, because users search for them.
-fn log_failed_compaction(keep: AutoCompaction, revision: i64, pause: Duration, error: &Error) {
+fn log_failed_compaction(retention: AutoCompaction, revision: i64, pause: Duration, error: &Error) {
     let retry_interval = format_duration(pause);
-    match keep {
+    match retention {
         AutoCompaction::Periodic(period) => tracing::warn!(
             revision,
             compact_period = format_duration(period),
@@ -198,9 +198,9 @@ fn log_failed_compaction(keep: AutoCompaction, revision: i64, pause: Duration, e
 pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>) {
     let shared = &server.shared;
     let mut next = Instant::now() + LEASE_EXPIRY_PERIOD.get();
-    // False once a check finds that this member does not measure the time of leases (`is_primary`). Only `start_term`
-    // can change that, so no checks are needed until the next term.
-    let mut may_lead = true;
+    // The *primary* is the member that measures the time of leases. This flag becomes false once a check finds that
+    // this member is not the primary. Only `start_term` can change that, so no checks are needed until the next term.
+    let mut may_be_primary = true;
     loop {
         tokio::select! {
             notification = terms.recv() => {
@@ -208,17 +208,17 @@ pub(crate) async fn expire_leases(server: Server, mut terms: mpsc::Receiver<()>)
                     return;
                 }
                 start_term(shared);
-                may_lead = true;
+                may_be_primary = true;
                 next = next.min(Instant::now() + LEASE_EXPIRY_PERIOD.get());
             }
-            () = tokio::time::sleep_until(next), if may_lead => {
+            () = tokio::time::sleep_until(next), if may_be_primary => {
                 let began = Instant::now();
                 let due = due_leases(shared);
                 let pause = expiry_pause(due.len());
                 revoke(&server, due).await;
                 checkpoint(&server).await;
                 next = began + pause.max(time_to_next_lease(shared));
-                may_lead = shared.expiry().is_primary();
+                may_be_primary = shared.expiry().is_primary();
             }
         }
     }
@@ -242,8 +242,9 @@ fn expiry_pause(due: usize) -> Duration {
     if due < LEASE_REVOKE_BATCH.get() { LEASE_EXPIRY_PERIOD.get() } else { REVOKE_PAUSE }
 }
 
-/// Returns the time until the next expiry or checkpoint, but at most half the minimum time to live: a lease that is
-/// granted while the task sleeps can have its first checkpoint that early.
+/// Returns the time until the next expiry or checkpoint, but at most half the minimum time to live. Unlike etcd,
+/// Quorate writes a checkpoint for a lease that was not renewed for half of its time to live (`lease/src/expiry.rs`).
+/// With this limit, the task wakes up in time for the checkpoint of a lease that is granted while it sleeps.
 fn time_to_next_lease(shared: &Shared) -> Duration {
     let time_max = Duration::from_secs(shared.config.min_lease_ttl().unsigned_abs()) / 2;
     let next = shared.expiry().next_timer();

@@ -43,7 +43,7 @@ pub(super) struct Conn {
     queued_calls: VecDeque<QueuedCall>,
     /// Whether the server's settings have arrived.
     pub(super) has_settings: bool,
-    /// The error, if the connection accepts no more calls.
+    /// The reason why no new call can start: the connection has failed, or the server has sent GOAWAY.
     pub(super) lost: Option<Failure>,
     /// Whether no more data can arrive. A connection can be lost but not closed: after a GOAWAY frame, the responses
     /// to earlier calls still arrive.
@@ -78,6 +78,7 @@ struct QueuedCall {
     token: u32,
     method: Method,
     message: Vec<u8>,
+    /// See `Conn::start`.
     count_only: bool,
 }
 
@@ -158,8 +159,9 @@ impl Conn {
         conn
     }
 
-    /// Starts a call with one message, or queues it if the server's limit of concurrent streams is reached. With
-    /// `count_only`, only the lengths of the response messages are reported.
+    /// Starts a call with a single request message, such as a unary call, or queues it if the server's limit of
+    /// concurrent streams is reached. With `count_only`, only the lengths of the response messages are reported. The
+    /// parameter is unrelated to `RangeRequest::count_only`.
     pub(super) fn start(&mut self, token: u32, method: Method, message: &[u8], count_only: bool) {
         if self.streams.len() >= self.peer.streams_max {
             let message = message.to_vec();
@@ -169,8 +171,8 @@ impl Conn {
         self.start_stream(token, method, message, true, count_only);
     }
 
-    /// Starts a call that can send more messages, and returns its stream. Returns `None` if the server's limit of
-    /// concurrent streams is reached.
+    /// Starts a streaming call, whose request stays open (`Stream::open`) so that `send` can add messages. Returns the
+    /// stream's id, or `None` if the server's limit of concurrent streams is reached.
     pub(super) fn open(&mut self, token: u32, method: Method, message: &[u8]) -> Option<u32> {
         let is_permitted = self.streams.len() < self.peer.streams_max;
         is_permitted.then(|| self.start_stream(token, method, message, false, false))

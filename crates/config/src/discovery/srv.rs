@@ -90,8 +90,8 @@ async fn members(
     }
     let mut cluster = InitialCluster::default();
     for (scheme, records) in records_by_scheme {
-        // Compat: the numbering restarts at 0 for each scheme. An https record and an http record with the same number
-        // become two URLs of one member.
+        // Compat: as in etcd, the numbering restarts at 0 for each scheme. So an https record and an http record with
+        // the same number become two URLs of one member, even if their hosts differ.
         let mut number = 0;
         for SrvRecord { host, port, .. } in records {
             let host = host.trim_end_matches('.');

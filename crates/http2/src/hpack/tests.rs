@@ -255,23 +255,26 @@ fn malformed_requests_are_detected() {
     }
 }
 
-/// The encoding of a literal field. With `Indexed` and `IndexedHuffman`, the field is added to the dynamic table.
+/// The encoding of a literal field. The variants with indexing add the field to the dynamic table ("incremental
+/// indexing" in RFC 7541).
 #[derive(Debug, Clone, Copy)]
 enum Encoding {
     Literal,
     Huffman,
-    Indexed,
-    IndexedHuffman,
+    LiteralWithIndexing,
+    HuffmanWithIndexing,
 }
 
 fn encode_field(block: &mut Vec<u8>, encoding: Encoding, name: &str, value: &str) {
-    block.push(if matches!(encoding, Encoding::Indexed | Encoding::IndexedHuffman) {
-        0x40
-    } else {
-        0
-    });
+    block.push(
+        if matches!(encoding, Encoding::LiteralWithIndexing | Encoding::HuffmanWithIndexing) {
+            0x40
+        } else {
+            0
+        },
+    );
     for text in [name, value] {
-        if matches!(encoding, Encoding::Huffman | Encoding::IndexedHuffman) {
+        if matches!(encoding, Encoding::Huffman | Encoding::HuffmanWithIndexing) {
             let mut huffman_coded = Vec::new();
             huffman::encode(text.as_bytes(), &mut huffman_coded);
             integer::encode(0x80, 7, huffman_coded.len(), block);
@@ -287,8 +290,8 @@ fn encoding() -> impl Strategy<Value = Encoding> {
     prop::sample::select(vec![
         Encoding::Literal,
         Encoding::Huffman,
-        Encoding::Indexed,
-        Encoding::IndexedHuffman,
+        Encoding::LiteralWithIndexing,
+        Encoding::HuffmanWithIndexing,
     ])
 }
 
@@ -315,7 +318,7 @@ proptest! {
                 }
                 encode_field(&mut block, encoding, &name, &value);
                 expected.push((name.clone(), value.clone()));
-                if matches!(encoding, Encoding::Indexed | Encoding::IndexedHuffman) {
+                if matches!(encoding, Encoding::LiteralWithIndexing | Encoding::HuffmanWithIndexing) {
                     model.insert(0, (name, value));
                     let size = |rows: &Pairs| -> usize {
                         rows.iter().map(|row| row.0.len() + row.1.len() + FIELD_OVERHEAD).sum()

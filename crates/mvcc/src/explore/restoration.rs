@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 /// Estimated overhead in bytes of one change in the caller's transaction, beyond the record and the compared key.
 const CHANGE_BYTES: u64 = 64;
 
-/// The changes of a range of keys, which are read in parts.
+/// The puts and deletions that restore a range of keys to an earlier revision. `next_part` returns them in parts.
 #[derive(Debug)]
 pub struct Restoration {
     view: View,
@@ -90,6 +90,7 @@ impl View {
     #[must_use]
     pub fn changed_after(&self, range: KeyRange<'_>, revision: i64) -> Option<Bytes> {
         let mut changed = None;
+        // `visit` skips the subtrees without a change at `revision + 1` or later, but can still pass unchanged keys.
         let _ = self.scope().index.visit(range, revision + 1, |key, history| {
             if history.newest().main() <= revision {
                 return ControlFlow::Continue(());
@@ -109,6 +110,7 @@ impl View {
         mut take: impl FnMut(&[u8], Option<&Item>, Option<&Item>) -> ControlFlow<()>,
     ) {
         let scope = self.scope();
+        // `visit` skips the subtrees without a change at `revision + 1` or later, but can still pass unchanged keys.
         let _ = scope.index.visit(range, revision + 1, |key, history| {
             let (old, present) = (history.at(revision), history.at(scope.revision));
             match old == present {
@@ -148,8 +150,8 @@ impl Restoration {
         Ok(leases)
     }
 
-    /// Returns the next changes, or `None` after the last ones. A part has at most `keys_max` keys. It can be empty,
-    /// because keys whose value is the same as at the revision are omitted.
+    /// Returns the next changes, or `None` after the last ones. A part has at most `keys_max` keys, which must be at
+    /// least 1. A part can be empty, because keys whose value is the same as at the revision are omitted.
     ///
     /// `bytes_max` limits the size of a transaction with these changes and a comparison for each key. It also limits
     /// the size of the old and present records that are read for the part. A part with a single key can be larger.
@@ -207,7 +209,7 @@ impl Restoration {
         Ok(Some(RestoredKey { key: difference.key, present_revision, record }))
     }
 
-    /// Returns true if the record at `present` has the same value as the record `old`.
+    /// Reads the record at `present`, and returns true if its value equals that of the encoded record `old`.
     fn has_value_of(&self, present: Location, old: &[u8]) -> Result<bool> {
         let present = match self.view.gather(&[present]) {
             Ok(records) => records,

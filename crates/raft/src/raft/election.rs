@@ -113,8 +113,8 @@ impl<S: Storage> Raft<S> {
             || planted::is(Bug::SecondVote)
             || (kind == MessageType::MsgPreVote && message.term() > self.term);
         let candidate_last_entry = EntryId { term: message.log_term(), index: message.index() };
-        // Learners vote too, because this node could have been promoted by a change that it has not
-        // yet applied.
+        // There is deliberately no check that this node is a voter. A learner must vote too, because it could have been
+        // promoted by a change that it has not yet applied.
         let granted = can_vote && self.log.is_up_to_date(candidate_last_entry);
         info!(
             id = %Hex(self.id), from = %Hex(from), ?kind, term = message.term(), granted,

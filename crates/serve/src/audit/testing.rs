@@ -51,7 +51,7 @@ impl TestLog {
     }
 }
 
-/// Returns settings that reject changes while the file cannot be written.
+/// Returns settings with which the server rejects write requests while the audit log's file cannot be written.
 pub(super) fn settings(path: &Path, rules: &str) -> AuditSettings {
     let rotation = Rotation::parse("{}").expect("the default");
     AuditSettings {

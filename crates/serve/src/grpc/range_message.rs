@@ -17,7 +17,8 @@ use http2::Buffer;
 use mvcc::LocatedRange;
 use std::ops::Range;
 
-/// The result of a range that is read while it is sent.
+/// The result of a large range request, whose records are located but not read yet. It is the input of
+/// `RangeMessage::new`.
 pub(crate) struct RangeInParts {
     pub header: ResponseHeader,
     pub records: LocatedRange,
@@ -25,7 +26,7 @@ pub(crate) struct RangeInParts {
     pub share: Option<MemoryShare>,
 }
 
-/// The message of a range response, which reads and encodes its records part by part.
+/// A range response that is being sent. It reads and encodes the records of a `RangeInParts`, one part at a time.
 #[derive(Debug)]
 pub(crate) struct RangeMessage {
     records: LocatedRange,
@@ -43,7 +44,8 @@ impl RangeMessage {
     pub(crate) fn new(range: RangeInParts) -> Self {
         let RangeInParts { header, records, share } = range;
         if let Some(share) = &share {
-            // The response is ready. From now on, the budget may close the connection if its client does not read.
+            // The response is ready, so the client must now read it. If the client reads nothing while other responses
+            // wait for memory, the server closes the connection (`budget.rs`).
             share.mark_prepared();
         }
         let (mut head, mut end) = (Vec::new(), Vec::new());

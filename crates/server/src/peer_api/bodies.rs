@@ -74,8 +74,8 @@ impl HashKvRequest {
         format!("{{\"revision\":{}}}", self.revision)
     }
 
-    /// Reads the request like Go's JSON decoder: `null` counts as `{}`, and any other value that is not an object is
-    /// invalid.
+    /// Reads the request. As in Go's JSON decoder, the body `null` counts as `{}`, and any other body that is not an
+    /// object is invalid.
     pub(crate) fn read(body: &[u8]) -> Option<Self> {
         match serde_json::from_slice(body).ok()? {
             Value::Null => Some(Self::default()),
@@ -123,7 +123,7 @@ impl HashKvResponse {
     }
 }
 
-/// The hash of the changes in a range of revisions. Only Quorate has this response.
+/// A hash of the history, that is, of the changes in a range of revisions. Only Quorate has this response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HistoryResponse {
     pub hash: u32,

@@ -81,8 +81,9 @@ struct State {
     /// The waiting requests. The iteration order of the map has no effect: requests are looked up by id, or sorted, or
     /// all receive the same error.
     by_id: FxHashMap<u64, PendingRequest>,
-    /// The deadline and the id of each request. They are in ascending order, because all requests have the same
-    /// timeout. The deadline of a completed request stays until [`Waiters::expire`] reaches it, or the queue is full.
+    /// The deadline and the id of each request. All requests have the same timeout, so the order is ascending, except
+    /// for small differences between threads that register at the same time. The deadline of a completed request stays
+    /// until [`Waiters::expire`] reaches it, or the queue is full.
     deadlines: VecDeque<(Duration, u64)>,
     /// Whether new requests are rejected.
     closed: bool,
@@ -187,14 +188,15 @@ impl Waiters {
         has_read
     }
 
-    /// Returns the earliest deadline in the queue, which can belong to a completed request. No request times out before
-    /// it, including requests that are registered later.
+    /// Returns the first deadline in the queue, which can belong to a completed request. `expire` sends no timeout
+    /// before this time, even to requests that are registered later.
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         self.lock().deadlines.front().map(|(deadline, _)| *deadline)
     }
 
     /// Fails all proposals and membership changes with ids up to `last`, but no reads. The leader to which they were
-    /// proposed has failed, so it is unknown whether they will be applied.
+    /// proposed has failed, so it is unknown whether they will be applied. Reads keep waiting, because the driver
+    /// repeats the request for their read index.
     pub(crate) fn fail_lost(&self, now: Duration, last: u64) {
         let mut state = self.lock();
         let is_lost = |id: u64, request: &PendingRequest| {
@@ -244,8 +246,8 @@ impl Waiters {
                 if was_dropped || timed_out {
                     self.metrics.proposals_failed.inc();
                 }
-                // Compat: this metric counts every request that was not dropped as successful, even if its result is an
-                // error.
+                // Compat: `metrics.requests` counts every request that was not dropped as successful, even if its
+                // result is an error.
                 self.metrics.requests.of(op).record(!was_dropped, took);
                 if self.metrics.stages.is_slow(took) && answer.is_ok() {
                     let id = apply::request_id(&data);

@@ -47,8 +47,9 @@ pub(crate) struct Stages<W, A> {
 }
 
 /// Runs the driver until the member stops or a stage exits. Returns the error of a stage that ran on this thread.
+/// `ports` contains the driver's ends of its channels.
 ///
-/// After each turn, the other tasks of the thread run: they exchange messages with the other members.
+/// After each turn, the other tasks of the thread run: they exchange messages with the peers.
 ///
 /// If the member has no peers, this thread also writes the log, and waits for the disk. This saves three thread
 /// switches for a single request, and requests that arrive during a sync still share the next sync. If the member has
@@ -67,7 +68,8 @@ pub(crate) async fn run<W: Stage, A: Stage>(
         let proposals = driver_loop.batch.iter().map(count_proposals).sum();
         let started = Instant::now();
         let turn = driver_loop.run_turn(ports, stages)?;
-        // On a member without peers, such a turn has synced the log. Other members do not use the measurement.
+        // If a turn had proposals and ran a stage, a member without peers has normally synced the log in it. So record
+        // the duration of the turn as that of a sync. A member with peers does not use this measurement.
         if proposals > 0 && turn == Turn::RanStage {
             group_commit.record_sync(started.into_std(), proposals, ports.inputs.len());
         }
@@ -82,10 +84,12 @@ pub(crate) async fn run<W: Stage, A: Stage>(
                     let delay = wake_at.saturating_sub(driver_loop.output_handler.now());
                     Instant::now() + delay
                 });
-                let RaftState { lead, leads, .. } = driver_loop.driver.raft_state();
-                // An idle driver needs no ticks. A follower can delay a tick until its next message (`tick_timer.rs`).
+                let RaftState { lead: leader_id, leads: is_leader, .. } =
+                    driver_loop.driver.raft_state();
+                // An idle driver needs no ticks. The argument of `wake_at` is true for a follower that knows its
+                // leader. Such a follower can delay a tick until its next message (`tick_timer.rs`).
                 let next_tick = (!driver_loop.driver.is_idle())
-                    .then(|| tick_timer.wake_at(lead != raft::NONE && !leads));
+                    .then(|| tick_timer.wake_at(leader_id != raft::NONE && !is_leader));
                 let deadline = next_tick.into_iter().chain(next_step).min();
                 wait_for_work(ports, &mut wake_timer, deadline).await;
             }
@@ -203,15 +207,16 @@ impl<O: OutputHandler> DriverLoop<O> {
             }
         }
         let entries = || applies.iter().flat_map(|apply| &apply.entries);
-        // Other members wait for messages of this thread, so it must not apply entries that can take long.
+        // The peers wait for messages of this thread, so it must not apply entries that can take long.
         let is_quick = || {
             applies.iter().all(|apply| apply.snapshot.is_none())
                 && entries().all(|entry| apply::is_quick(entry.data()))
         };
         let entry_count = entries().count();
-        // This thread can send the responses to clients itself, which saves waking the tasks of their connections. But
-        // without peers, it also syncs the log. If it then sent the responses of concurrent requests one after the
-        // other, it would delay the later responses and the next sync.
+        // This thread can send the responses to clients itself, which saves waking the tasks of their connections. A
+        // member with peers always does so. A member without peers does so only for a single entry, and only if no
+        // input waits. Its thread also syncs the log, so sending several responses in a row would delay both the later
+        // responses and the next sync.
         let sends_responses =
             !driver.is_single_member() || (entry_count == 1 && ports.inputs.is_empty());
         let mut connections = WokenTasks::default();
