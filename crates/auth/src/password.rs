@@ -61,7 +61,7 @@ fn canonical_hash(stored: &[u8]) -> Option<String> {
     Some(format!("$2b${cost}${}{hash}", BCRYPT_BASE64.encode(salt)))
 }
 
-/// Decodes the base64 text of a hashed password in an entry.
+/// Decodes a password hash from the base64 text in a raft log entry. Returns `None` if the text is not valid base64.
 ///
 /// Compat: Go's decoder ignores line breaks anywhere, and unused bits of the last character. A
 /// stricter decoder would reject entries that etcd's members apply.
@@ -88,7 +88,8 @@ const fn lenient(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurp
 /// Compat: each member of etcd uses a random salt, so their stores differ. Quorate derives the salt from the three
 /// arguments, so that all members that run Quorate store the same hash.
 pub(crate) fn hash_from_entry(name: &str, password: &str, revision: u64) -> Option<String> {
-    // Bytes that are not valid UTF-8 are escaped in passwords as in names. Restore the original bytes.
+    // The password in the entry can contain bytes that are not valid UTF-8. In `password`, each such byte is replaced
+    // by an escape character (see `names.rs`). Restore the original bytes.
     let password = name_to_bytes(password);
     let salt_input = [&revision.to_be_bytes(), name.as_bytes(), &[0], &*password].concat();
     let mut salt = [0; 16];

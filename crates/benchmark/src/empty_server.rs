@@ -1,8 +1,8 @@
 //! `empty-server`: responds to all calls of the KV and Lease services without storing anything.
 //!
 //! The server uses tonic with default settings, and one thread per core. It is a baseline: under the same load as a
-//! real server, its resource usage shows the cost of gRPC alone, with a general-purpose library. A real server can only
-//! cost less if it avoids the overhead of such a library.
+//! real server, its resource usage shows the cost of gRPC alone, with a general-purpose library. To cost less than
+//! this baseline, a real server must avoid the overhead of such a library.
 
 use crate::args::EmptyServer;
 use anyhow::{Context as _, Result};
@@ -62,6 +62,7 @@ struct Empty;
 type GrpcResult<T> = Result<Response<T>, Status>;
 
 /// Returns a header with numbers as large as those of a recently created cluster, so that its size is realistic.
+/// The result is always `Some`, because the `header` field of each response is an `Option`.
 #[allow(clippy::unnecessary_wraps, reason = "the type of the field in messages")]
 fn header() -> Option<ResponseHeader> {
     Some(ResponseHeader {

@@ -1,4 +1,4 @@
-//! The settings as text, by flag, before `check.rs` converts them to values.
+//! The settings as text, keyed by flag, before `check.rs` converts them to values.
 //!
 //! `parse.rs` and `file.rs` first collect the settings in [`CollectedSettings`]. [`RawSettings::apply`] then replaces
 //! flags of earlier versions with the present ones, adds notes for the log about settings without effect, and rejects
@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The settings that were set, by flag. Numbers are decimal, and booleans are `true` or `false`.
+/// A map from each flag that was set to its value as text. Numbers are decimal, and booleans are `true` or `false`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RawSettings {
     values: BTreeMap<Flag, String>,
@@ -38,8 +38,8 @@ pub(super) struct FileSettings {
     pub(super) path: String,
     /// The allowed common names of client certificates. No flag sets them.
     pub(super) client_allowed_cns: Vec<String>,
-    /// The lists in the file, by flag. Unlike on the command line, their items can contain commas, as in the common
-    /// name `Doe, Jane`.
+    /// The lists in the file, keyed by flag. Unlike on the command line, their items can contain commas, as in the
+    /// common name `Doe, Jane`.
     pub(super) lists: BTreeMap<Flag, Vec<String>>,
 }
 
@@ -105,8 +105,8 @@ impl RawSettings {
         raw.apply(collected)
     }
 
-    /// Replaces flags of earlier versions with the present ones, adds notes about settings without effect, and rejects
-    /// flags that request a removed feature.
+    /// Stores the collected settings, and migrates them to the present version: replaces flags of earlier versions,
+    /// adds notes about settings without effect, and rejects flags that request a removed feature.
     pub(super) fn apply(
         mut self,
         CollectedSettings { flags, old_flags, notes }: CollectedSettings,
@@ -148,9 +148,9 @@ impl RawSettings {
         }
         for (flag, value) in &self.values {
             let name = flag.name();
-            // `actual` is the value that describes what the server does, regardless of the flag.
-            if let Effect::Ignored(actual, why) = flag.row().effect
-                && value != actual
+            // The server ignores some flags, and behaves as if they had a fixed value. Add a note for any other value.
+            if let Effect::Ignored(fixed_value, why) = flag.row().effect
+                && value != fixed_value
             {
                 self.notes.push(Note::no_effect(format!("--{name}"), why));
             }
@@ -196,7 +196,7 @@ impl AnyFlag {
         }
     }
 
-    /// Returns the type of the value, and the default.
+    /// Returns the type of the flag's value, and the flag's default.
     pub(super) fn kind(self) -> (Kind, &'static str) {
         match self {
             Self::Flag(flag) | Self::Old(_, Successor::Renamed(flag)) => {
@@ -211,7 +211,7 @@ impl AnyFlag {
 }
 
 impl CollectedSettings {
-    /// Parses and stores a value. An error has the same text as in Go.
+    /// Parses and stores a value. An error has the same text as in etcd, which uses Go's package `flag`.
     pub(super) fn parse(&mut self, flag: AnyFlag, value: &str) -> Result<(), String> {
         let (kind, default) = flag.kind();
         let parsed = match flag {

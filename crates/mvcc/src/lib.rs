@@ -4,13 +4,14 @@
 //! The crate keeps an index of all revisions in memory, and their records in `backend`. It does not know leases and
 //! users; the caller passes the [`Changes`] of a transaction to the parts of the server that need them.
 //!
-//! The index is a copy-on-write tree. The writer changes the tree under its own root, and publishes the changes by
-//! replacing the root that new readers receive. Start reading at [`Mvcc`], which writes, and [`View`], which reads.
-//! [`restore`] creates both:
+//! The index is a copy-on-write tree. The writer has a private root, so readers do not see its changes. It publishes
+//! them by replacing the root that new readers receive. For each revision, the index has the *location* of the record:
+//! its position in `backend`. Start reading at [`Mvcc`], which writes, and [`View`], which reads. [`restore`] creates
+//! both from the records in `backend`:
 //!
 //! ```text
 //!   apply --> Mvcc --begin--> Txn --- records ---> backend::Store
-//!              |  index (own root)                      |
+//!              |  index (private root)                  |
 //!              | publish: one swap of a root            | commit
 //!              v                                        v
 //!            Views --latest--> View --- locations -> backend::Reader
@@ -20,7 +21,10 @@
 //!   or the order of a hash map.
 //! - Readers see the changes of complete batches of log entries, in order. They never wait for the writer, except while
 //!   it replaces the pointer to the latest state.
-//! - No record is removed that a read at the compact revision or later needs.
+//! - A record is kept as long as a read at the compact revision or later needs it.
+//!
+//! `Restoration` and `RestoredKey` are unrelated to `restore`: they describe the changes that return keys to an earlier
+//! revision. The module `parts` reads a large range in parts (`LocatedRange`).
 
 mod changes;
 mod compact;

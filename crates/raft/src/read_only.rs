@@ -1,4 +1,4 @@
-//! Reads that wait until a quorum confirms the leader (thesis section 6.4).
+//! Reads that wait until a quorum confirms the leader (section 6.4 of Ongaro's thesis on raft).
 //!
 //! Reads are numbered in order of arrival. While reads are waiting, every heartbeat contains the number of the latest
 //! one, and followers return it in their responses. A read is confirmed once a quorum has returned its number or a

@@ -17,8 +17,8 @@ pub struct DoubleBarrier {
     name: Vec<u8>,
     /// Number of programs that must enter before the barrier opens.
     count: usize,
-    /// The key of this program. It is set before the key is created, so that a repeated call uses the same key after an
-    /// error, and reset after the key is deleted.
+    /// The key of this program. The field is set before the key is created, and cleared after the key is deleted. So a
+    /// call that is repeated after an error uses the same key.
     own_key: Option<Vec<u8>>,
     has_entered: bool,
     /// The revision at which this program deleted its key to leave, or `None` if it has not done so since it entered.
@@ -39,19 +39,19 @@ impl DoubleBarrier {
     }
 
     /// Returns the name of the barrier, followed by `suffix`.
-    fn key_below(&self, suffix: &str) -> Vec<u8> {
+    fn name_with(&self, suffix: &str) -> Vec<u8> {
         [&self.name[..], suffix.as_bytes()].concat()
     }
 
     /// Returns the keys of the programs that have entered and not left, oldest first.
     async fn entered(&self) -> Result<RangeResponse> {
-        let all = self.client().get(self.key_below("/waiters/")).prefix();
+        let all = self.client().get(self.name_with("/waiters/")).prefix();
         all.sort(SortTarget::Create, SortOrder::Ascend).await
     }
 
     /// Creates the key of this program, unless an earlier call has created it. Returns the key and its create revision.
     async fn create_own_key(&mut self) -> Result<(Vec<u8>, i64)> {
-        let (lease, waiters) = (self.session.lease(), self.key_below("/waiters/"));
+        let (lease, waiters) = (self.session.lease(), self.name_with("/waiters/"));
         loop {
             let key = self.own_key.get_or_insert_with(|| unique_key(&waiters)).clone();
             let absent = Compare::version(&*key).equal(0);
@@ -70,9 +70,12 @@ impl DoubleBarrier {
 
     /// Waits until `count` programs have entered. After an error, it can be called again.
     ///
+    /// The wait does not end if the session expires. This program then no longer counts, but the call still returns
+    /// `Ok` when other programs open the barrier.
+    ///
     /// # Errors
-    /// [`Error::Invalid`] if `count` other programs have entered already, [`Error::LeaseLost`] if the session has
-    /// expired after the key was created, and the errors of the store.
+    /// [`Error::Invalid`] if `count` other programs have entered already, [`Error::LeaseLost`] if the session expires
+    /// between the creation of this program's key and the start of the wait, and the errors of the store.
     pub async fn enter(&mut self) -> Result<()> {
         self.left_at = None;
         let (own_key, own_revision) = self.create_own_key().await?;
@@ -86,10 +89,10 @@ impl DoubleBarrier {
                 return Err(Error::Invalid("too many clients".to_owned()));
             }
             Some(index) if index + 1 == self.count => {
-                self.client().put(self.key_below("/ready"), "").await?;
+                self.client().put(self.name_with("/ready"), "").await?;
             }
             Some(_) => {
-                let ready = self.key_below("/ready");
+                let ready = self.name_with("/ready");
                 loop {
                     let found = self.client().get(&*ready).await?;
                     // A `ready` key that is older than this program's key remains from an earlier use of the barrier.
@@ -124,16 +127,16 @@ impl DoubleBarrier {
     }
 
     /// Waits until all programs have deleted their keys. The program with the oldest key waits for the deletion of all
-    /// other keys, and deletes its own last. Every other program deletes its key at once, and waits for the deletion of
-    /// the oldest key.
+    /// other keys, and deletes its own last. Each of the other programs deletes its key at once, and waits for the
+    /// deletion of the oldest key.
     async fn leave_together(&mut self, own_key: &[u8]) -> Result<()> {
         loop {
             let mut found = self.entered().await?;
             let next_revision = revision_of(&found) + 1;
             let has_own_key = found.kvs.iter().any(|kv| *kv.key == *own_key);
             if !has_own_key {
-                // `left_at` is unset if the response to the deletion was lost, or the session has expired. The
-                // revision of this read, the first one without the key, is then used instead.
+                // `left_at` is still `None` if the response to the deletion was lost, or the session has expired. Then
+                // use the revision of this read, which is the first read without the key.
                 let left_at = *self.left_at.get_or_insert(revision_of(&found));
                 found.kvs.retain(|kv| kv.create_revision <= left_at);
             }
@@ -145,7 +148,7 @@ impl DoubleBarrier {
                 // The last program also deletes `ready`, which closes the barrier for its next use.
                 let exists = Compare::create_revision(own_key).equal(oldest.create_revision);
                 let txn = self.client().txn().when(exists);
-                txn.then(Delete::new(self.key_below("/ready"))).then(Delete::new(own_key)).await?;
+                txn.then(Delete::new(self.name_with("/ready"))).then(Delete::new(own_key)).await?;
                 return Ok(());
             }
             if !is_oldest && has_own_key {

@@ -21,8 +21,8 @@ limits::limit! {
 /// The fixed cost of visiting a key, in addition to the length of its name. The unit is that of `SEARCH_STEP_BYTES`.
 const KEY_COST: usize = 32;
 
-/// The divisor for the cost of the names in a skipped leaf. A leaf of the index stores its names concatenated. If a
-/// word does not occur in them, the whole leaf is skipped, which is faster than searching each name.
+/// A leaf of the index stores its names concatenated. If a word does not occur in them, the search skips the whole
+/// leaf. That is faster than searching each name, so the cost of these names is their length divided by this number.
 const SKIP_DISCOUNT: usize = 4;
 
 /// The words that a name must contain.
@@ -123,8 +123,8 @@ impl SearchText {
         Self { words: text.split_whitespace().map(word).collect(), match_case }
     }
 
-    /// Returns false if certainly none of the `names` matches, and true if one may match. The names follow each other
-    /// without separators.
+    /// Returns true if one of the `names` may match. A result of false guarantees that there is no match. The names are
+    /// concatenated without separators.
     fn can_match_any(&self, names: &[u8], folded: &mut Vec<u8>) -> bool {
         // Names need not be valid UTF-8. The last bytes of one name and the first bytes of the next could form a
         // letter, which `fold` would change. That could hide a match, so a search that ignores case returns true if
@@ -162,7 +162,8 @@ fn fold(name: &[u8], folded: &mut Vec<u8>) {
 }
 
 /// Returns the same letter for all forms that differ only in case, such as the three forms of the Greek sigma.
-/// Conversions to several letters are not applied, so the German sharp s is not equal to `SS`.
+/// Conversions to several letters are not applied, so the German sharp s is not equal to `SS`. Unlike in
+/// Unicode's simple case folding, the Turkish dotless i equals `i`, because both have the upper case `I`.
 fn fold_letter(letter: char) -> char {
     let upper = single(letter.to_uppercase()).unwrap_or(letter);
     single(upper.to_lowercase()).unwrap_or(upper)

@@ -20,8 +20,8 @@ fn initial_len(max: usize, min: usize) -> usize {
 pub struct IndexBuilder {
     /// The leaves in order, each with the separator between it and the previous leaf.
     finished_leaves: Vec<(Vec<u8>, Child)>,
-    /// The current leaf. Its memory is reused, and finished leaves are copied from it. Growing each leaf separately
-    /// would take half of the time that a member needs to start.
+    /// The scratch buffer in which each leaf is built. `end_leaf` copies the finished leaf, and clears the buffer for
+    /// the next one. Growing a new buffer for each leaf would take half of the time that a member needs to start.
     leaf: Leaf,
     /// The separator before the current leaf; empty for the first leaf.
     sep: Vec<u8>,
@@ -31,8 +31,8 @@ pub struct IndexBuilder {
 impl IndexBuilder {
     /// Adds a key, which must be greater than the previous ones, with its revisions in ascending order. Does nothing if
     /// there are no revisions.
-    pub fn push(&mut self, key: &[u8], items: &[Item]) {
-        if items.is_empty() {
+    pub fn push(&mut self, key: &[u8], revisions: &[Item]) {
+        if revisions.is_empty() {
             return;
         }
         // Even a few keys can together exceed the size limit of a leaf.
@@ -41,7 +41,7 @@ impl IndexBuilder {
             self.end_leaf();
             self.sep = sep;
         }
-        self.leaf.append_key(key, items);
+        self.leaf.append_key(key, revisions);
         self.key_count += 1;
     }
 

@@ -95,8 +95,9 @@ impl Decoder {
         Decoder { position: Position::default(), from, to, partial: None }
     }
 
-    /// Removes and returns the first message in `input`. Returns `None` if the message is incomplete. The received part
-    /// of a continuation is removed from `input` nevertheless, and kept for the next call.
+    /// Removes and returns the first message in `input`. Returns `None` if the message is incomplete. If the incomplete
+    /// message is a continuation, the decoder removes the complete entries from `input`, and keeps them for the next
+    /// call.
     ///
     /// # Errors
     /// If the bytes are not a valid frame, or the message exceeds `STREAM_MESSAGE_BYTES_MAX`.

@@ -19,9 +19,11 @@ use std::future::poll_fn;
 /// The views through which clients access keys.
 #[derive(Debug)]
 pub(super) struct KeyViews {
-    /// A client with a time limit, for the proxy's own requests: shared watches, leasing, health checks and the like.
+    /// The `Client` for the proxy's own requests to the members: shared watches, leasing, health checks and the like.
+    /// It has a time limit.
     pub(super) client: Client,
-    /// Executes the calls of clients. It has no time limit: a call ends when its client stops waiting.
+    /// The `Client` that executes the calls that the proxy receives. It has no time limit: a call ends when the remote
+    /// caller stops waiting.
     pub(super) call_client: Client,
     /// The prefix that is added to each key; empty if there is no namespace.
     pub(super) namespace: String,
@@ -47,8 +49,9 @@ impl KeyViews {
             || (is_time_to_live && !self.namespace.is_empty())
     }
 
-    /// Returns true if clients may access the members' keys only through these views: because they are restricted to a
-    /// namespace, or because the proxy caches keys and must see all changes.
+    /// Returns true if the proxy must control the access to keys: because its clients are restricted to a namespace, or
+    /// because it caches keys and must see all changes. KV calls must then use these views, and unknown methods are
+    /// rejected. Watches, locks and elections do not use the views, and apply the namespace themselves.
     pub(super) fn is_exclusive(&self) -> bool {
         !self.namespace.is_empty() || self.leasing.is_some()
     }
@@ -138,10 +141,11 @@ const CLUSTER_SERVICES: [&str; 5] = [
     "grpc.health.v1.Health/",
 ];
 
-/// Returns true for a method that concerns the whole cluster, and is forwarded regardless of the views: `Compact`, and
-/// the methods of `CLUSTER_SERVICES`. This includes the few that the proxy may handle itself, such as `LeaseTimeToLive`
-/// with a namespace, so the caller must check for those first. Returns false for unknown paths, because a member may
-/// serve keys there, as its JSON gateway does.
+/// Returns true for a method that concerns the whole cluster: `Compact`, and the methods of `CLUSTER_SERVICES`. Returns
+/// false for unknown paths, because a member may serve keys there, as its JSON gateway does.
+///
+/// The proxy handles a few of these methods itself, such as `LeaseTimeToLive` with a namespace, so the caller must
+/// check for those first. The others are forwarded, even with a namespace or leasing.
 pub(super) fn is_cluster_wide_method(path: &str) -> bool {
     let method = path.strip_prefix('/').and_then(Method::by_name);
     method.is_some_and(|Method { name, .. }| {

@@ -1,5 +1,5 @@
 //! The service Usage: which clients, prefixes and users cause the load of this member, and which keys need the space in
-//! its store.
+//! its store. With authentication, only users with the role `root` may call it (`Admin` in `methods.rs`).
 
 mod periods;
 pub(super) mod requests;
@@ -39,13 +39,13 @@ pub(crate) async fn activity(
         return Err(invalid("group: choose CLIENT, PREFIX or USER"));
     };
     let (limit, duration) = (rows_max(request.limit)?, period_duration(request.period)?);
-    let (usage, state) = (&call.resources().usage, &call.resources().usage_requests);
+    let (usage, service_state) = (&call.resources().usage, &call.resources().usage_requests);
     // Without a period, the response has the statistics since the start of the member (`only_recent` is false).
     let (response, period) = if duration.is_zero() {
-        (block_in_place(|| usage.activity(group, false, limit)), state.start.elapsed())
+        (block_in_place(|| usage.activity(group, false, limit)), service_state.start.elapsed())
     } else {
         let read = |period| (usage.activity(group, true, limit), period);
-        state.periods.wait(usage, duration, read).await
+        service_state.periods.wait(usage, duration, read).await
     };
     let header = Some(call.server().headers().at(call.server().revision()));
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
@@ -73,7 +73,7 @@ pub(crate) async fn storage(
     let query =
         SizeQuery { prefix: request.prefix, depth: depth.max(1), rows: rows_max(request.limit)? };
     let resources = call.resources();
-    // Only one scan of the keys runs at a time, because several would slow down the member.
+    // The mutex `visit` allows only one scan of the keys at a time, because several would slow down the member.
     let scan_guard = Arc::clone(&resources.usage_requests.visit).lock_owned().await;
     let view = resources.server().view();
     let header = Some(resources.server().headers().at(view.revision()));

@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde_json::json;
 use server::Server;
 
-/// Returns the variables as JSON. Compat: the names, their order and the line breaks are the same as in etcd.
+/// Returns the variables as JSON. Compat: the top-level names, their order and the line breaks are the same as in etcd.
 pub(super) async fn vars(server: &Server) -> Response {
     let process = tokio::task::spawn_blocking(Process::read).await.unwrap_or_default();
     let arguments: Vec<String> =

@@ -15,8 +15,8 @@ use std::time::Instant;
 pub(crate) struct WakingSender<T> {
     /// `None` only in `drop`.
     sender: Option<Sender<T>>,
-    /// [`WakingSender::try_send`] rejects an item if this number of items waits; `send` ignores the limit. It is
-    /// `usize::MAX` unless the channel comes from [`WakingSender::for_requests`].
+    /// [`WakingSender::try_send`] rejects an item if the channel already has this many items; `send` ignores the limit.
+    /// It is `usize::MAX` unless the channel comes from [`WakingSender::for_requests`].
     items_max: usize,
     wake: Unparker,
 }
@@ -28,8 +28,8 @@ impl<T> WakingSender<T> {
 
     /// Creates a channel for requests that contain a sender for their reply. When the receiver is dropped, the queued
     /// requests are dropped too, so the requesters learn that there is no reply. A bounded channel of
-    /// `crossbeam_channel` would keep the requests. So this channel is unbounded, and `try_send` enforces `items_max`.
-    /// Threads that send at the same time can exceed that limit by one each.
+    /// `crossbeam_channel` would keep the requests after its receiver is dropped. So this channel is unbounded, and
+    /// `try_send` enforces `items_max`. Threads that send at the same time can exceed that limit by one each.
     #[allow(clippy::disallowed_methods, reason = "`try_send` has a limit")]
     pub(crate) fn for_requests(items_max: usize, parker: &Parker) -> (Self, Receiver<T>) {
         let (sender, receiver) = unbounded();

@@ -1,8 +1,8 @@
 //! Loads the keys for signed tokens (JWT) from the files in the options `pub-key` and `priv-key`, and creates and
 //! verifies signatures with them. A "method" is the name of a signing algorithm, such as `RS256`.
 //!
-//! This module accepts more files than etcd does. A PEM file can contain text, parameters and other keys before the
-//! key, and its lines can be indented. A private key can be in PKCS#8, PKCS#1 or SEC1, and a public key in SPKI, in
+//! This module accepts more file formats than etcd does. A PEM file can contain text, parameters and other keys before
+//! the key, and its lines can be indented. A private key can be in PKCS#8, PKCS#1 or SEC1, and a public key in SPKI, in
 //! PKCS#1 or in a certificate. A key that cannot be used causes an error at the start, and not at the first login.
 //!
 //! The cryptography is that of `aws-lc-rs`, which is also used for TLS.
@@ -17,7 +17,7 @@ use x509_parser::public_key::{PublicKey, RSAPublicKey};
 /// The minimum size of an RSA key, in bits.
 const RSA_BITS_MIN: usize = 2048;
 
-/// The algorithm of a signing method with a private and a public key (RFC 7518, section 3.1).
+/// An asymmetric signing algorithm: the private key signs, and the public key verifies (RFC 7518, section 3.1).
 #[derive(Clone, Copy)]
 enum Algorithm {
     Rsa(&'static signing::RsaSignatureEncoding, &'static signing::RsaParameters),
@@ -44,7 +44,7 @@ enum Public {
     Key(ParsedPublicKey),
 }
 
-/// Returns the algorithm of a signing method with a shared secret, or `None` for other methods.
+/// Returns the HMAC algorithm with the name `method`, or `None` if there is none. HMAC uses a shared secret.
 fn hmac_algorithm(method: &str) -> Option<hmac::Algorithm> {
     Some(match method {
         "HS256" => hmac::HMAC_SHA256,
@@ -54,7 +54,7 @@ fn hmac_algorithm(method: &str) -> Option<hmac::Algorithm> {
     })
 }
 
-/// Returns the algorithm of a signing method with a private and a public key, or `None` for other methods.
+/// Returns the asymmetric algorithm with the name `method`, or `None` if there is none.
 fn algorithm(method: &str) -> Option<Algorithm> {
     use Algorithm::{Ecdsa, Ed25519, Rsa};
     Some(match method {
@@ -187,7 +187,7 @@ impl Algorithm {
         let der = certificate.as_ref().map_or(der, |(_, found)| found.public_key().raw);
         let key = match self {
             Self::Rsa(_, algorithm) => {
-                // Bytes that are not an RSA key pass this check, and `ParsedPublicKey::new` rejects them.
+                // If `der` is not an RSA key, assume a valid size, so that `ParsedPublicKey::new` rejects it below.
                 let bits = rsa_bits(der).unwrap_or(RSA_BITS_MIN);
                 if bits < RSA_BITS_MIN {
                     return Err(format!(

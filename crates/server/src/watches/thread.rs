@@ -23,7 +23,8 @@ use std::time::{Duration, Instant};
 /// Time until the thread tries again to send responses and past events that did not fit into a full outbox.
 const BLOCKED_RETRY: Duration = Duration::from_millis(10);
 
-/// The state of the watch thread: the hub, and the receiver of its queue.
+/// The state of the watch thread: the hub, and the receiver of its queue. It is a *stage* (see `crate::stages`): a
+/// struct without its own thread. `spawn` runs it on the watch thread, and simulations call its methods directly.
 pub(crate) struct HubStage {
     pub(super) hub: Hub<Box<dyn WatchOutbox>>,
     /// Provides the latest published state of the store.
@@ -34,8 +35,8 @@ pub(crate) struct HubStage {
     pub(super) streams: OpenStreams,
 }
 
-/// Creates the stage, and the senders of its queue. `revision` is the store's current revision, and `compacted` is the
-/// revision of its last compaction.
+/// Creates a `HubStage`, and the senders of its queue. `revision` is the store's current revision, and `compacted` is
+/// the revision of its last compaction.
 pub(crate) fn stage(
     shared: &Arc<Shared>,
     revision: i64,
@@ -96,8 +97,9 @@ impl HubStage {
         true
     }
 
-    /// Sends waiting responses, and events to one of the lagging watchers. Returns true if there are lagging watchers,
-    /// but none of them could receive events, because their outboxes are full.
+    /// Sends waiting responses, and events to one of the lagging watchers. Returns true if catching up is blocked:
+    /// there are lagging watchers, and all their outboxes are full. In contrast, `Hub::catch_up` returns true if it has
+    /// made progress.
     pub(crate) fn catch_up(&mut self) -> bool {
         self.hub.flush();
         let has_advanced = self.hub.has_lagging() && self.hub.catch_up(&self.views.latest());
@@ -134,7 +136,7 @@ impl HubStage {
     }
 }
 
-/// Updates the metrics with the numbers of streams, watchers, and lagging watchers.
+/// Updates the metrics with the numbers of streams, watchers, and lagging watchers (the gauge `behind`).
 fn update_metrics(counts: [usize; 3], metrics: &WatchMetrics) {
     let signed = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
     let [streams, watchers, lagging] = counts.map(signed);
@@ -158,9 +160,9 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    /// A client that starts to read when `reads` is set.
+    /// A client that starts to read when `is_reading` is set.
     struct LateClient {
-        reads: Arc<AtomicBool>,
+        is_reading: Arc<AtomicBool>,
         /// The number of calls of `try_send` that failed because the client did not read yet.
         failed_sends: Arc<AtomicUsize>,
         responses: Sender<WatchItem>,
@@ -168,7 +170,7 @@ mod tests {
 
     impl WatchOutbox for LateClient {
         fn has_room(&self) -> bool {
-            self.reads.load(Ordering::SeqCst)
+            self.is_reading.load(Ordering::SeqCst)
         }
 
         fn try_send(&mut self, item: WatchItem) -> Result<(), WatchItem> {
@@ -190,11 +192,11 @@ mod tests {
         for (start_revision, past_events) in [(0, None), (2, Some(1))] {
             let (watches, _changes, stage) = stage(single.member.shared(), 2, 0);
             let thread = spawn(stage);
-            let (reads, failed_sends) =
+            let (is_reading, failed_sends) =
                 (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
             let (responses, received) = bounded(9);
             let client = LateClient {
-                reads: Arc::clone(&reads),
+                is_reading: Arc::clone(&is_reading),
                 failed_sends: Arc::clone(&failed_sends),
                 responses,
             };
@@ -209,7 +211,7 @@ mod tests {
                 );
                 std::thread::yield_now();
             }
-            reads.store(true, Ordering::SeqCst);
+            is_reading.store(true, Ordering::SeqCst);
             let created = received.recv_timeout(TIMEOUT);
             assert!(matches!(created, Ok(WatchItem::Created { .. })), "{created:?}");
             if let Some(count) = past_events {
@@ -226,8 +228,8 @@ mod tests {
         let single = SingleMember::start(crate::Config::default());
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);
         let (responses, received) = bounded(9);
-        let (reads, failed_sends) = (Arc::new(AtomicBool::new(true)), Arc::default());
-        let stream = watches.open(Box::new(LateClient { reads, failed_sends, responses }));
+        let (is_reading, failed_sends) = (Arc::new(AtomicBool::new(true)), Arc::default());
+        let stream = watches.open(Box::new(LateClient { is_reading, failed_sends, responses }));
         stream.commands().create(WatchOptions { key: "key".into(), ..<_>::default() });
         assert!(stage.process_inputs(None));
         // The counts are those of streams, watchers and lagging watchers.
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn one_call_of_take_drains_a_full_input_queue() {
+    fn one_call_of_process_inputs_drains_a_full_input_queue() {
         let _limit = WATCH_INPUTS_MAX.set(3);
         let single = SingleMember::start(crate::Config::default());
         let (watches, _changes, mut stage) = stage(single.member.shared(), 1, 0);

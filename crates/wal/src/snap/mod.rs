@@ -65,12 +65,12 @@ pub enum Error {
         index: u64,
     },
 
-    /// The connection to the sender of a database failed before the end.
+    /// The connection to the sender of a database failed before the transfer was complete.
     #[error("cannot receive the snapshot database for index {index}: {reason}")]
     Receive {
         /// Index of the snapshot.
         index: u64,
-        /// Error message of the reader.
+        /// The error message from reading the connection.
         reason: String,
     },
 }
@@ -144,6 +144,7 @@ impl Snapshotter {
     /// # Errors
     /// [`Error::Disk`].
     pub fn purge(&self, max: usize) -> Result<()> {
+        // `read_dir` sorts the names, and their numbers have a fixed width, so the oldest snapshot is first.
         let names = self.fs.read_dir(&self.dir)?;
         let snaps: Vec<_> = names.iter().filter(|name| parse_snap_name(name).is_some()).collect();
         for name in &snaps[..snaps.len().saturating_sub(max)] {

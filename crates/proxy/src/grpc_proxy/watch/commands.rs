@@ -1,5 +1,5 @@
-//! The commands for the task of a group (`group.rs`). A *group* consists of the clients' watches of the same keys,
-//! which share one watch at a member. A *watcher* is one of these clients' watches.
+//! The commands for the task of a group (`group.rs`). A *watcher* is a watch that a client has created at the proxy. A
+//! *group* consists of the watchers of the same keys, which share one watch at a member.
 
 use super::client_watch::{ClientWatch, ProgressRequest};
 use std::collections::VecDeque;
@@ -43,7 +43,7 @@ impl Commands {
         self.0.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a command, and returns `None`. If the group has ended, returns the command instead of adding it.
+    /// Adds a command to the queue. Returns `None` on success. If the group has ended, returns the rejected command.
     pub(super) fn push(&self, command: Command) -> Option<Command> {
         let mut queue = self.queue();
         if queue.is_closed {

@@ -2,6 +2,9 @@
 //! or a failed watch must not affect the other clients.
 //!
 //! As in etcd, a response with the watch id -1 concerns the whole stream, such as the response to a progress request.
+//!
+//! A *separate watch* is a watch at a member for a single client. The proxy starts one if the client's queue is full,
+//! or if the client needs events that are older than the history of the shared watch.
 
 use super::super::group::{PENDING_PROGRESS_MAX, SHARED_PROGRESS_INTERVAL, SHARED_WATCH_HISTORY};
 use super::*;
@@ -92,9 +95,9 @@ async fn a_slow_client_affects_no_other_client_and_is_notified_of_a_failure() {
     let watches = watches(&server);
     let (mut fast, mut slow) = (TestClient::new(&watches, 100), TestClient::new(&watches, 1));
     fast.watch(1, 0).await;
+    // The `created` response to this request fills the queue of the slow client, which does not read it yet.
     slow.watch(1, 0).await;
     assert!(fast.next().await.created);
-    // The response that confirms its watch fills the queue of the slow client.
     let revision = server.put("a", "1");
     assert_eq!(fast.next().await.events.len(), 1);
     fast.request_progress();
@@ -114,7 +117,7 @@ async fn the_id_of_a_canceled_watch_can_be_used_again() {
     assert!(client.next().await.created);
     let revision = fail_watches(&server);
     assert!(client.next().await.canceled);
-    // The client has no watch left, so it lacks no events, and the progress response has the latest revision.
+    // A client without watches is up to date, so the progress response has the latest revision.
     client.request_progress();
     assert_eq!(client.next().await.header.unwrap_or_default().revision, revision);
     client.watch(7, 0).await;
@@ -138,7 +141,7 @@ async fn the_access_check_of_a_watch_reads_a_key_in_the_namespace() {
 /// Since the start of the shared watch, the token may have expired, or its user may have lost the permission for a part
 /// of the range. So the proxy reads the range at a member for each new watch.
 #[tokio::test(start_paused = true)]
-async fn a_member_checks_each_watch_that_joins_a_running_group() {
+async fn permissions_are_checked_for_each_watch_that_joins_a_running_group() {
     let server = FakeServer::default();
     let mut client = TestClient::new(&watches(&server), 100);
     let create = |watch_id, start_revision| {
@@ -252,7 +255,8 @@ impl SlowClient {
         if canceled {
             assert!(self.canceled.remove(&watch_id), "the client has not canceled {watch_id}");
         } else if watch_id == -1 || events.is_empty() && !created {
-            // The response confirms that the client has received all changes up to this revision.
+            // The response confirms that the client has received all changes up to this revision. It applies to the
+            // watch with the id `watch_id`, or to all watches of the stream if `watch_id` is -1.
             for (_, watch) in self.expected.iter().filter(|(id, _)| [**id, -1].contains(&watch_id))
             {
                 assert_eq!(watch.missing(history, revision), [], "at {revision}: {watch:?}");
