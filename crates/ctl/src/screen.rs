@@ -130,9 +130,14 @@ pub(crate) enum Key {
     Right,
 }
 
-/// The keys that the user presses. Contains `None` if standard input is not a terminal.
+/// A receiver of the keys that the user presses.
+///
+/// After a drop, the reading thread exits only at the next key press, so the runtime must not wait for it at shutdown.
 #[derive(Debug)]
-pub(crate) struct Keys(Option<mpsc::Receiver<Key>>);
+pub(crate) struct Keys(
+    /// `None` if standard input is not a terminal.
+    Option<mpsc::Receiver<Key>>,
+);
 
 impl Keys {
     /// Moves the input of `io` to a thread that reads key presses, and leaves `io` with an empty input. If standard

@@ -80,7 +80,7 @@ pub enum Error {
     /// The client did not reply to a ping, complete the handshake, or read its responses in time.
     #[error("the client took too long {action}")]
     TimedOut {
-        /// What the client failed to do in time, as the end of the error message.
+        /// The action that the client did not complete in time. It starts with "to", as in "to answer a ping".
         action: &'static str,
     },
 }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     /// The names and codes are those of RFC 9113, section 7. `Reason` has no constant for the codes 10
-    /// (`CONNECT_ERROR`) and 12 (`INADEQUATE_SECURITY`), so they are logged as numbers.
+    /// (`CONNECT_ERROR`), 12 (`INADEQUATE_SECURITY`) and 13 (`HTTP_1_1_REQUIRED`), so they are logged as numbers.
     #[test]
     fn reasons_are_logged_with_the_names_of_the_rfc() {
         let names: Vec<String> = (0..=12).map(|code| Reason(code).to_string()).collect();

@@ -2,7 +2,8 @@
 //!
 //! [`Cluster`] is the state that raft replicates. The state machine (crate `apply`) changes it when it applies an
 //! entry, and stores it in the buckets `members`, `members_removed` and `cluster`. [`InitialCluster`] contains the
-//! members of a new cluster, as given by the flag `--initial-cluster`.
+//! members of a new cluster, as given by the flag `--initial-cluster`. `Context` is the decoded field `context` of a
+//! membership change (raft's `ConfChange`), and `parse_context` decodes it.
 //!
 //! Ids, JSON, the first log entries of a cluster, and the member list in a snapshot (`v2_dump.rs`) are encoded exactly
 //! as in etcd, because members that run etcd read them from the log and from disk.

@@ -17,20 +17,20 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 #[derive(Debug)]
 pub(crate) struct Revoked {
     path: PathBuf,
-    /// The content of the file when it was last parsed successfully, and the serial numbers in it.
-    last: Mutex<(Vec<u8>, BTreeSet<Vec<u8>>)>,
+    /// The bytes of the file when it was last parsed successfully (`.0`), and the serial numbers in them (`.1`).
+    cache: Mutex<(Vec<u8>, BTreeSet<Vec<u8>>)>,
 }
 
 impl Revoked {
     pub(crate) fn new(path: PathBuf) -> Revoked {
-        Revoked { path, last: Mutex::default() }
+        Revoked { path, cache: Mutex::default() }
     }
 
     /// Returns an error text if one of the certificates is revoked, or if the file cannot be read or parsed.
     pub(crate) fn check(&self, certificates: &[Certificate]) -> Result<(), String> {
         self.reload().map_err(|error| error.to_string())?;
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        match certificates.iter().find(|certificate| last.1.contains(&certificate.serial)) {
+        let cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        match certificates.iter().find(|certificate| cache.1.contains(&certificate.serial)) {
             None => Ok(()),
             Some(Certificate { serial, .. }) => {
                 let serial: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -41,12 +41,12 @@ impl Revoked {
 
     fn reload(&self) -> Result<(), Error> {
         let file = std::fs::read(&self.path).map_err(Error::of_file(&self.path))?;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        // `last` starts with empty content, so an empty file would look unchanged. It must be parsed, and is rejected.
-        if last.0 != file || file.is_empty() {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        // The cache starts empty, so an empty file would look unchanged. It must be parsed, and is rejected.
+        if cache.0 != file || file.is_empty() {
             let content_error = |reason| Error::Content { path: self.path.clone(), reason };
             let serials = parse_serials(&file).map_err(content_error)?;
-            *last = (file, serials);
+            *cache = (file, serials);
         }
         Ok(())
     }

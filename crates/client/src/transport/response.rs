@@ -40,8 +40,8 @@ impl ResponseReader {
     /// safe: if the future is dropped, no message is lost.
     pub(super) async fn message(&mut self, endpoint: &Arc<str>) -> Result<Option<Bytes>, Failure> {
         loop {
-            // `false`: the client accepts no compressed messages. The length is unlimited here; `Caller` checks the
-            // length of unary responses.
+            // `false`: the client accepts no compressed messages. The length is unlimited here. The type `Caller`
+            // (`call.rs`) checks the length of unary responses.
             let message = self.messages.next_message(&mut self.data, false, usize::MAX);
             if let Some(message) = message.map_err(|status| {
                 let (code, message) = (Code::Internal, status.message.into_owned());
@@ -57,6 +57,8 @@ impl ResponseReader {
                 let endpoint = Arc::clone(endpoint);
                 return Err(Failure::from_response(Error::Lost { endpoint, cause }));
             };
+            // `Failure::lost` also creates an `Error::Lost`. Unlike `from_response`, it derives from the HTTP/2 error
+            // whether the request is certainly unprocessed, and so can be retried.
             self.data = data.map_err(|error| Failure::lost(endpoint, &error))?;
             // Lets the server send more data. The result is ignored, because `release_capacity` fails only if it
             // releases more bytes than were received.

@@ -51,18 +51,19 @@ impl ProgressRequests {
 pub(super) struct ProgressFilter {
     /// Number of progress requests from before the watch whose responses can still arrive.
     pending: u32,
-    /// The server's revision when the watch started, or `i64::MAX` before the start.
-    start_revision: i64,
+    /// The server's revision when it created the watch, or `i64::MAX` until then. It is 0 in the default filter, which
+    /// is replaced when the client requests the watch.
+    revision_at_start: i64,
 }
 
 impl ProgressFilter {
     pub(super) fn new(requests: &ProgressRequests) -> ProgressFilter {
-        ProgressFilter { pending: requests.pending(), start_revision: i64::MAX }
+        ProgressFilter { pending: requests.pending(), revision_at_start: i64::MAX }
     }
 
     /// Records that the server has started the watch at this revision.
     pub(super) fn start(&mut self, revision: i64) {
-        self.start_revision = revision;
+        self.revision_at_start = revision;
     }
 
     /// Stops ignoring progress responses. Called after a response that is newer than the start of the watch, such as an
@@ -75,7 +76,7 @@ impl ProgressFilter {
     /// watch. Call it once for each response, in order. The caller must also check that the watch has started.
     pub(super) fn allows(&mut self, revision: i64) -> bool {
         // A response with a revision after the start of the watch was created after that start.
-        if revision > self.start_revision {
+        if revision > self.revision_at_start {
             self.stop_ignoring();
         }
         let is_valid = self.pending == 0;

@@ -12,6 +12,7 @@ use client::{Client, Code, Error};
 /// level needs a request, and a key can have a million slashes.
 const SKIPPED_LEVELS_MAX: usize = 32;
 
+/// Runs `usage`. `call` contains the parsed command line.
 pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     let prefix = match &call.args[..] {
         [] => Bytes::new(),
@@ -25,8 +26,8 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
     let mut request = StorageRequest { prefix, limit, depth };
     let mut response = request_storage(&client, &request).await;
-    // If all keys share a prefix, such as `/registry/`, the response has only one row. So if `depth` is 0, which is the
-    // default, repeat the request with that prefix until there are several rows.
+    // A `depth` of 0, the default, selects the level automatically. If all keys share a prefix, such as `/registry/`,
+    // the response has only one row. Then repeat the request with that prefix until there are several rows.
     for _ in 0..SKIPPED_LEVELS_MAX {
         let common = response.as_ref().ok().and_then(common_prefix);
         // A key can end with a slash, and so be equal to the requested prefix. Its row then repeats that prefix, and
@@ -36,6 +37,7 @@ pub(crate) async fn usage(call: &mut Call) -> Result<(), Exit> {
         request.prefix = common;
         response = request_storage(&client, &request).await;
     }
+    // `usage_error_text` describes a failed request for usage statistics, not an invalid command line.
     let response = response.map_err(|error| Exit::error(usage_error_text(&error)))?;
     call.show(&StorageList(response))
 }
@@ -49,7 +51,7 @@ fn common_prefix(response: &StorageResponse) -> Option<Bytes> {
 }
 
 /// Sends the request. If the member does not implement it, tries each endpoint in turn: in a mixed cluster, the members
-/// that run etcd lack this method.
+/// that run etcd lack this method. Any other error ends the search.
 async fn request_storage(
     client: &Client,
     request: &StorageRequest,
@@ -149,8 +151,11 @@ mod tests {
         for _ in 0..2 {
             test_server.server.set_next_outcome("Storage", not_implemented());
         }
-        let ended = test_server.run(&["usage"], "");
-        assert!(ended.code == 1 && ended.errors.contains("has no usage statistics"), "{ended:?}");
+        let result = test_server.run(&["usage"], "");
+        assert!(
+            result.code == 1 && result.errors.contains("has no usage statistics"),
+            "{result:?}"
+        );
     }
 
     #[test]
@@ -162,8 +167,8 @@ mod tests {
             (&["usage", "--depth", "-1"], 4, "--limit must be at least 1, and --depth at least 0"),
             (&["usage", "--limit", "0"], 4, "--limit must be at least 1, and --depth at least 0"),
         ] {
-            let ended = test_server.run(words, "");
-            assert_eq!((ended.code, ended.errors), (code, format!("Error: {text}\n")));
+            let result = test_server.run(words, "");
+            assert_eq!((result.code, result.errors), (code, format!("Error: {text}\n")));
         }
     }
 }

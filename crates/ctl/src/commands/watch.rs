@@ -92,8 +92,8 @@ fn range_and_program(
     }
 }
 
-/// Starts a watch. `flags` is the command line, or a line of `watch -i`, whose flags apply. The outer error reports
-/// invalid arguments. The inner error comes from the server.
+/// Starts a watch with the options in `flags`, which is the parsed command line or a parsed line of `watch -i`. The
+/// outer error reports invalid arguments. The inner error comes from the server.
 async fn start_watch(
     client: &Client,
     flags: &Call,
@@ -169,7 +169,9 @@ enum Input {
 
 async fn interactive(call: &mut Call) -> Result<(), Exit> {
     let client = call.connect().await?;
+    // Standard input can be a file from a Windows editor: remove its byte-order mark, and convert UTF-16 to UTF-8.
     call.io.decode_input()?;
+    // Only the input moves to the reading thread. `read_lines` puts standard output and standard error back in `call`.
     let mut lines = read_lines(std::mem::replace(&mut call.io, Io::none()), call);
     let mut watches: Vec<WatchWithProgram> = Vec::new();
     let mut poll_start = 0;
@@ -225,6 +227,7 @@ async fn next_response(
     poll_fn(|cx| {
         let count = watches.len();
         for at in (0..count).map(|offset| (poll_start + offset) % count) {
+            // Dropping a pending `next` is safe: it loses no event, and the waker stays registered with the watch.
             if let Poll::Ready(response) = pin!(watches[at].watcher.next()).poll(cx) {
                 return Poll::Ready((at, response));
             }
@@ -243,7 +246,7 @@ async fn run_line(
 ) -> Result<(), Exit> {
     let shown = String::from_utf8_lossy(line).into_owned();
     let words = words(line)?;
-    let complaint = match words.split_first() {
+    let error_message = match words.split_first() {
         None => format!("Invalid command: {shown} (watch and progress supported)"),
         Some((word, _)) if word == b"progress" => {
             // All watches share one stream, and a progress request applies to the whole stream.
@@ -276,7 +279,7 @@ async fn run_line(
             }
         }
     };
-    call.io.print_error(&complaint);
+    call.io.print_error(&error_message);
     Ok(())
 }
 
@@ -405,7 +408,8 @@ mod tests {
             while server.requests::<WatchRequest>("Watch").len() < 2 && Instant::now() < deadline {
                 std::thread::yield_now();
             }
-            // The puts get the revisions 2 to 4. Only the first watch needs revision 2, which is now compacted.
+            // The fake server can compact future revisions, unlike etcd. The puts get the revisions 2 to 4, so the
+            // first put is already compacted when it is written. Only the first watch needs that revision.
             server.compact(3);
             for value in ["0", "1", "2"] {
                 server.put("b", value);

@@ -75,6 +75,7 @@ fn invalid_arguments_are_rejected() {
     check("get a ---x", "bad flag syntax: ---x");
     let error = "invalid argument \"x\" for \"-h, --help\" flag: strconv.ParseBool: parsing \"x\": invalid syntax";
     check("get a -h=x", error);
+    // For the long form, the parser omits the short name from the message.
     check("get a --help=x", &error.replace("-h, ", ""));
     check("foo bar", "unknown command \"foo\" for \"etcdctl\"");
     check("gett a", "unknown command \"gett\" for \"etcdctl\"\n\nDid you mean this?\n\tget\n");

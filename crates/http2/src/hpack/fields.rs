@@ -40,7 +40,7 @@ impl Fields {
             list: Vec::new(),
             first_positions: [NONE; NAMES],
             size: 0,
-            size_max: SIZE_MAX.min(size_max as usize),
+            size_max: HIGHEST_LIMIT.min(size_max as usize),
             malformed: None,
             has_regular_field: false,
         }
@@ -65,10 +65,11 @@ impl Fields {
         }
     }
 
-    /// Adds a copy of a field, unless the size limit is exceeded. `legal` is false if the value has invalid characters.
-    pub(super) fn push(&mut self, name: Name, legal: bool, name_text: &[u8], value: &[u8]) {
+    /// Adds a copy of a field, unless the size limit is exceeded. `legal_value` is false if the value has invalid
+    /// characters. If the name is invalid, `name` is `Name::ILLEGAL`.
+    pub(super) fn push(&mut self, name: Name, legal_value: bool, name_text: &[u8], value: &[u8]) {
         self.size = self.size.saturating_add(name_text.len() + value.len() + FIELD_OVERHEAD);
-        self.check_field(name, legal, value);
+        self.check_field(name, legal_value, value);
         if self.is_too_large() {
             return;
         }
@@ -77,15 +78,15 @@ impl Fields {
         self.texts.extend_from_slice(value);
         let first_position = &mut self.first_positions[usize::from(name.0)];
         if *first_position == NONE {
-            *first_position =
-                u16::try_from(self.list.len()).expect("`SIZE_MAX` limits the number of fields");
+            *first_position = u16::try_from(self.list.len())
+                .expect("`HIGHEST_LIMIT` limits the number of fields");
         }
         let (name_len, value_len) = (name_text.len(), value.len());
         self.list.push(Field { name, start, name_len, value_len });
     }
 
-    fn check_field(&mut self, name: Name, legal: bool, value: &[u8]) {
-        let error = if !legal {
+    fn check_field(&mut self, name: Name, legal_value: bool, value: &[u8]) {
+        let error = if !legal_value {
             Some("a header value has invalid characters")
         } else if name.is_pseudo() {
             if self.has_regular_field {
@@ -152,7 +153,7 @@ const NONE: u16 = u16::MAX;
 
 /// The highest possible `size_max`. Positions in the list have 16 bits, and each field counts as at
 /// least `FIELD_OVERHEAD` bytes.
-const SIZE_MAX: usize = (NONE as usize - 1) * FIELD_OVERHEAD;
+const HIGHEST_LIMIT: usize = (NONE as usize - 1) * FIELD_OVERHEAD;
 
 limits::limit! {
     /// Maximum capacity in bytes that an idle connection keeps in each of the two buffers for header fields. The fields

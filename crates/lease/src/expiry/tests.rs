@@ -2,7 +2,10 @@
 //! checkpoints: etcd's checkpoints, and term checkpoints.
 //!
 //! The last argument of `due` and `due_checkpoints` is the maximum number of results; 9 stands for "more than enough".
-//! In `checkpoint_applied(id, remaining_ttl, now)`, a `remaining_ttl` of 0 removes the checkpoint.
+//! In `checkpoint_applied(id, remaining_ttl, now)`, a `remaining_ttl` of 0 removes the checkpoint. A positive value
+//! is etcd's checkpoint in seconds. A negative value is a term checkpoint, which encodes a term and a remaining time.
+//!
+//! `next_expiry` returns the time of the next timer for `due`. `next_timer` also includes the timers for checkpoints.
 
 mod checkpoints;
 mod leaders;
@@ -151,10 +154,10 @@ fn leader_of(terms: Terms, leases: impl IntoIterator<Item = Lease>) -> Expiry {
     expiry
 }
 
-/// Returns the time, without `EXTENSION`, that the leader of `terms.current` gives a lease with the encoded term
-/// checkpoint `remaining_ttl`. If that leader ignores the checkpoint, the result is the lease's TTL of 10 seconds.
-fn left_after(remaining_ttl: i64, terms: Terms) -> Duration {
-    let expiry = leader_of(terms, [Lease { id: 1, ttl: 10, remaining_ttl }]);
+/// Returns the time that a lease has left after a change of leader, without `EXTENSION`. The lease has a TTL of 10
+/// seconds and the encoded term checkpoint `checkpoint`. If the new leader ignores it, the result is the full TTL.
+fn left_after(checkpoint: i64, terms: Terms) -> Duration {
+    let expiry = leader_of(terms, [Lease { id: 1, ttl: 10, remaining_ttl: checkpoint }]);
     expiry.deadlines()[0].0.unwrap() - EXTENSION
 }
 
@@ -168,6 +171,7 @@ fn a_term_checkpoint_is_only_valid_for_the_next_leader() {
     let mut expiry = leader_of(terms, [lease(1, 10)]);
     assert_eq!(expiry.due_checkpoints(ms(499), 9), []);
     let checkpoints = expiry.due_checkpoints(ms(1500), 9);
+    // A term checkpoint is negative, so that members that run etcd ignore it.
     assert!(
         matches!(checkpoints[..], [(1, ..0)]),
         "etcd ignores a negative number: {checkpoints:?}"
@@ -312,6 +316,7 @@ fn timers_of_revoked_leases_are_removed() {
     }
     assert!(expiry.timers.len() < 100, "{}", expiry.timers.len());
     assert!(expiry.checkpoint_timers.len() < 100, "{}", expiry.checkpoint_timers.len());
+    // Each revocation lowers the limit for the size of the heap by two, so try an even and an odd number of leases.
     for last in [1000, 1001] {
         (1..=last).for_each(|id| expiry.grant(lease(id, 3600), s(0)));
         (1..=last).for_each(|id| expiry.revoke(id));
@@ -339,6 +344,7 @@ fn a_renewal_adds_a_timer_only_if_the_deadline_becomes_earlier() {
 /// `due` returns early, so that it does not block grants and renewals for long.
 #[test]
 fn due_returns_after_a_batch_of_renewed_leases() {
+    // A call handles at most two renewed leases.
     let _limit = RENEWED_BATCH.set(2);
     let mut expiry = leader(false);
     for id in 1..=5 {
@@ -382,15 +388,17 @@ fn a_renewal_that_waits_for_a_checkpoint_removal_never_shortens_the_lease() {
 }
 
 #[test]
-fn spreading_delays_a_later_deadline_only_by_the_missing_time() {
+fn spreading_subtracts_the_time_by_which_a_deadline_is_already_later() {
+    // `SPREAD_FROM` is the minimum number of leases for which deadlines are spread.
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = Expiry::new(Options::default());
     expiry.load([lease(1, 10), lease(2, 10), lease(3, 11)]);
     expiry.promote(EXTENSION, s(0));
     let mut deadlines = expiry.deadlines();
     deadlines.sort_unstable();
-    // Without spreading, the deadlines would be 11, 11 and 12 seconds. Lease 2 is moved to 2 seconds after lease 1, and
-    // lease 3 to 3 seconds after it. Lease 3 already expires one second later, so its delay is only 2 seconds.
+    // Without spreading, the deadlines would be 11, 11 and 12 seconds. With a limit of one lease per second, etcd's
+    // formula moves lease n, for n > 1, to n seconds after lease 1. So lease 2 is delayed by 2 seconds. Lease 3 already
+    // expires one second after lease 1, so it is also delayed by 2 seconds, and not by 3.
     assert_eq!(deadlines, [(Some(s(11)), 1), (Some(s(13)), 2), (Some(s(14)), 3)]);
 }
 

@@ -51,10 +51,12 @@ limits::limit! {
 /// single member can lag behind. Members that do not reply are assumed to start for the first time too.
 ///
 /// # Errors
-/// [`Fatal::Forgotten`] if this member has been active, and the errors of [`InitialMembers::of_config`].
+/// [`Fatal::Forgotten`] if this member has been active, and so has lost its data. Also the errors of
+/// [`InitialMembers::of_config`].
 pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fatal> {
     let config_clone = config.clone();
     let initial = spawn_blocking(move || InitialMembers::of_config(&config_clone)).await;
+    // The outer error is a `JoinError`: the blocking task has panicked or was canceled.
     let initial = initial.map_err(Fatal::ended("start"))??;
     let own = initial.own_member();
     let others = initial.members.iter().filter(|member| member.id != own.id);
@@ -71,11 +73,14 @@ pub(crate) async fn check_new(config: &Config, dialer: &Dialer) -> Result<(), Fa
 /// Returns true if a member may have voted or acknowledged entries. Another member has reported `member` and
 /// `cluster_version`.
 ///
-/// A member publishes its name and its client URLs at its first start, so a member with client URLs has started. A
-/// member that is configured without client URLs publishes only its name. But an initial member has a name from the
-/// beginning, so a name only proves a start if the cluster's version is decided: a new cluster gets a version above
-/// `member::MIN_VERSION` only after all initial members have started.
+/// A member publishes its name and its client URLs, if it has any, at its first start. So there are two signs of a
+/// start:
+///
+/// - The member has client URLs.
+/// - The member has a name, and the cluster's version is above `member::MIN_VERSION`. The name alone is not enough,
+///   because initial members have one before they start. The version rises only after all of them have started.
 pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> bool {
+    // `is_decided` checks that the version is above `member::MIN_VERSION`.
     let all_have_started = cluster_version.as_ref().is_some_and(older_members::is_decided);
     // `is_started` only checks that the member has a name.
     !member.client_urls.is_empty() || (member.is_started() && all_have_started)
@@ -83,9 +88,10 @@ pub(crate) fn was_active(member: &Member, cluster_version: Option<Version>) -> b
 
 /// Rejects the id of a member that has been active.
 ///
-/// If this member is configured with client URLs, an earlier start would have published them, so only they count, and
-/// the cluster's version is ignored. The version would be misleading in a cluster that was restored from a backup on
-/// the other members only: that cluster has a version, although this member has never started.
+/// If this member is configured with client URLs, the check looks only for published client URLs, and ignores the
+/// cluster's version. The version can be misleading: if the other members were restored from a backup and this one was
+/// not, the cluster has a version although this member has never started. As a result, the check misses an earlier
+/// start without client URLs if the flags now have some.
 fn check_never_active(
     config: &Config,
     id: u64,
@@ -206,7 +212,7 @@ impl Replies {
         loop {
             // Before the first match, wait longer than the timeout of the requests, so that each reports its own error.
             // After a match, the other replies can still show that this member has been active. But wait for each of
-            // them only as long as a running member needs to reply.
+            // them only as long as a running member needs to reply, which is the short timeout that `check_new` uses.
             let reply_timeout = if replies.matches.is_empty() {
                 JOIN_REPLY_TIMEOUT.get() * 2
             } else {

@@ -35,13 +35,13 @@ pub(super) fn incompatibility_with(release: Version, entry: &Entry) -> Option<St
     })
 }
 
-/// Returns the oldest release that knows all fields of an entry, according to the rules of etcd's tools. Returns `None`
-/// if etcd 3.4 already knows them, or if the entry does not contain an `InternalRaftRequest`.
+/// Returns the minimum release that an entry requires: the oldest one that knows all its fields, according to the rules
+/// of etcd's tools. Returns `None` if etcd 3.4 already knows them, or if the entry contains no `InternalRaftRequest`.
 #[must_use]
 pub fn first_release(entry: &Entry) -> Option<Version> {
     let is_normal = entry.r#type() == EntryType::EntryNormal;
     let request = InternalRaftRequest::decode(entry.data()).ok().filter(|_| is_normal)?;
-    // This request exists for tests of etcd's tools, and names the release that it requires.
+    // The field `downgrade_version_test` exists for tests of etcd's tools. Its `ver` is the required release.
     let test = request.downgrade_version_test.as_ref();
     let release_in_test = test.and_then(|test| Version::parse(&test.ver).ok());
     versioned_fields(&request).into_iter().map(|(since, _)| since).chain(release_in_test).max()

@@ -23,7 +23,7 @@ use tokio::sync::{oneshot, watch};
 pub(crate) struct RaftThread {
     /// The runtime on this thread.
     pub runtime: Handle,
-    /// Sends the driver's task to the thread, which then runs at least until the task has ended.
+    /// The sender for the `JoinHandle` of the driver's task. The thread runs at least until that task has ended.
     pub driver: oneshot::Sender<tokio::task::JoinHandle<()>>,
     /// Dropping this sender stops the thread and all tasks on it, after the driver has exited.
     pub stop: oneshot::Sender<()>,
@@ -102,13 +102,13 @@ impl Peers for NetworkPeers {
 
     fn send_snapshot(&self, message: raftpb::Message) {
         let (shared, transport) = (Arc::clone(&self.shared), self.transport.clone());
-        // `image::send` sends the message together with the content of the store, in the format of etcd's database.
+        // `image::send` sends the message with an image of the store: its content in the format of etcd's database.
         self.runtime.spawn(boxed(image::send(shared, transport, message)));
     }
 
     fn add(&self, id: u64, urls: &[String]) {
         let urls = parse_urls(urls);
-        // Without a valid URL, the member keeps its previous ones.
+        // `add_peer` adds a new peer, or replaces the URLs of a known one. Without a valid URL, nothing changes.
         if !urls.is_empty() {
             self.transport.add_peer(id, urls);
         }

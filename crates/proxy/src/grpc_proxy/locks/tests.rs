@@ -96,17 +96,18 @@ async fn read(body: &mut RecvStream) -> Bytes {
 async fn member(stream: DuplexStream, conversions: Arc<Vec<Conversion>>) {
     let mut member = h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     while let Some(call) = member.accept().await {
-        let (request, to) = call.expect("the proxy sends a valid request");
+        let (request, responder) = call.expect("the proxy sends a valid request");
         let conversions = Arc::clone(&conversions);
         tokio::spawn(async move {
             let (head, mut body) = request.into_parts();
-            // The request must be uncompressed, because a member may use the same encoding for its response.
+            // The request must be uncompressed. Otherwise, a member may compress its response too, and the proxy must
+            // parse that response to remove the namespace.
             assert!(!head.headers.contains_key("grpc-encoding"), "the request is uncompressed");
             let has_path = |conversion: &&Conversion| conversion.0 == head.uri.path();
             let (path, [_, expected, response, _]) =
                 conversions.iter().find(has_path).expect("a known path");
             assert_eq!(read(&mut body).await, expected, "{path}");
-            messages::respond(to, Ok(response.clone())).await;
+            messages::respond(responder, Ok(response.clone())).await;
         });
     }
 }

@@ -28,9 +28,12 @@ async fn endpoint_sync_updates_all_clients_even_after_a_failed_member_list() {
     };
     let proxy = proxy(dial.clone(), |_| {});
     let other = Config::in_process(dial).connect().expect("the settings are valid");
+    // `proxy.keys` has the two clients through which the proxy accesses keys. `client` sends the proxy's own requests,
+    // and has a time limit. `call_client` executes the requests that the proxy receives, and has no time limit.
     let clients = vec![proxy.keys.call_client.clone(), other.clone()];
-    let following = follow_members(Arc::clone(&proxy), clients, Duration::from_secs(1), false);
-    tokio::spawn(boxed(following));
+    // `follow_members` periodically sets the endpoints of all clients to the URLs in the member list.
+    let endpoint_sync = follow_members(Arc::clone(&proxy), clients, Duration::from_secs(1), false);
+    tokio::spawn(boxed(endpoint_sync));
     server.set_next_outcome("MemberList", Outcome::Fail(EtcdError::PermissionDenied));
     for url in ["http://a.test:1", "http://b.test:1"] {
         server.advertise(&[url]);
@@ -53,8 +56,9 @@ async fn the_log_names_the_endpoints_only_after_a_change() {
         proxy(move || server.open(), |_| {})
     };
     let [first] = &proxy.keys.client.endpoints()[..] else { panic!("there is one endpoint") };
-    let following = follow_members(Arc::clone(&proxy), Vec::new(), Duration::from_secs(1), false);
-    tokio::spawn(boxed(following));
+    let endpoint_sync =
+        follow_members(Arc::clone(&proxy), Vec::new(), Duration::from_secs(1), false);
+    tokio::spawn(boxed(endpoint_sync));
     for (url, expected_lines) in [(&**first, 0), ("http://b.test:1", 1)] {
         server.advertise(&[url]);
         sleep(Duration::from_millis(2500)).await;
@@ -95,7 +99,7 @@ fn inconsistent_flags_are_rejected() {
 }
 
 /// A command that parses the flags of `grpc-proxy start`, but only runs `check_revocation_list`.
-static CLIENT_SECURITY: Command =
+static CHECK_REVOCATION_COMMAND: Command =
     Command { run: Some(check_revocation_list), ..*GRPC_PROXY.commands[0] };
 
 /// Asserts that the proxy warns about `--client-crl-file`, unless `--trusted-ca-file` makes clients send certificates.
@@ -111,7 +115,7 @@ fn check_revocation_list(call: &mut Call) -> Result<(), Exit> {
 
 #[test]
 fn a_revocation_list_is_reported_if_clients_need_no_certificate() {
-    static ROOT: Command = Command::group("", "", &[&CLIENT_SECURITY]);
+    static ROOT: Command = Command::group("", "", &[&CHECK_REVOCATION_COMMAND]);
     let (folder, ca) = (tempfile::tempdir().expect("a temporary folder"), Authority::new("ca"));
     let (cert, key) = ca.sign("", &["127.0.0.1"]).write(folder.path(), "server");
     let [ca_file, crl_file] = ["ca.pem", "list.crl"].map(|name| folder.path().join(name));
@@ -200,7 +204,7 @@ fn startup_fails_with_a_used_port_a_rejected_lease_or_no_endpoint() {
 
 /// A command that runs the proxy, and asserts that no task is alive when the proxy fails. This shows that the proxy
 /// has not started the task that registers it under `--resolver-prefix`.
-static WITHOUT_TASKS: Command =
+static CHECK_NO_TASKS_COMMAND: Command =
     Command { run: Some(fail_without_tasks), ..*GRPC_PROXY.commands[0] };
 
 fn fail_without_tasks(call: &mut Call) -> Result<(), Exit> {
@@ -213,7 +217,7 @@ fn fail_without_tasks(call: &mut Call) -> Result<(), Exit> {
 
 #[test]
 fn a_proxy_that_cannot_listen_does_not_register() {
-    static ROOT: Command = Command::group("", "", &[&WITHOUT_TASKS]);
+    static ROOT: Command = Command::group("", "", &[&CHECK_NO_TASKS_COMMAND]);
     let used = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = used.local_addr().expect("the socket is bound").to_string();
     let words = ["start", "--resolver-prefix=proxies", "--resolver-ttl=5", "--endpoints", &address];
@@ -228,7 +232,7 @@ fn a_proxy_that_cannot_listen_does_not_register() {
 
 /// The domain is too long for DNS, so the lookup fails without a query to a name server.
 #[test]
-fn a_domain_without_members_is_an_error() {
+fn an_invalid_discovery_domain_is_an_error() {
     let domain = "a.".repeat(130) + "test";
     let error = error_of(&["--discovery-srv", &domain]);
     assert!(error.contains("no such host"), "{error}");
@@ -323,6 +327,7 @@ async fn clients_can_connect_while_another_one_has_not_finished_its_handshake() 
     let silent = TcpStream::connect(&address).await.expect("the proxy listens");
     let options = TlsOptions { insecure_skip_verify: true, ..TlsOptions::default() };
     let config = Config::new([format!("https://{address}")]);
+    // `connect_for_calls` differs from `connect` only in that requests have no time limit.
     let client = connect_for_calls(config, &options).expect("valid settings");
     client.put("a", "1").await.expect("the proxy responds");
     let error = silent.try_read(&mut [0; 8]).expect_err("the proxy still waits for its handshake");
@@ -337,7 +342,8 @@ static PING: Command = Command::leaf(check_pings, "ping", "", "").flags(&[
 ]);
 
 fn check_pings(call: &mut Call) -> Result<(), Exit> {
-    // The minimum interval is 70 ms here. It replaces the intervals 0 and 69 ms, but not 71 ms.
+    // The minimum interval is 70 ms here, so 69 ms is raised to it, and 71 ms is kept. The flag's default of 0 does not
+    // disable pings: it selects the minimum.
     let _limit = PROXY_PING_INTERVAL.set(Duration::from_millis(70));
     let expected = if call.duration("dial-keepalive-time").as_millis() == 71 { 71 } else { 70 };
     let KeepAlive { interval, timeout, without_calls } = keep_alive(call);
@@ -348,7 +354,7 @@ fn check_pings(call: &mut Call) -> Result<(), Exit> {
         seconds => seconds,
     };
     assert_eq!(timeout, Duration::from_secs(expected));
-    // Without an interval, `--permit-without-stream` has no effect.
+    // If `--dial-keepalive-time` is 0, `--permit-without-stream` has no effect.
     let has_interval = call.duration("dial-keepalive-time").as_millis() > 0;
     assert_eq!(without_calls, has_interval && call.switch("permit-without-stream"));
     Ok(())

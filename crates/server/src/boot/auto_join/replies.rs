@@ -57,6 +57,7 @@ impl Search<'_> {
         });
         let requests =
             others.map(|(name, urls)| async move { (&**name, self.request_state(urls).await) });
+        // `join_few` runs the requests concurrently, and waits for all of them.
         let replies = join_few(requests).await;
         let clusters: Vec<&KnownCluster> =
             replies.iter().filter_map(|(_, reply)| reported_cluster(reply)).collect();
@@ -143,9 +144,12 @@ impl Search<'_> {
         )))
     }
 
-    /// Returns true if this member is an initial member that has never started. For that, each other initial member
-    /// must have replied that it would create the same cluster, or that it is in that cluster, with the initial number
-    /// of members and no sign that this member has run before.
+    /// Returns true if this member is an initial member that has never started. Each other initial member must have
+    /// sent one of two replies:
+    ///
+    /// - It has no data, and would create the same cluster as this member.
+    /// - It already belongs to that cluster. Its member list must have the initial number of members, and must show
+    ///   this member as never active.
     fn never_started(&self, replies: &[(&str, Reply)]) -> bool {
         let Some(new_cluster_id) = self.new_cluster_id else { return false };
         replies.iter().all(|(_, reply)| match reply {

@@ -1,4 +1,4 @@
-//! Tests the live view: its keys, and its lines for a terminal.
+//! Tests the live view: its handling of key presses, and the lines that it shows on a terminal.
 
 use super::*;
 use crate::commands::top::figures::SortColumn;
