@@ -1,6 +1,6 @@
-//! The [`Flusher`], which writes frames to segment files in the background. The store stage of `crates/server` owns it
-//! and calls [`Flusher::step`] regularly. A frame contains the records of one commit, or of a part of a very large
-//! commit. Until it is written, it is in the *overlay*, a queue in memory.
+//! The [`Flusher`], which writes frames to segment files. The store stage of `crates/server` owns it, and calls
+//! [`Flusher::step`] regularly on the stage's thread. A frame contains the records of one commit, or of a part of a
+//! very large commit. Until it is written, it is in the *overlay*, a queue in memory.
 //!
 //! A frame is written only after the write-ahead log is durable up to the frame's raft index. So after a crash, the
 //! store is never ahead of the log.
@@ -52,8 +52,8 @@ pub struct Flusher {
     /// The raft index up to which frames can be written. It is the last value that the caller of [`Flusher::step`] has
     /// passed, but not lower than the index of the written frames.
     durable_index: u64,
-    /// Start of the current `write_period`: the first step that found frames in the overlay. Each `write_all` resets
-    /// it, even if frames remain because the write-ahead log is not durable for them yet.
+    /// The time at which the current `write_period` started. If it is `None`, the next step that finds frames in the
+    /// overlay sets it. `write_all` sets it to `None`, even if some frames still wait for the write-ahead log.
     waiting_since: Option<Duration>,
     /// The position of the last written frame.
     written: RaftPosition,
@@ -140,7 +140,8 @@ impl Flusher {
         (self.sync_period, self.sync_records) = (period, records);
     }
 
-    /// Disables automatic syncs, except for the sync at the end of each segment. The caller must call `sync`.
+    /// Disables automatic syncs, except for the sync at the end of each segment. This call itself syncs nothing: from
+    /// now on, the caller must request each sync with `sync`.
     pub fn sync_on_request(&mut self) {
         (self.sync_period, self.sync_records) = (Duration::MAX, u64::MAX);
         self.sync_bytes = u64::MAX;
@@ -404,7 +405,8 @@ mod tests {
         let _limit = STORE_SYNC_BYTES.set(400);
         for (bytes, synced_index) in [(399, 0), (400, 2)] {
             let (_eager, mut store) = eager();
-            // Two commits that write `bytes` in total. The first one includes an empty checkpoint of `FRAME` bytes.
+            // Two steps that write `bytes` in total. The first step (150 bytes) also writes an empty checkpoint of
+            // `FRAME` bytes, so its commit is smaller by that size.
             for step_bytes in [150, bytes - 150] {
                 store.frame(step_bytes - if step_bytes == 150 { FRAME } else { 0 });
                 store.opened.flusher.step(millis(0), u64::MAX).unwrap();

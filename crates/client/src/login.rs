@@ -35,11 +35,11 @@ impl fmt::Debug for Login {
 #[derive(Clone)]
 enum Token {
     /// Requests have no token: the client has neither a user nor a fixed token, or authentication is disabled.
-    None,
+    NotNeeded,
     /// The client must log in before the next request.
-    Missing,
+    LoginNeeded,
     /// The token that requests send. It may have expired at the server.
-    Valid(Arc<HeaderValue>),
+    Present(Arc<HeaderValue>),
 }
 
 impl Login {
@@ -49,13 +49,13 @@ impl Login {
                 let text = "a token and a user are set: use only one of them";
                 return Err(Error::Invalid(text.to_owned()));
             }
-            (Some(_), None) => Token::Missing,
+            (Some(_), None) => Token::LoginNeeded,
             (None, Some(token)) => {
                 let text = "the token contains invalid characters";
                 let token = HeaderValue::from_str(token.trim());
-                Token::Valid(Arc::new(token.map_err(|_| Error::Invalid(text.to_owned()))?))
+                Token::Present(Arc::new(token.map_err(|_| Error::Invalid(text.to_owned()))?))
             }
-            (None, None) => Token::None,
+            (None, None) => Token::NotNeeded,
         };
         let credentials = config.user.clone();
         let credentials =
@@ -71,25 +71,26 @@ impl Login {
         *self.token.write().unwrap_or_else(PoisonError::into_inner) = token;
     }
 
-    /// Returns the token for a request. If a login is necessary, first sends it on `connection`, with `headers`.
+    /// Returns the token for a request. If the client must log in first, sends an `Authenticate` request with `headers`
+    /// on `connection`.
     pub(crate) async fn token(
         &self,
         connection: &Connection,
         headers: &HeaderMap,
     ) -> Result<SentToken> {
         match self.current() {
-            Token::None => return Ok(None),
-            Token::Valid(token) => return Ok(Some(token)),
-            Token::Missing => {}
+            Token::NotNeeded => return Ok(None),
+            Token::Present(token) => return Ok(Some(token)),
+            Token::LoginNeeded => {}
         }
         let _guard = self.login_lock.lock().await;
         let credentials = self.credentials.as_ref();
         let credentials = credentials.expect("only a client with a user lacks a token");
         // Another caller may have logged in while this one waited for the lock.
         match self.current() {
-            Token::None => return Ok(None),
-            Token::Valid(token) => return Ok(Some(token)),
-            Token::Missing => {}
+            Token::NotNeeded => return Ok(None),
+            Token::Present(token) => return Ok(Some(token)),
+            Token::LoginNeeded => {}
         }
         let frame = encode(credentials)?;
         let response = connection.unary(AUTHENTICATE.path, headers.clone(), frame).await;
@@ -97,7 +98,7 @@ impl Login {
             Ok(response) => decode::<AuthenticateResponse>(response)?.token,
             // Authentication is disabled, so requests need no token.
             Err(Error::Refused(api::Error::AuthNotEnabled)) => {
-                self.set(Token::None);
+                self.set(Token::NotNeeded);
                 return Ok(None);
             }
             Err(error) => return Err(error),
@@ -107,7 +108,7 @@ impl Login {
             Error::Other { code: api::Code::Internal, message }
         })?;
         let token = Arc::new(token);
-        self.set(Token::Valid(Arc::clone(&token)));
+        self.set(Token::Present(Arc::clone(&token)));
         Ok(Some(token))
     }
 
@@ -118,7 +119,7 @@ impl Login {
 
     /// Returns true if the client has neither a user nor a token.
     pub(crate) fn is_anonymous(&self) -> bool {
-        self.credentials.is_none() && matches!(self.current(), Token::None)
+        self.credentials.is_none() && matches!(self.current(), Token::NotNeeded)
     }
 
     /// Discards the token that a rejected request has sent, so that the next request logs in again. Has no effect if
@@ -126,18 +127,18 @@ impl Login {
     pub(crate) fn discard(&self, sent: &SentToken) {
         let mut token = self.token.write().unwrap_or_else(PoisonError::into_inner);
         let is_current = match (&*token, sent) {
-            (Token::Valid(current), Some(sent)) => Arc::ptr_eq(current, sent),
+            (Token::Present(current), Some(sent)) => Arc::ptr_eq(current, sent),
             // Authentication was disabled at the last login, and was enabled afterwards.
-            (Token::None, None) => true,
+            (Token::NotNeeded, None) => true,
             _ => false,
         };
         if is_current {
-            *token = Token::Missing;
+            *token = Token::LoginNeeded;
         }
     }
 
     /// Discards the current token, whichever it is. Call it only if [`Self::can_renew`] is true.
     pub(crate) fn discard_current(&self) {
-        self.set(Token::Missing);
+        self.set(Token::LoginNeeded);
     }
 }

@@ -25,7 +25,8 @@ pub struct ConsoleSettings {
     pub urls: Vec<Url>,
     /// Host names by which browsers may open the console, in addition to `localhost` and IP addresses.
     pub hosts: BTreeSet<String>,
-    /// Whether other machines may use the console while authentication is disabled.
+    /// Whether remote access to the console is allowed while authentication is disabled. Loopback addresses and unix
+    /// sockets in `urls` do not need this setting.
     pub allows_without_auth: bool,
 }
 

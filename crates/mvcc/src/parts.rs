@@ -1,6 +1,6 @@
-//! [`LocatedRange`], the result of a range request in two steps: the locations of all records are looked up in the
-//! index first, and the records are read later, in parts. The server uses it for large responses, which clients can
-//! receive slowly.
+//! Reads a range in two steps. The first step looks up the locations of all records in the index, and returns a
+//! [`LocatedRange`]. The second step reads the records in parts. The server does this for large responses, which
+//! clients can receive slowly.
 //!
 //! Located records stay readable during later writes and compactions ([`backend::Records`]). So a compaction can cause
 //! an error only in [`View::locate_range`].
@@ -51,17 +51,23 @@ impl LocatedRange {
     }
 
     /// Returns the size in bytes of a record, which is an encoded `mvccpb.KeyValue`.
+    ///
+    /// # Panics
+    /// If `index` is out of bounds.
     #[must_use]
     pub fn record_len(&self, index: usize) -> usize {
         self.records.value_len(index)
     }
 
-    /// Reads the records in the range `indexes`, and passes them to `take` in order. Each has the size that
+    /// Reads the records in the range `indexes`, and passes them to `visit` in order. Each has the size that
     /// [`LocatedRange::record_len`] returns.
     ///
     /// # Errors
-    /// Errors of the store. Some records can already have been passed to `take`.
-    pub fn read(&self, indexes: Range<usize>, take: impl FnMut(&[u8])) -> Result<()> {
-        Ok(self.records.read(indexes, take)?)
+    /// Errors of the store. Some records can already have been passed to `visit`.
+    ///
+    /// # Panics
+    /// If `indexes` is out of bounds.
+    pub fn read(&self, indexes: Range<usize>, visit: impl FnMut(&[u8])) -> Result<()> {
+        Ok(self.records.read(indexes, visit)?)
     }
 }

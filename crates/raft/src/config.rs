@@ -18,7 +18,7 @@ pub struct Config {
     /// [`crate::LOCAL_APPLY_THREAD`]).
     pub id: u64,
     /// Minimum number of ticks without a message from a leader before a node starts an election. The actual timeout is
-    /// drawn at random from `[election_tick, 2 * election_tick)`.
+    /// drawn at random from `[election_tick, 2 * election_tick)`, and drawn again for each election.
     pub election_tick: u32,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_tick: u32,
@@ -28,9 +28,11 @@ pub struct Config {
     /// which are acknowledged when done. Otherwise the application must finish each `Ready` before it calls `advance`.
     pub async_storage_writes: bool,
     /// With `async_storage_writes`: return committed entries for applying before they are durable on this node. The
-    /// application must then not persist any state that is ahead of its durable log. Without `async_storage_writes`,
-    /// this must be false, but raft returns such entries anyway: the application then stores the entries of a `Ready`
-    /// before it applies any.
+    /// application must then not persist any state that is ahead of its durable log.
+    ///
+    /// Without `async_storage_writes`, this setting is not used, and must be false. In that mode, a `Ready` can always
+    /// contain committed entries that are not durable yet. This is safe because the application stores the entries of
+    /// a `Ready` before it applies any.
     pub apply_unstable: bool,
     /// With `async_storage_writes`: request votes before this node's term, vote and log are durable, as etcd-io/raft
     /// does. This is unsafe: a candidate that crashes before they are durable can campaign again in the same term,
@@ -104,7 +106,7 @@ pub enum ConfigError {
     Invalid {
         /// The field's name.
         field: &'static str,
-        /// The requirement that the value does not meet.
+        /// How to fix the value, stated as a requirement, such as "must be at least 1".
         fix: &'static str,
     },
     /// The storage could not be read.

@@ -1,4 +1,4 @@
-//! The state of a node, for monitoring and tests.
+//! The state of a node, as `RawNode` reports it to the application.
 
 use crate::ready::SoftState;
 use crate::tracker::{Config, ProgressMap};

@@ -16,8 +16,9 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The caller's key is then deleted.
 ///
 /// # Errors
-/// [`Error::SessionExpired`] if the caller's key was deleted during the wait, [`Error::Gone`] if `canceled` completes,
-/// [`Error::LostWatch`], and the errors of the store.
+/// - [`Error::SessionExpired`] if the caller's key was deleted during the wait.
+/// - [`Error::Gone`] if the caller has stopped waiting, that is, if `canceled` completes.
+/// - [`Error::LostWatch`], and the errors of the store.
 pub async fn lock<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -114,8 +115,11 @@ pub struct Lock(pub(super) EntryGuard);
 
 impl Lock {
     /// Returns the revision that created the lock's key. It is greater than the revisions of all earlier holders of the
-    /// lock, so it can serve as a fencing token. As an exception, an earlier reader can have a greater revision than a
-    /// later reader.
+    /// lock, so it can serve as a fencing token.
+    ///
+    /// This also holds for a lock from `Session::write_lock`. For a lock from `Session::read_lock`, the revision is
+    /// only certain to be greater than those of earlier writers: readers do not wait for each other, so they can
+    /// acquire the lock in any order.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.0.entry().revision

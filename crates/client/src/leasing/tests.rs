@@ -1,7 +1,8 @@
 //! Tests of [`Leasing`] views, which cache the keys that they own. `mod.rs` explains the protocol. A view that reads
 //! `a` owns it through the owner key `owners/a`, which is attached to the view's lease of 60 seconds. The view
 //! renews the lease every 20 seconds. It reads the key and creates the owner key in one transaction, so the server
-//! receives this read as `Txn`.
+//! receives this read as `Txn`. Before another client changes the key, it sends a *release request*: it writes `REVOKE`
+//! to the owner key, and waits until the owner has deleted the owner key.
 //!
 //! `set_next_outcome` queues outcomes for the next calls of a method, and `Outcome::Delay(Duration::ZERO)` lets a call
 //! pass normally. The client's time limit is 15 seconds, so a call that is delayed by 20 seconds fails, and the server
@@ -25,8 +26,8 @@ async fn a_key_is_released_although_the_server_is_overloaded() {
     let server = FakeServer::default();
     let (owner, other) = (view(&server).await, view(&server).await);
     owner.get("a").await.expect("the server responds");
-    // The first two transactions pass: the other client attempts its change, and then requests the key. The third one,
-    // in which the owner deletes its owner key, fails and is retried after `RELEASE_RETRY_DELAY`.
+    // The first two transactions pass: the other client's attempt to change the key, and its release request. The third
+    // one, in which the owner deletes its owner key, fails and is retried after `RELEASE_RETRY_DELAY`.
     let passes = [Outcome::Delay(Duration::ZERO), Outcome::Delay(Duration::ZERO)];
     for outcome in passes.into_iter().chain([Outcome::Fail(EtcdError::TooManyRequests)]) {
         server.set_next_outcome("Txn", outcome);
@@ -156,7 +157,7 @@ async fn a_disconnected_client_stops_serving_cached_values_when_its_lease_expire
 
 /// Without the pause, two clients would take a key from each other all the time.
 #[tokio::test(start_paused = true)]
-async fn a_requested_key_is_owned_again_after_a_pause() {
+async fn a_released_key_is_owned_again_after_a_pause() {
     let server = FakeServer::default();
     let (owner, other) = (view(&server).await, view(&server).await);
     owner.get("a").await.expect("the server responds");
@@ -168,11 +169,11 @@ async fn a_requested_key_is_owned_again_after_a_pause() {
     sleep(RELEASED_KEY_PAUSE.get() + millis(1)).await;
     owner.get("a").await.expect("the server responds");
     assert_eq!(owners().await, 1);
-    let reads = server.requests::<pb::TxnRequest>("Txn").len();
+    let txn_count = server.requests::<pb::TxnRequest>("Txn").len();
     for _ in 0..3 {
         assert_eq!(owner.get("a").await.expect("the value is cached").kvs[0].value, "1");
     }
-    assert_eq!(server.requests::<pb::TxnRequest>("Txn").len(), reads);
+    assert_eq!(server.requests::<pb::TxnRequest>("Txn").len(), txn_count);
 }
 
 /// Returns the number of owner keys.
@@ -199,7 +200,7 @@ fn get(key: &str) -> pb::RangeRequest {
     Get::new(key).into_request()
 }
 
-/// An owner that does not watch its owner key misses requests for the key. No other client could then change the key
+/// An owner that does not watch its owner key misses release requests. No other client could then change the key
 /// until the owner's lease ends.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
@@ -209,7 +210,8 @@ async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
             let (owner, other) = (view(&server).await, view(&server).await);
             let denied = Outcome::Fail(EtcdError::PermissionDenied);
             // The owner reads its owner key with `Range`, and then watches it. If either call fails, it deletes the
-            // owner key with the second transaction. If that fails too, its put finds and watches the owner key.
+            // owner key with the second transaction. If the deletion fails too, the owner key remains. The owner then
+            // finds it during `put(&owner, "1")` below, and starts to watch it.
             server.set_next_outcome(method, denied.clone());
             server.set_next_outcome("Txn", Outcome::Delay(Duration::ZERO));
             if !can_release {
@@ -229,7 +231,7 @@ async fn an_owner_key_that_could_not_be_watched_is_released_or_watched_later() {
     }
 }
 
-/// Without its watch, the owner misses requests for the key. If it kept the owner key, no other client could change the
+/// Without its watch, the owner misses release requests. If it kept the owner key, no other client could change the
 /// key until the owner's lease ends.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_is_released_if_its_watch_fails() {
@@ -269,7 +271,7 @@ async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed
     // This watcher shares its stream with the view's watches, so they also receive its progress notifications.
     let other_watcher = client.watch("b").await.expect("the watch starts");
     for is_compacted in [true, false] {
-        // The owner is a program that does not respond to requests.
+        // The owner is a program that ignores release requests.
         server.put("owners/a", "");
         let (put, ()) =
             tokio::join!(timeout(millis(10_000), view.put("a", "1").into_future()), async {
@@ -278,6 +280,8 @@ async fn a_write_that_waits_for_the_owner_survives_a_compaction_but_not_a_failed
                 other_watcher.request_progress();
                 sleep(millis(10)).await;
                 if is_compacted {
+                    // Unlike `pause`, `stop` closes the connections. So the watch misses the deletion, and resumes at a
+                    // compacted revision.
                     server.stop();
                     server.delete("owners/a");
                     server.compact(server.put("other", ""));
@@ -335,10 +339,10 @@ async fn the_expiry_of_an_old_lease_does_not_release_keys_of_the_new_lease() {
     server.expire(first);
     view.get("a").await.expect("the server responds");
     sleep(millis(1000)).await;
-    let reads = || server.requests::<pb::TxnRequest>("Txn").len();
-    let before = reads();
+    let txn_count = || server.requests::<pb::TxnRequest>("Txn").len();
+    let before = txn_count();
     view.get("a").await.expect("the value is cached");
-    assert_eq!(reads(), before);
+    assert_eq!(txn_count(), before);
 }
 
 /// If the change continued after its caller has dropped the future, it could overwrite a newer value.
@@ -346,7 +350,7 @@ async fn the_expiry_of_an_old_lease_does_not_release_keys_of_the_new_lease() {
 async fn a_write_that_waits_for_an_owner_is_canceled_when_its_future_is_dropped() {
     let server = FakeServer::default();
     let view = view(&server).await;
-    // The owner is a program that does not respond to requests.
+    // The owner is a program that ignores release requests.
     server.put("owners/a", "");
     let put = timeout(millis(1000), view.put("a", "old").into_future()).await;
     put.expect_err("the key has an owner");
@@ -476,14 +480,15 @@ async fn a_key_is_owned_although_the_response_was_lost() {
     server.set_next_outcome("Txn", Outcome::LoseResponse);
     view.get("a").await.expect_err("the client does not know whether it owns the key");
     view.get("a").await.expect("the client connects again");
-    let reads = || server.requests::<pb::TxnRequest>("Txn").len();
-    let before = reads();
+    let txn_count = || server.requests::<pb::TxnRequest>("Txn").len();
+    let before = txn_count();
     view.get("a").await.expect("the value is cached");
-    assert_eq!(reads(), before);
+    assert_eq!(txn_count(), before);
 }
 
-/// A key is uncertain if a read has failed, but may still create the owner key. One task watches each key in
-/// `uncertain_keys`. If the task gives up, it must remove the key, so that the next such read starts another task.
+/// A key is uncertain if a read of it has failed, but the server may still execute that read and create the owner key.
+/// One task watches each key in `uncertain_keys`. If the task gives up, it must remove the key, so that the next such
+/// read starts another task.
 #[tokio::test(start_paused = true)]
 async fn an_uncertain_key_is_forgotten_after_a_permanent_error() {
     let server = FakeServer::default();
@@ -510,9 +515,10 @@ async fn the_watch_of_an_uncertain_key_ends_with_the_lease() {
     assert!(!keep_alive.is_alive());
 }
 
-/// If `Leasing::revoke` finds an owner key with the lease that its caller passes, it records that the view owns the
-/// key. It must not do so if the view has replaced that lease since the caller read the owner keys. `owner_revision`
-/// is 0 for a key that is not owned.
+/// `Leasing::revoke` sends release requests for the owner keys of other clients. An owner key with the lease that the
+/// caller passes belongs to the view itself, so `revoke` keeps it, and records that the view owns the key. It must not
+/// record this if the view has replaced that lease since the caller read the owner keys. `owner_revision` is 0 for a
+/// key that is not owned.
 #[tokio::test(start_paused = true)]
 async fn an_owner_key_of_a_replaced_lease_is_not_recorded() {
     let server = FakeServer::default();

@@ -1,7 +1,4 @@
 //! The commands `member`, `alarm`, `move-leader` and `downgrade`.
-//!
-//! `Preformatted` is a response with its text for the simple output format. Its field `has_hex_ids` selects whether
-//! `--hex` applies to the ids in JSON.
 
 use super::{no_arguments, one_argument, utf8_name};
 use crate::command::{Call, Word};
@@ -16,11 +13,10 @@ fn member_id(word: &Word) -> Result<u64, Exit> {
     parse_uint(word, 16).map_err(bad)
 }
 
-/// Returns the output of a membership change. `what` is the text between the ids of the member and the cluster, such as
-/// "removed from".
-fn member_sentence(id: u64, what: &str, header: Option<ResponseHeader>) -> String {
+/// Returns the line that reports a membership change, such as "Member 1 removed from cluster 2".
+fn member_change_text(id: u64, action: &str, header: Option<ResponseHeader>) -> String {
     let cluster = header.unwrap_or_default().cluster_id;
-    format!("Member {id:16x} {what} cluster {cluster:16x}\n")
+    format!("Member {id:16x} {action} cluster {cluster:16x}\n")
 }
 
 const NO_URLS: &str = "member peer urls not provided";
@@ -32,8 +28,8 @@ fn peer_urls(call: &Call) -> Result<Vec<String>, Exit> {
     }
 }
 
-/// Checks a peer URL as etcd's clients do, and returns it unchanged. The server also rejects an invalid URL, but its
-/// error does not contain the reason.
+/// Checks a peer URL as etcd's clients do, and returns it unchanged. For `member add`, the server also rejects an
+/// invalid URL, but its error does not contain the reason. For `member update`, the server does not check URLs.
 fn check_peer_url(url: &str) -> Result<String, Exit> {
     let trimmed = url.trim();
     let (scheme, rest) = trimmed.split_once("://").unwrap_or(("", trimmed));
@@ -71,7 +67,7 @@ pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
 pub(crate) async fn remove(call: &mut Call) -> Result<(), Exit> {
     let id = member_id(one_argument(call, "member ID is not provided")?)?;
     let response = call.connect().await?.member_remove(id).await?;
-    let text = member_sentence(id, "removed from", response.header);
+    let text = member_change_text(id, "removed from", response.header);
     call.show(&Preformatted { text, response, has_hex_ids: true })
 }
 
@@ -79,14 +75,14 @@ pub(crate) async fn update(call: &mut Call) -> Result<(), Exit> {
     let id = member_id(one_argument(call, "member ID is not provided")?)?;
     let urls = peer_urls(call)?;
     let response = call.connect().await?.member_update(id, urls).await?;
-    let text = member_sentence(id, "updated in", response.header);
+    let text = member_change_text(id, "updated in", response.header);
     call.show(&Preformatted { text, response, has_hex_ids: true })
 }
 
 pub(crate) async fn promote(call: &mut Call) -> Result<(), Exit> {
     let id = member_id(one_argument(call, "member ID is not provided")?)?;
     let response = call.connect().await?.member_promote(id).await?;
-    let text = member_sentence(id, "promoted in", response.header);
+    let text = member_change_text(id, "promoted in", response.header);
     call.show(&Preformatted { text, response, has_hex_ids: true })
 }
 
@@ -171,8 +167,8 @@ mod tests {
         let alarms = [(16, AlarmType::Nospace), (17, AlarmType::Corrupt)];
         let alarms =
             alarms.map(|(member_id, alarm)| AlarmMember { member_id, alarm: alarm.into() });
-        // The responses to both `alarm list` commands, to the list request of `alarm disarm`, and to its two
-        // deactivations.
+        // The first three responses list both alarms: two are for `alarm list`, and one is for `alarm disarm`. The last
+        // two responses confirm the deactivation of one alarm each.
         for alarms in [&alarms[..], &alarms, &alarms, &alarms[..1], &alarms[1..]] {
             let response = AlarmResponse { alarms: alarms.to_vec(), ..Default::default() };
             test_server.server.set_next_outcome("Alarm", Outcome::message(&response));

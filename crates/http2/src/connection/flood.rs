@@ -3,6 +3,7 @@
 //!
 //! - *Idle frames* are frames that neither start nor continue a request: SETTINGS, PING, WINDOW_UPDATE and the other
 //!   control frames, empty DATA, and frames of closed streams. Progress of a request or a response resets this count.
+//!   The term is unrelated to the stream state "idle" of the HTTP/2 RFC.
 //! - *Useless requests* are invalid requests that the server resets, and rapid resets. A rapid reset is a request that
 //!   the client cancels within [`RAPID_RESET_TIME`], before any part of the response was sent. Each complete response
 //!   reduces this count by one. Requests that were cancelled later or timed out do not count, because thousands of
@@ -40,6 +41,7 @@ impl Flood {
             |max, decay_us| DecayingCounter { value: 0, max, decay_us, decayed_until: now };
         Self {
             idle_frames: counter(options.idle_frames_max, 10_000),
+            // Despite its name, `cancelled_max` limits the sum of rapid resets and invalid requests.
             useless_requests: counter(options.cancelled_max, 1_000),
             cancellable: 0,
         }

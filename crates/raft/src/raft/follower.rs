@@ -65,8 +65,8 @@ impl<S: Storage> Raft<S> {
 
     fn forward(&mut self, mut message: Message) {
         message.to = Some(self.lead);
-        // `send` requires a message without a term. It adds none to proposals and read requests, so that the leader
-        // accepts them even if its term is higher than this node's.
+        // Clear the term, because `send` sets it to this node's term, and panics if it is already set. `send` leaves
+        // proposals and read requests without a term, so that the leader accepts them even if its term is higher.
         message.term = None;
         self.send(message);
     }

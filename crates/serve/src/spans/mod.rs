@@ -53,10 +53,12 @@ struct Shared {
 pub(crate) struct Span {
     tracer: Tracer,
     start: SpanStart,
+    /// `None` until `start_inner` is called.
     inner: Option<InnerSpan>,
 }
 
-/// The child of a call's span, which describes the call's operation on keys. Both spans end at the same time.
+/// The *inner span* of a call, which describes the call's operation on keys. In the trace, it is a child of the call's
+/// span. Both spans end at the same time.
 #[derive(Debug)]
 struct InnerSpan {
     id: [u8; 8],
@@ -125,7 +127,7 @@ impl Tracer {
 }
 
 impl Span {
-    /// Starts the child span (`InnerSpan`) after the request has been decoded. The call's own span is already running.
+    /// Starts the inner span after the request has been decoded. The call's own span is already running.
     pub(crate) fn start_inner(&mut self, operation: Operation) {
         let id = self.tracer.random().to_be_bytes();
         self.inner = Some(InnerSpan { id, operation, start_ns: now_ns() });
@@ -267,8 +269,8 @@ mod tests {
         assert!(kept.end_ns >= kept.start.start_ns);
     }
 
-    /// The frequent calls (`fast_calls/`) do not pass through `GrpcService::call`. This test checks that the calls that
-    /// do, such as `MemberList`, have spans as well.
+    /// Calls that pass through `GrpcService::call`, such as `MemberList`, have spans. The fast path (`fast_calls/`)
+    /// starts its spans separately, and is not tested here.
     #[tokio::test]
     async fn calls_outside_the_fast_path_have_spans() {
         let (member, (tracer, mut finished)) = (Member::start().await, tracer(0, 1));

@@ -29,7 +29,8 @@ use std::time::Instant;
 use vfs::{File, Fs, OpenMode};
 use wal::snap::Snapshotter;
 
-/// Saves the database of the snapshot at `index`, which is read from `from`. Deletes the file if it is invalid.
+/// Reads a database from `from`, saves it as the database of the snapshot at `index`, and checks it. Deletes the file
+/// if the check fails. Invalid content results in `Fatal::Image` (*image* is another name for such a database).
 pub(crate) fn receive_database(
     metrics: &Metrics,
     dirs: &Dirs,
@@ -81,6 +82,7 @@ pub(crate) fn create_new_store(dirs: &Dirs) -> Result<Opened, Fatal> {
 /// Replaces the store with `store.new`. The store must not be open.
 pub(crate) fn replace_store(dirs: &Dirs) -> Result<(), Fatal> {
     remove_dir(&*dirs.fs, &dirs.old_store)?;
+    // `Fs::rename` also syncs the directory, so each rename is durable when it returns.
     let rename = |from: &Path, to: &Path| dirs.fs.rename(from, to).map_err(Fatal::disk(from));
     rename(&dirs.store, &dirs.old_store)?;
     rename(&dirs.new_store, &dirs.store)?;

@@ -11,7 +11,8 @@ use crate::stages::channels::APPLY_REQUESTS_MAX;
 fn raft_receives_a_report_if_a_snapshot_cannot_be_sent() {
     let _limit = APPLY_REQUESTS_MAX.set(1);
     let mut single = SingleMember::start(Config::default());
-    let mut is_reported = || {
+    // Starts to send a snapshot. Returns true if the driver then has work, which is the report of a failure.
+    let mut send_and_check = || {
         let kind = Some(MessageType::MsgSnap.into());
         single.member.parts.peers.send_snapshot(Message { r#type: kind, ..<_>::default() });
         // This requests the image for the snapshot, and does not return the message yet.
@@ -20,5 +21,5 @@ fn raft_receives_a_report_if_a_snapshot_cannot_be_sent() {
     };
     // Each snapshot needs an image of the store from the apply stage, whose queue has space for one request. So the
     // second snapshot fails, and its report is work for the driver.
-    assert_eq!([is_reported(), is_reported()], [false, true]);
+    assert_eq!([send_and_check(), send_and_check()], [false, true]);
 }

@@ -1,4 +1,7 @@
-//! Sums of the figures that members report.
+//! Sums of the activity that members report.
+//!
+//! A *row* (`Activity`) counts the requests of one client, prefix or user on one member. Its *load* is the member's
+//! estimate of the work that these requests cause, where one put of a small value is 1. The sums are rates per second.
 
 use super::figures::{LOAD, Rates};
 use api::quoratepb::Activity;
@@ -10,7 +13,7 @@ use std::net::SocketAddr;
 /// a million slashes.
 const LEVELS_MAX: usize = 32;
 
-/// The load of a row, split by client address, user name or prefix. `T` is the type of this name.
+/// A map from names to their loads. A name (`T`) is a client address, a user name or a key prefix.
 #[derive(Debug, Clone)]
 pub(super) struct Loads<T>(BTreeMap<T, f64>);
 

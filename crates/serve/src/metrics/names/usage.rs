@@ -3,9 +3,9 @@
 use crate::metrics::text::Page;
 use usage::Usage;
 
-/// Maximum length of each of the two lists of reported prefixes: those with the most bytes written since the member
-/// started, and those with the most bytes written recently. A higher limit would need much space in Prometheus, because
-/// each prefix is a time series.
+/// The limit for `Usage::most_written_prefixes`. That function returns up to this many prefixes with the most bytes
+/// written since the member started, and up to this many with the most bytes written recently. A higher limit would
+/// need much space in Prometheus, because each prefix is a time series.
 const PREFIXES_MAX: usize = 10;
 
 /// The label for keys without a slash, and for prefixes that are rarely used. It cannot be confused with a real prefix,
@@ -92,7 +92,8 @@ mod tests {
         let mut page = Page::default();
         written_bytes(&mut page, &usage, true);
         let text = page.finish();
-        // `# HELP`, `# TYPE` and only the first list: the list of recently written prefixes requires many more bytes.
+        // `# HELP`, `# TYPE`, and the prefixes with the most bytes since the start. No prefix is added for its recent
+        // writes, because none has reached the threshold `GROWTH_BYTES_MIN` of `crates/usage`.
         assert_eq!(text.lines().count(), 2 + PREFIXES_MAX, "{text}");
         assert!(text.contains("{prefix=\"/90/\"} 90\n"), "{text}");
     }
