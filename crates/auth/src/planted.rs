@@ -1,7 +1,7 @@
 //! Planted bugs: deliberate errors that a test can enable, to prove that the tests notice missing permission checks.
 //!
-//! The macro generates the function `is(bug)`, which returns true if a bug is enabled. Outside of tests, it always
-//! returns false.
+//! The macro generates the function `is(bug)`, which returns true if a bug is enabled. Outside of tests, it is a
+//! constant `false`, so the compiler removes the code of the bugs.
 
 failpoint::planted_bugs! {
     cfg(test),

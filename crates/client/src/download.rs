@@ -1,4 +1,5 @@
-//! A request whose response has several messages: a snapshot, a search, or a range that is read in parts.
+//! A request whose response has several messages: a snapshot, a range that is read in parts, or a search for keys
+//! (`explore.rs`), which only Quorate supports.
 
 use crate::call::Caller;
 use crate::transport::{Call, decode, encode};
@@ -9,6 +10,7 @@ use prost::Message;
 /// The response to a request, which arrives in several messages.
 #[derive(Debug)]
 pub(crate) struct Download {
+    /// The part of the client that sends RPCs.
     caller: Caller,
     path: &'static str,
     request: Bytes,
@@ -70,7 +72,7 @@ mod tests {
     use tokio::time::timeout;
 
     /// Before the first message, `AuthOldRevision` makes the download send its request again. After the first message,
-    /// the download must return the error, because the caller would otherwise receive that message twice.
+    /// the download must return the error, because the application would otherwise receive that message twice.
     #[tokio::test(start_paused = true)]
     async fn a_download_does_not_start_again_after_its_first_message() {
         // The test acts as the server, and writes the response to `stream`.

@@ -58,9 +58,9 @@ const CONFIG_JSON_KEYS: &[&str] = &[
     "feature-gates",
 ];
 
-/// The shortest plausible duration. A smaller positive number is accepted with a warning, because it was probably
-/// meant as seconds or milliseconds.
-const DURATION_MIN_NANOS: i64 = 1_000_000;
+/// A positive duration below this number is accepted with a warning, because it was probably meant as seconds or
+/// milliseconds.
+const DURATION_WARNING_NANOS: i64 = 1_000_000;
 
 /// Reads a configuration file.
 ///
@@ -257,7 +257,7 @@ fn number(text: &str) -> Option<String> {
 
 /// Reads the settings in a map. `prefix` contains the keys of the outer maps, each with a dot after it.
 ///
-/// Here and below, `path` is not a file path, but the full key in lower case, such as `socket-options.reuse-port`.
+/// A `key_path` is the full key in lower case, such as `socket-options.reuse-port`.
 fn read_map(
     map: BTreeMap<String, Value>,
     prefix: &str,
@@ -269,74 +269,75 @@ fn read_map(
         return Err(FlagError::File("invalid peer-transport-security".to_owned()));
     }
     for (key, value) in map {
-        let path = format!("{prefix}{}", key.to_ascii_lowercase());
-        let is_name_list = ALLOWED_NAME_SUFFIXES.iter().any(|suffix| path.ends_with(suffix));
+        let key_path = format!("{prefix}{}", key.to_ascii_lowercase());
+        let is_name_list = ALLOWED_NAME_SUFFIXES.iter().any(|suffix| key_path.ends_with(suffix));
         let value = match value {
             // Compat: etcd 3.5.14 expects a single name, and other versions expect a list. Both forms are accepted.
             Value::Text(name) if is_name_list && name.is_empty() => Value::Null,
             Value::Text(name) if is_name_list => Value::List(vec![Value::Text(name)]),
             value => value,
         };
-        if let Some((_, go_type)) = MAPS.iter().find(|(name, _)| *name == path) {
+        if let Some((_, go_type)) = MAPS.iter().find(|(name, _)| *name == key_path) {
             match value {
                 Value::Null => {}
-                Value::Map(inner) => read_map(inner, &format!("{path}."), collected, file)?,
-                other => return Err(type_error(&path, &other, go_type)),
+                Value::Map(inner) => read_map(inner, &format!("{key_path}."), collected, file)?,
+                other => return Err(type_error(&key_path, &other, go_type)),
             }
-        } else if let Some(flag) = flag_of_key(&path) {
+        } else if let Some(flag) = flag_of_key(&key_path) {
             // `read_value` joins a list with commas. Keep the items as well, because an item can contain a comma.
             if let (AnyFlag::Flag(flag), Value::List(items)) = (flag, &value)
                 && flag.row().kind == Kind::List
             {
-                file.lists.insert(flag, text_list(&path, items.clone())?);
+                file.lists.insert(flag, text_list(&key_path, items.clone())?);
             }
-            if let Some(value) = read_value(flag, &path, value, &mut collected.notes)? {
+            if let Some(value) = read_value(flag, &key_path, value, &mut collected.notes)? {
                 collected.insert(flag, value);
             }
-        } else if path == CLIENT_CNS {
+        } else if key_path == CLIENT_CNS {
             file.client_allowed_cns = match value {
                 Value::Null => Vec::new(),
-                Value::List(items) => text_list(&path, items)?,
-                other => return Err(type_error(&path, &other, "[]string")),
+                Value::List(items) => text_list(&key_path, items)?,
+                other => return Err(type_error(&key_path, &other, "[]string")),
             };
-        } else if path == CLIENT_SKIP_SAN {
+        } else if key_path == CLIENT_SKIP_SAN {
             if !matches!(value, Value::Null | Value::Bool(_)) {
-                return Err(type_error(&path, &value, "bool"));
+                return Err(type_error(&key_path, &value, "bool"));
             }
-        } else if !is_removed_flag_with_default(&path, &value) {
+        } else if !is_removed_flag_with_default(&key_path, &value) {
             let keys = FLAGS.iter().map(|flag| flag.row().key).filter(|key| !key.is_empty());
-            let reason = match nearest(&path, keys) {
+            let reason = match nearest(&key_path, keys) {
                 Some(key) => format!("did you mean {key}?"),
                 None => "no setting has this name".to_owned(),
             };
             let message = "unknown key in the configuration file; ignored";
-            collected.notes.push(Note { message, setting: path, reason });
+            collected.notes.push(Note { message, setting: key_path, reason });
         }
     }
     Ok(())
 }
 
-fn text_list(path: &str, items: Vec<Value>) -> Result<Vec<String>, FlagError> {
+fn text_list(key_path: &str, items: Vec<Value>) -> Result<Vec<String>, FlagError> {
     let text = |item| match item {
         Value::Text(text) => Ok(text),
         Value::Null => Ok(String::new()),
-        other => Err(type_error(path, &other, "string")),
+        other => Err(type_error(key_path, &other, "string")),
     };
     items.into_iter().map(text).collect()
 }
 
 /// Returns the flag that a key sets, which can be a flag of an earlier etcd release that has a successor. Returns
 /// `None` for an unknown key, and for a flag that was removed without a successor.
-fn flag_of_key(path: &str) -> Option<AnyFlag> {
-    let flag = FLAGS.iter().find(|flag| flag.row().key == path).copied().map(AnyFlag::Flag);
-    let old = || Successor::find(path).filter(|(_, successor)| !successor.is_removed());
+fn flag_of_key(key_path: &str) -> Option<AnyFlag> {
+    let flag = FLAGS.iter().find(|flag| flag.row().key == key_path).copied().map(AnyFlag::Flag);
+    let old = || Successor::find(key_path).filter(|(_, successor)| !successor.is_removed());
     flag.or_else(|| old().map(|(name, successor)| AnyFlag::Old(name, successor)))
 }
 
-/// Returns true if `path` is the key of a removed flag and `value` is null or that flag's default. Such a key is
-/// ignored without a warning.
-fn is_removed_flag_with_default(path: &str, value: &Value) -> bool {
-    match (Successor::find(path), value) {
+/// Returns true if `key_path` is the key of a removed flag and `value` is null or that flag's default. Such a key is
+/// ignored without a warning. A number never counts as the default, because `old_flags.rs` lists no numeric defaults.
+fn is_removed_flag_with_default(key_path: &str, value: &Value) -> bool {
+    // `Ignored` and `Rejected` are the variants for flags that were removed without a successor.
+    match (Successor::find(key_path), value) {
         (Some(_), Value::Null) => true,
         (Some((_, Successor::Ignored(default, _) | Successor::Rejected(default, _))), value) => {
             match value {
@@ -353,16 +354,16 @@ fn is_removed_flag_with_default(path: &str, value: &Value) -> bool {
 /// default. Warnings for the log are added to `notes`.
 fn read_value(
     flag: AnyFlag,
-    path: &str,
+    key_path: &str,
     value: Value,
     notes: &mut Vec<Note>,
 ) -> Result<Option<String>, FlagError> {
     let (kind, default) = flag.kind();
-    let wrong = |value: &Value| type_error(path, value, go_type(kind));
+    let wrong = |value: &Value| type_error(key_path, value, go_type(kind));
     let text = match (kind, value) {
         (_, Value::Null) => return Ok(None),
         (Kind::Switch, Value::Bool(is_on)) => is_on.to_string(),
-        (Kind::List, Value::List(items)) => text_list(path, items)?.join(","),
+        (Kind::List, Value::List(items)) => text_list(key_path, items)?.join(","),
         (
             Kind::Text
             | Kind::Exact
@@ -383,14 +384,14 @@ fn read_value(
         Kind::Duration => match text.parse() {
             Ok(nanos) => {
                 let duration = go::format_nanos(nanos);
-                if (1..DURATION_MIN_NANOS).contains(&nanos) {
+                if (1..DURATION_WARNING_NANOS).contains(&nanos) {
                     let reason = format!("{nanos} means {duration}; for 5s, write 5000000000");
                     let message = "a duration in a configuration file is in nanoseconds";
-                    notes.push(Note { message, setting: path.to_owned(), reason });
+                    notes.push(Note { message, setting: key_path.to_owned(), reason });
                 }
                 Ok(Some(duration))
             }
-            Err(_) => Err(number_error(path, &text, kind)),
+            Err(_) => Err(number_error(key_path, &text, kind)),
         },
         Kind::Urls if text.is_empty() => Ok(None),
         Kind::Urls => kind.parse(default, &text).map(Some).map_err(|reason| {
@@ -409,8 +410,9 @@ fn read_value(
             notes.extend(normalize::note_path(flag.name(), &text, &normalized));
             Ok(Some(normalized))
         }
+        // `Text` and `Exact` differ only outside of a file, where `Text` loses its surrounding spaces and quotes.
         Kind::Text | Kind::Exact | Kind::List | Kind::Switch => Ok(Some(text)),
-        _ => kind.parse(default, &text).map(Some).map_err(|_| number_error(path, &text, kind)),
+        _ => kind.parse(default, &text).map(Some).map_err(|_| number_error(key_path, &text, kind)),
     }
 }
 
@@ -434,21 +436,21 @@ fn go_type(kind: Kind) -> &'static str {
     }
 }
 
-fn number_error(path: &str, number: &str, kind: Kind) -> FlagError {
-    field_error(path, &format!("number {number}"), go_type(kind))
+fn number_error(key_path: &str, number: &str, kind: Kind) -> FlagError {
+    field_error(key_path, &format!("number {number}"), go_type(kind))
 }
 
-fn type_error(path: &str, value: &Value, go_type: &str) -> FlagError {
-    field_error(path, value.json_type(), go_type)
+fn type_error(key_path: &str, value: &Value, go_type: &str) -> FlagError {
+    field_error(key_path, value.json_type(), go_type)
 }
 
 /// Returns the error of Go's decoder for a key whose value cannot be decoded into `go_type`. `found` describes the
 /// value, as in `string` or `number -1`.
-fn field_error(path: &str, found: &str, go_type: &str) -> FlagError {
-    let outer = path.split('.').next().unwrap_or(path);
+fn field_error(key_path: &str, found: &str, go_type: &str) -> FlagError {
+    let outer = key_path.split('.').next().unwrap_or(key_path);
     let embedded = if CONFIG_JSON_KEYS.contains(&outer) { "configJSON" } else { "Config" };
     // Compat: for a key within a map, the field name in the message starts with the Go type of the innermost map.
-    let structure = match path.rsplit_once('.').map(|(map, _)| map) {
+    let structure = match key_path.rsplit_once('.').map(|(map, _)| map) {
         None => "configYAML",
         Some(map) => {
             let entry = MAPS.iter().find(|(name, _)| *name == map);
@@ -456,7 +458,7 @@ fn field_error(path: &str, found: &str, go_type: &str) -> FlagError {
         }
     };
     FlagError::File(format!(
-        "{DECODING}: json: cannot unmarshal {found} into Go struct field {structure}.{embedded}.{path} \
+        "{DECODING}: json: cannot unmarshal {found} into Go struct field {structure}.{embedded}.{key_path} \
          of type {go_type}"
     ))
 }

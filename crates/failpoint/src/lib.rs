@@ -6,7 +6,8 @@
 //! ([gofail](https://github.com/etcd-io/gofail)). So etcd's robustness tests also work with Quorate.
 //!
 //! Invariant: without the feature `on`, [`hit`] and [`error`] do nothing, and failpoints cannot be enabled. Ordinary
-//! builds do not have this feature.
+//! builds do not have this feature. The functions are always inlined, so that their calls compile to nothing in these
+//! builds.
 //!
 //! In addition, [`planted_bugs!`] declares deliberate bugs, which tests enable to prove that they find them.
 
@@ -27,6 +28,7 @@ pub const ENABLED: bool = cfg!(feature = "on");
 /// is added to the time as milliseconds.
 #[must_use]
 pub fn now() -> SystemTime {
+    // `error` returns the text of the failpoint's action `return(text)`. Here, the text is the offset, not an error.
     add_offset(SystemTime::now(), error("wallClock").as_deref())
 }
 

@@ -13,11 +13,11 @@ use std::io::{self, Read as _, Write as _};
 /// The value of `grpc-encoding`.
 pub const NAME: &str = "gzip";
 
-/// Returns true if the value of `grpc-encoding` announces compressed messages. `encoding` is empty
-/// if the header field is missing.
+/// Validates the value of the header field `grpc-encoding`. Returns true if it announces gzip, and
+/// false if the messages are not compressed. `encoding` is empty if the field is missing.
 ///
 /// # Errors
-/// The encoding is not supported.
+/// `Unimplemented` for any encoding other than `gzip` and `identity`.
 pub fn is_announced(encoding: &[u8]) -> Result<bool, Status> {
     match encoding {
         b"" | b"identity" => Ok(false),

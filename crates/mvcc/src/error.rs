@@ -1,4 +1,5 @@
-//! The error type of the crate. Each variant corresponds to a different reaction of the caller.
+//! The error type of the crate. `Compacted` and `FutureRev` reject a request. The other variants report a problem with
+//! the store or its data.
 
 use backend::Location;
 

@@ -120,7 +120,8 @@ impl Read for Txn<'_> {
     }
 
     fn gather(&self, locations: &[Location]) -> Result<Vec<Bytes>> {
-        // The reader does not see records that are not committed yet, so these come from `store`.
+        // `mvcc.reader` cannot read the records that `store` is still collecting for its next commit, so these are
+        // copied from `store`. Here, "committed" refers to the store, not to raft.
         let mut records = vec![Bytes::new(); locations.len()];
         let (mut committed_locations, mut positions) = (Vec::new(), Vec::new());
         for (position, location) in locations.iter().enumerate() {

@@ -29,14 +29,14 @@ pub struct PeerRequest {
 }
 
 impl PeerRequest {
-    /// Creates a GET request without a body.
+    /// Creates a GET request without a body. `answer_bytes_max` limits the size of the response body.
     #[must_use]
     pub fn get(path: &str, answer_bytes_max: usize) -> Self {
         let (method, path) = (Method::GET, path.to_owned());
         Self { method, path, content_type: None, body: Bytes::new(), answer_bytes_max }
     }
 
-    /// Creates a POST request with a protobuf message.
+    /// Creates a POST request with a protobuf message. `answer_bytes_max` limits the size of the response body.
     #[must_use]
     pub fn post_protobuf(path: &str, body: Bytes, answer_bytes_max: usize) -> Self {
         let (method, path) = (Method::POST, path.to_owned());
@@ -65,14 +65,18 @@ pub struct PeerResponse {
     pub status: u16,
     /// The body.
     pub body: Bytes,
-    /// Whether the peer runs Quorate and not etcd, according to its headers.
+    /// Whether the peer runs Quorate and not etcd, according to its headers. This is unrelated to raft's quorum.
     pub quorate: bool,
 }
 
 impl PeerResponse {
     pub(crate) fn of(response: Response<Bytes>) -> Self {
-        let quorate = response.headers().contains_key(QUORATE_VERSION);
-        Self { status: response.status().as_u16(), body: response.into_body(), quorate }
+        let is_quorate_server = response.headers().contains_key(QUORATE_VERSION);
+        Self {
+            status: response.status().as_u16(),
+            body: response.into_body(),
+            quorate: is_quorate_server,
+        }
     }
 }
 
@@ -131,8 +135,8 @@ async fn send(
     token: Option<&str>,
 ) -> Result<PeerResponse, String> {
     let mut headers = peer.local.request_headers();
-    // A token with characters that a header cannot contain is invalid anyway. The request is sent without it instead of
-    // failing, because it must succeed while authentication is disabled.
+    // A token with characters that a header cannot contain is invalid anyway. Omit such a token instead of returning an
+    // error: while authentication is disabled, a request must succeed even with an invalid token.
     if let Some(mut value) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
         value.set_sensitive(true);
         headers.insert(AUTHORIZATION, value);

@@ -24,8 +24,9 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
-/// The value of `PEER_CONNECTIONS_MAX` in release builds, for other programs. [`connections_max`] returns the limit
-/// that applies to a process, which is lower if the process can open only few files.
+/// The upper bound for the number of connections to the peer port. [`connections_max`] returns the limit that applies
+/// to a process, which is lower if the process can open only few files.
+// The code reads this value through the private `PEER_CONNECTIONS_MAX`, which tests can change.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 limits::limit! {
@@ -66,7 +67,7 @@ pub trait Accept {
 
 /// A handler for requests whose paths are not part of the peer protocol.
 pub trait FallbackHandler: Clone + Send + Sync + 'static {
-    /// Handles a request, and returns the response. Returns `None` if the path does not exist, which results in a 404.
+    /// Responds to a request. Returns `None` if the path does not exist, which results in a 404.
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>>;
 }
 
@@ -245,7 +246,8 @@ async fn serve_connection(
                 let was_busy = state.is_busy();
                 match tokio::time::timeout(CLOSE_TIMEOUT, &mut serving).await {
                     Ok(result) => break result,
-                    // A request has arrived after all. The timeout applies only after its response is complete.
+                    // The connection was busy at the start or the end of this wait, because a request arrived just
+                    // as it was selected for closing. Wait again, so that the peer has time to read the response.
                     Err(_) if was_busy || state.is_busy() => {}
                     // The peer does not read the last response.
                     Err(_) => return,

@@ -23,6 +23,7 @@ fn step(store: &mut TestStore, bytes: u64) -> Step {
 }
 
 /// Returns true if the compactor starts to rewrite a full segment of which `waste_percent` percent is unused.
+/// `thorough` selects the mode of a defragmentation, which has a lower threshold (`THOROUGH_REWRITE_PERCENT`).
 fn is_rewritten(options: Options, thorough: bool, waste_percent: u64) -> bool {
     let mut store = TestStore::new(options);
     // A single large record uses almost all of its segment.
@@ -52,7 +53,8 @@ fn a_segment_is_rewritten_if_enough_of_it_is_unused() {
     assert!(is_rewritten(Options { rewrite_percent: 3, ..options }, true, 3));
 }
 
-/// A program can restart its embedded member while it still has a view or a watch of the stopped one.
+/// A program can restart its embedded member while it still has a reader of the old store, for example inside an
+/// `mvcc::View` or a watch.
 #[test]
 fn a_reader_of_a_closed_store_does_not_free_files_that_the_next_store_reads() {
     let mut store = TestStore::new(OPTIONS);
@@ -104,6 +106,7 @@ fn rewritten_and_discarded_files_are_freed_after_their_last_reader() {
 
 #[test]
 fn the_compactor_backs_off_after_a_failed_rewrite() {
+    // The number of steps for which the compactor pauses after a failure.
     let _limit = COMPACTION_REST_STEPS.set(3);
     let mut store = TestStore::new(OPTIONS);
     store.put(900);
@@ -152,7 +155,7 @@ fn a_record_whose_key_is_not_a_revision_is_reported() {
     store.flush();
     store.mark_unused(1);
     let mut frame = FrameBuilder::new();
-    // This record replaces the first one and has the same size: a head of 12 bytes, the key and the value.
+    // This record replaces the first one and has the same size: a header of 12 bytes, the key and the value.
     let (_, record_bytes) = frame.push(Kind::Revision, b"key", &[0; 885]);
     assert_eq!(record_bytes, 900);
     let start = (0, u32::try_from(FIRST_FRAME).unwrap());
@@ -193,16 +196,17 @@ fn kept_tombstones_are_swept_when_they_reach_the_sweep_percentage() {
         store.flush();
         let state = store.opened.compactor.shared.snapshot();
         let files: Vec<_> = state.files().collect();
-        // The store has 1000 bytes. The second file was rewritten at the compact revision 5, and has `kept_bytes` of
-        // kept deletions. The last argument of `next_of_sweep` is the current compact revision, and the result is an
-        // index into `files`.
+        // The store has 1000 bytes.
         files[0].set_frames_end(600);
         files[1].set_frames_end(400);
+        // Simulates a rewrite of the second file at the compact revision 5, which kept `kept_bytes` of deletions.
         files[1].set_cleaned(5, kept_bytes);
         let compactor = &mut store.opened.compactor;
+        // `next_of_sweep` starts a sweep for the given compact revision if one is due, and returns the index of the
+        // next file to rewrite. If the running sweep has no more files, the call ends it and returns `None`.
         assert_eq!(compactor.next_of_sweep(&files, 6), is_due.then_some(1), "{kept_bytes}");
         if is_due {
-            // Simulates the rewrite by the sweep for revision 6. Only a later compaction starts another sweep.
+            // Simulates the rewrite by the sweep for revision 6. The next call only ends this sweep.
             files[1].set_cleaned(6, kept_bytes);
             assert_eq!(compactor.next_of_sweep(&files, 7), None, "the sweep ends");
             assert_eq!(
@@ -210,6 +214,7 @@ fn kept_tombstones_are_swept_when_they_reach_the_sweep_percentage() {
                 None,
                 "the sweep is not repeated for the same revision"
             );
+            // No sweep is running now, so a later compact revision starts a new one.
             assert_eq!(compactor.next_of_sweep(&files, 7), Some(1));
         }
     }
@@ -228,7 +233,8 @@ fn copied_records_are_written_in_frames_of_limited_size() {
     store.fs.record();
     assert!(matches!(step(&mut store, 10_000), Step::Done { .. }));
     let writes = store.accesses(Operation::Write);
-    // The writes are a head, frames, and a footer. Each frame has 44 bytes of header and trailer besides its records.
+    // The writes are the file's header, the frames, and the file's footer. Besides its records, each frame has 44 bytes
+    // for its own header and trailer.
     let frames: Vec<_> = writes[1..writes.len() - 1].iter().map(|(_, bytes)| bytes - 44).collect();
     // A frame is written once it reaches the limit. The second one has 100 + 99 + 90 bytes, as record 5 is unused.
     assert_eq!(frames, [200, 289, 224, 50][..]);
@@ -318,7 +324,7 @@ fn replaced_files_are_closed_after_their_last_reader() {
     while step(&mut store, 1000) != Step::Idle {}
     let mut read = 0;
     records.read(0..1, |value| read = value.len()).unwrap();
-    // The value is the record without its head and key, which have 29 bytes.
+    // The value is the record without its header and key, which have 29 bytes.
     assert_eq!((read, old.strong_count()), (100 - 29, 1), "the records use the old file");
     drop(records);
     assert_eq!(old.strong_count(), 0);
@@ -381,8 +387,9 @@ fn live_records_are_found_after_repeated_rewrites() {
     }
 }
 
-/// After a crash, the small buckets are restored from the last synced checkpoint and the changes after it. A rewrite
-/// keeps only revisions, so it must not touch a segment before the checkpoint of a later segment is synced.
+/// A checkpoint is a copy of all data except the revisions, such as the leases. After a crash, this data is restored
+/// from the last synced checkpoint and the changes after it. A rewrite keeps only revisions, so the compactor must not
+/// rewrite a segment until the checkpoint of a later segment is synced.
 #[test]
 fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     let mut store = TestStore::new(OPTIONS);
@@ -392,6 +399,7 @@ fn a_segment_is_rewritten_after_the_next_checkpoint_is_synced() {
     for now in [0, 50].map(Duration::from_millis) {
         store.opened.flusher.step(now, u64::MAX).unwrap();
     }
+    // `overlay_bytes` is the size of the frames that are only in memory.
     assert_eq!(store.opened.reader.usage().overlay_bytes, 0);
     (1..=2).for_each(|main| store.mark_unused(main));
     // Returns the first segment, the last segment and the generation of each file. Generation 0 was never rewritten.

@@ -57,6 +57,7 @@ pub(crate) fn measure_mixed_rates(mut bench: Bench, flags: &TxnMixed) -> Result<
     let group = bench.group(&mut load, flags.total, flags.rate);
     let run_length = bench.run_length();
     let outcome = bench.run(&mut [group], run_length, &mut recorders)?;
+    // `figures` returns the statistics of a recorder for a run of the given duration.
     let rates = recorders.each_ref().map(|recorder| recorder.figures(outcome.seconds).per_second);
     // Only the errors are used, so the duration of one second is arbitrary.
     let mut errors = recorders.iter().flat_map(|recorder| recorder.figures(1.0).errors.into_keys());
@@ -124,7 +125,8 @@ impl Load for Mixed {
         // `ratio` is the number of reads per write.
         let is_read = self.rng.fraction() < ratio / (1.0 + ratio);
         let op = if is_read {
-            // The range starts at the first possible key. Without `--end-key`, it has no end.
+            // The range starts at the first possible key. Without `--end-key`, its end is `prefix_end(b"")`, which is
+            // `\0` and means that the range has no end.
             let end = self.flags.end_key.as_bytes();
             let range = RangeRequest {
                 key: Bytes::from_static(&[0]),

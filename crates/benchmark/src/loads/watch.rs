@@ -46,7 +46,9 @@ pub(crate) fn run(mut bench: Bench, flags: &Watch) -> Result<()> {
     let targets =
         keys.iter().map(|key| (key.clone(), watchers_by_key.get(key).copied().unwrap_or(0)));
     let mut load = Fanout::new(targets.collect(), TIME_BYTES);
+    // `put` records the responses to the puts, and `watch-put` records the watch events that the puts cause.
     let mut recorders = [bench.recorder("put"), bench.recorder("watch-put")];
+    // A group is a set of clients that run the same load.
     let group = bench.group(&mut load, flags.put_total, flags.put_rate);
     let run_length = bench.run_length();
     // The resource costs are reported per event.
@@ -132,7 +134,7 @@ impl Fanout {
         }
     }
 
-    /// Records missing events as failures.
+    /// Records missing events as failures. Only the totals are compared, so a duplicate event hides a missing one.
     fn record_missing_events(&self, recorder: &mut Recorder) {
         let error = Failure::new(Code::DeadlineExceeded, "an event has not arrived");
         recorder.record_errors(&error, self.expected_events.saturating_sub(self.received_events));
@@ -151,6 +153,7 @@ impl Load for Fanout {
         let key = self.targets[target].0.clone();
         let put = PutRequest { key, value: self.value.clone().into(), ..PutRequest::default() };
         put.encode(message).expect("writing to a vector succeeds");
+        // 0 is the index of the recorder for puts.
         Call::new(Method::Put, 0)
     }
 

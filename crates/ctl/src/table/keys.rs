@@ -1,4 +1,5 @@
-//! The commands `txn`, `compaction`, `watch` and `lease`. `requests.rs` has `get`, `put` and `del`.
+//! The commands for transactions, the history of keys, and leases: `txn`, `compaction`, `watch` and `lease`. The basic
+//! commands for keys (`get`, `put` and `del`) are in `requests.rs`.
 //!
 //! The arguments of `Command::leaf` are the function to run, the name, the synopsis of the arguments, and the summary
 //! for the help page. In an example, the text after ` # ` is its explanation.

@@ -22,7 +22,8 @@ const STOP: &[u8] = b",\"event\":\"stop\"}\n";
 
 impl Writer {
     /// Writes the `start` line, and starts the thread. The field `gap` of that line is true if the log does not end
-    /// with a `stop` line: the member has then crashed or could not write, so lines may be missing.
+    /// with a `stop` line: the member has then crashed or could not write, so lines may be missing. A run that
+    /// could not write a single byte leaves the file unchanged, so the next start cannot detect it.
     ///
     /// The `start` line is written here, before the member accepts clients. If the thread wrote it later, a crash could
     /// leave the `stop` line of the previous run at the end of the file, and the next start would not notice the crash.
@@ -58,6 +59,8 @@ impl Writer {
 }
 
 fn run(buffer: &Buffer, file: &mut RotatingFile, mut lines: Vec<u8>) {
+    // `take` blocks until a write is due. It moves new lines to `lines`, unless `lines` still has the rest of a failed
+    // write. It returns false once the buffer is closed and no lines remain.
     while buffer.take(&mut lines) {
         if let Err(error) = write(buffer, file, &mut lines)
             && buffer.is_closed()
@@ -73,10 +76,10 @@ fn write(buffer: &Buffer, file: &mut RotatingFile, lines: &mut Vec<u8>) -> Resul
     let (written, result) = file.append(lines);
     lines.drain(..written);
     let result = result.map_err(|error| go::io_error_text(&error));
-    let differs_from_last = buffer.record_result(result.as_ref().err());
+    let has_result_changed = buffer.record_result(result.as_ref().err());
     match &result {
-        Ok(()) if differs_from_last => tracing::info!("the audit log can be written again"),
-        Err(error) if differs_from_last => tracing::error!(error, "cannot write the audit log"),
+        Ok(()) if has_result_changed => tracing::info!("the audit log can be written again"),
+        Err(error) if has_result_changed => tracing::error!(error, "cannot write the audit log"),
         _ => {}
     }
     result

@@ -1,7 +1,10 @@
-//! The service Maintenance: calls for operators.
+//! The service Maintenance: calls for operators. `dispatch.rs` routes each call to its function here.
 //!
 //! `call.rs` checks the caller's permission before these functions run, as the table in `methods.rs` specifies. Only
 //! [`alarm`] checks the permission itself, because the permission depends on the action.
+//!
+//! The imported functions `status` and `read_status` convert errors to a gRPC `Status`. They are unrelated to the call
+//! `Maintenance.Status`.
 
 use crate::grpc::call::Call;
 use crate::grpc::fill_revision;
@@ -37,6 +40,7 @@ pub(crate) async fn alarm(call: Call<'_>, alarm: AlarmRequest) -> Result<AlarmRe
     Ok(response)
 }
 
+/// Handles the call `Maintenance.Status`: returns the state of this member.
 pub(crate) async fn status_of(call: Call<'_>, _: StatusRequest) -> Result<StatusResponse, Status> {
     let server = call.server();
     let member_status = server.status();
@@ -98,9 +102,11 @@ pub(crate) async fn hash_kv(
     call: Call<'_>,
     request: HashKvRequest,
 ) -> Result<HashKvResponse, Status> {
-    let hash = call.server().hash_by_revision(request.revision).await;
-    let hash = hash.ok_or_else(|| Status::new(Code::Internal, "failed to compute the hash"))?;
-    let hash = hash.map_err(|error| read_status(&error))?;
+    let outcome = call.server().hash_by_revision(request.revision).await;
+    // `outcome` is `None` if the computation has panicked, or if the runtime is stopping.
+    let result =
+        outcome.ok_or_else(|| Status::new(Code::Internal, "failed to compute the hash"))?;
+    let hash = result.map_err(|error| read_status(&error))?;
     let mut response = HashKvResponse {
         header: None,
         hash: hash.hash,
@@ -162,7 +168,7 @@ pub(crate) async fn downgrade(
     Ok(response)
 }
 
-/// A database that is sent to a client, followed by its SHA-256.
+/// The producer of the responses to a snapshot call: the parts of the database, and then their SHA-256.
 struct SnapshotSender {
     image: ImageStream,
     remaining_bytes: u64,

@@ -24,7 +24,7 @@ impl MockMember {
         Self::start_in("c1", replies)
     }
 
-    /// Starts a mock whose responses have this cluster id, in hexadecimal.
+    /// Starts a mock in the cluster with the hexadecimal id `cluster_id`. Each response contains this id.
     pub(crate) fn start_in(
         cluster_id: &'static str,
         replies: impl FnMut(&str, &[u8]) -> (u16, Vec<u8>) + Send + 'static,
@@ -67,7 +67,7 @@ impl MockMember {
         while server.cluster().members().len() < 2 {
             tokio::task::yield_now().await;
         }
-        // The mock runs no raft, so publish its id as the leader's directly. It is the only peer.
+        // The mock does not run raft, so set the follower's leader id directly. The mock is the follower's only peer.
         server.shared.lead.send_replace(server.peers()[0].0);
         (dir, server)
     }
@@ -121,7 +121,8 @@ pub(crate) fn padded_json(bytes: usize, text: &str) -> Vec<u8> {
     format!("{text:bytes$}").into_bytes()
 }
 
-/// Encodes a message, and adds an unknown field so that the result has the length `bytes`.
+/// Encodes a message, and adds an unknown field so that the result has the length `bytes`. The padding must be
+/// shorter than 128 bytes, because its length is written as a varint of one byte.
 pub(crate) fn padded_message(bytes: usize, message: &impl Message) -> Vec<u8> {
     // The tag of field 15 with wire type 2 (length-delimited). The tag and the length take one byte each.
     const FIELD_15: u8 = 15 << 3 | 2;

@@ -1,5 +1,8 @@
 //! The requests that clients and other members can make to a member: proposals, reads, leases, membership changes and
 //! status. Most of them are methods of [`crate::Server`].
+//!
+//! `image.rs` sends a copy of the store as a database file of etcd, for backups and snapshots. `older_members.rs`
+//! creates requests in a form that members of etcd 3.4 can apply.
 
 pub(crate) mod apply_lag;
 pub(crate) mod downgrade;

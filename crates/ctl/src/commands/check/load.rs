@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until};
 
+// Tests can set a limit to a random value, which is at least `random_min`.
 limits::limit! {
     /// Time between two updates of the progress of `check`.
     const CHECK_UPDATE_INTERVAL: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
@@ -89,9 +90,9 @@ pub(super) async fn put_all(load: Load, clients: Vec<Client>, stop: &Stop) -> Ou
         tokio::select! {
             outcomes = &mut joining => break outcomes,
             _ = update_interval.tick() => progress.show(|| {
-                // An estimate: it includes the puts that are scheduled, in flight or failed.
-                let written = next.load(Ordering::Relaxed).min(load.count);
-                format!("{written} of {} keys written", load.count)
+                // The progress is an estimate: a put counts as written as soon as a writer has scheduled it.
+                let scheduled = next.load(Ordering::Relaxed).min(load.count);
+                format!("{scheduled} of {} keys written", load.count)
             }),
         }
     };
