@@ -58,7 +58,8 @@ impl Alarms {
     #[must_use]
     pub fn list(&self, alarm_type: i32) -> Vec<AlarmMember> {
         let all = alarm_type == AlarmType::None as i32;
-        let listed = self.active.iter().filter(|(active, _)| all || *active == alarm_type);
+        let listed =
+            self.active.iter().filter(|(active_type, _)| all || *active_type == alarm_type);
         listed.map(|&(alarm, member_id)| AlarmMember { member_id, alarm }).collect()
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The order of the commands in [`ROOT`] matters: it is the order in which etcdctl lists its suggestions for a mistyped
 //! command.
+//!
+//! Three modules define the commands that etcdctl does not have: `usage` (`top` and `usage`, which show usage
+//! statistics), `explore` (`ls`, `search` and `undo`), and `additional` (all others).
 
 mod additional;
 mod cluster;

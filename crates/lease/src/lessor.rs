@@ -27,9 +27,12 @@ pub struct Lease {
     /// The granted time to live in seconds.
     pub ttl: i64,
     /// The last checkpoint: the remaining time that a leader has recorded in the log, so that the next leader does not
-    /// give the lease its full time again. 0 means that there is no checkpoint, or that a renewal has removed it. A
-    /// positive number is in seconds. A negative number is a term checkpoint: it encodes a term and milliseconds
-    /// (`term_checkpoint.rs`), and is ignored by members that run etcd.
+    /// give the lease its full time again. The field has the name of etcd's field, and its sign determines its meaning:
+    ///
+    /// - 0: there is no checkpoint, or a renewal has removed it.
+    /// - Positive: the remaining time in seconds.
+    /// - Negative: a term checkpoint, which encodes a term and the remaining milliseconds (`term_checkpoint.rs`).
+    ///   Members that run etcd ignore it.
     pub remaining_ttl: i64,
 }
 
@@ -231,13 +234,13 @@ impl Lessor {
 /// Removes the checkpoints that another cluster has written. `store` was imported from a database in etcd's format, and
 /// `term` is the term of the last log entry that was applied to that database.
 ///
-/// A backup contains the checkpoints of the cluster in which it was made. They are outdated if clients have renewed
-/// their leases in that cluster since then. A new leader uses a term checkpoint if the previous leader's term equals
-/// the term in the checkpoint. The restored cluster counts its terms from 1 again, and so would sooner or later reach
-/// that term. Without this removal, its next leader would then shorten the lease.
+/// A backup contains the checkpoints of its original cluster. They could shorten leases in the restored cluster,
+/// because they do not reflect later renewals. This includes term checkpoints, which are valid for the next leader
+/// after their term: the restored cluster counts its terms from 1 again, and so can reach that term.
 ///
-/// A restored cluster has no leader in term 1, and only leaders write checkpoints. So if `term` is at most 1, all
-/// checkpoints are from another cluster. Otherwise, only the term checkpoints with a term above `term` are removed.
+/// Only leaders write checkpoints, and a restored cluster has no leader in term 1. So if `term` is at most 1, all
+/// checkpoints are removed. Otherwise, this cluster may have written checkpoints itself. The function then removes only
+/// the term checkpoints from a later term than `term`, which no applied entry of this cluster can have written.
 pub fn remove_foreign_checkpoints(store: &mut Store, term: u64) {
     let leases = store.buckets().bucket(Bucket::Lease).values();
     // Invalid entries are reported when the leases are loaded.

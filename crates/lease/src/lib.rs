@@ -1,9 +1,12 @@
 //! Leases: the replicated leases with their keys, and the leader's view of their remaining time.
 //!
 //! The crate has two independent parts. [`Lessor`] contains the leases and the keys attached to them. It is part of the
-//! state machine (`crates/apply`), is changed only by applied entries, and is the same on every member. [`Expiry`]
-//! measures the time of these leases on one member. It returns expired leases, which the leader then revokes through
-//! the log, and processes renewals. None of its state is replicated.
+//! state machine (`crates/apply`), and is changed only by applied entries. So all members have the same leases and
+//! keys. Only a lease's time to live (see `min_ttl`) and its checkpoint (see `Lessor::checkpoint`) can differ.
+//!
+//! [`Expiry`] keeps the deadlines of these leases on one member. The caller passes the current time to it. It returns
+//! expired leases, which the leader then revokes through the log, and processes renewals. None of its state is
+//! replicated.
 //!
 //! Invariants:
 //! - Neither part reads a clock, uses locks, or returns results in an order that differs between members.

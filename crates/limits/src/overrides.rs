@@ -1,8 +1,8 @@
 //! The values that tests choose for limits. Only builds with debug assertions contain this module.
 //!
 //! A test either sets a limit by its name, or sets a seed from which all limits are derived. It does so for its thread
-//! ([`Limit::set`], [`draw`]), or for a process with the environment variable `QUORATE_LIMITS`. The values of the
-//! thread take precedence over those of the process.
+//! ([`Limit::set`] for a name, [`draw`] for a seed), or for a process with the environment variable `QUORATE_LIMITS`.
+//! The values of the thread take precedence over those of the process.
 
 use crate::{Limit, Value};
 use std::cell::{Cell, RefCell};
@@ -53,7 +53,7 @@ static PROCESS_OVERRIDES: LazyLock<Overrides> = LazyLock::new(|| {
 
 /// The name of a limit and an offset that is added to it, from a variable such as `QUORATE_WRONG_LIMIT=APPENDS_MAX+1`.
 /// `cargo xtask limits` changes each limit in this way, and checks that a test then fails.
-static WRONG_LIMIT: LazyLock<Option<(String, i64)>> = LazyLock::new(|| {
+static LIMIT_MUTATION: LazyLock<Option<(String, i64)>> = LazyLock::new(|| {
     let text = std::env::var("QUORATE_WRONG_LIMIT").ok()?;
     let (name, offset) = text.split_at(text.find(['+', '-'])?);
     Some((name.to_owned(), offset.parse().ok()?))
@@ -61,7 +61,7 @@ static WRONG_LIMIT: LazyLock<Option<(String, i64)>> = LazyLock::new(|| {
 
 /// The file named by `QUORATE_LIMITS_SET_BY`. Each call of [`Limit::set`] appends a line with the limit, the test
 /// executable and the test. `cargo xtask limits` reads the file to find the tests of each limit.
-static SET_BY_FILE: LazyLock<Option<std::fs::File>> = LazyLock::new(|| {
+static LIMIT_TESTS_FILE: LazyLock<Option<std::fs::File>> = LazyLock::new(|| {
     let path = std::env::var_os("QUORATE_LIMITS_SET_BY")?;
     std::fs::OpenOptions::new().append(true).create(true).open(path).ok()
 });
@@ -89,7 +89,7 @@ impl<T: Value> Limit<T> {
             if HAS_THREAD_OVERRIDES.get() { THREAD_OVERRIDES.with_borrow(find) } else { None };
         let chosen =
             thread_value.or_else(|| find(&PROCESS_OVERRIDES)).map_or(self.value, T::from_number);
-        match &*WRONG_LIMIT {
+        match &*LIMIT_MUTATION {
             Some((name, offset)) if name == self.name => {
                 T::from_number(chosen.to_number().saturating_add_signed(*offset))
             }
@@ -106,9 +106,9 @@ impl<T: Value> Limit<T> {
         })
     }
 
-    /// Appends a line to `SET_BY_FILE`, if there is one. The name of the calling test is the name of its thread.
+    /// Appends a line to `LIMIT_TESTS_FILE`, if there is one. The name of the calling test is the name of its thread.
     fn record_test(self) {
-        if let Some(mut file) = SET_BY_FILE.as_ref()
+        if let Some(mut file) = LIMIT_TESTS_FILE.as_ref()
             && let Ok(program) = std::env::current_exe()
             && let Some(test) = std::thread::current().name()
         {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_choose_minimum_default_and_other_values() {
+    fn seeds_choose_the_minimum_the_release_value_and_values_in_between() {
         let mut found = std::collections::BTreeSet::new();
         for seed in 0..1000 {
             let _limits = draw(seed);

@@ -24,7 +24,7 @@ pub struct MemberResponse {
     pub body: Bytes,
 }
 
-/// The reason why a request has failed.
+/// The reason why `get` or `request_once` has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GetError {
     /// The request timed out.
@@ -77,6 +77,7 @@ pub async fn request_once(
     Ok(PeerResponse::of(send(dialer, url, headers, request, timeout).await?))
 }
 
+/// Sends a request on a new connection. The future is boxed to reduce compile time (see `net::Boxed`).
 fn send<'a>(
     dialer: &'a Dialer,
     url: &'a PeerUrl,
@@ -84,10 +85,11 @@ fn send<'a>(
     request: &'a PeerRequest,
     timeout: Duration,
 ) -> Boxed<'a, Result<Response<Bytes>, GetError>> {
-    boxed(exchange(dialer, url, headers, request, timeout))
+    boxed(send_unboxed(dialer, url, headers, request, timeout))
 }
 
-async fn exchange(
+/// Connects, sends the request and reads the whole response, all within `timeout`.
+async fn send_unboxed(
     dialer: &Dialer,
     url: &PeerUrl,
     mut headers: HeaderMap,
@@ -98,10 +100,10 @@ async fn exchange(
     headers.insert(header::HOST, url.host_header());
     let bytes_max = request.answer_bytes_max;
     let request = request.to_http(headers).map_err(GetError::Failed)?;
-    // `Duration::ZERO` has no effect: `plain` only uses it for `dial_timeout`, which is replaced here.
     let settings = Settings {
         dial_timeout: timeout,
         dialer: dialer.clone(),
+        // This only fills the remaining fields, which `dial` does not use. `dialer` determines the TLS settings.
         ..Settings::plain(Duration::ZERO)
     };
     let exchange = async {
@@ -140,18 +142,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn responses_report_the_cluster_id_and_whether_the_member_is_quorate() {
+    async fn responses_report_the_cluster_id_and_whether_the_member_runs_quorate() {
         let response = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: 1f\r\nContent-Length: 2\r\n\r\nok";
         let (member, url) = member_with_response(&Arc::default(), response);
         let response = get(&member.settings.dialer, &url, "/members", TIMEOUT, 10).await;
         let expected = MemberResponse { cluster_id: Some(0x1f), body: "ok".into() };
         assert_eq!(response.expect("a valid response"), expected);
-        for (headers, quorate) in [("X-Quorate-Version: 1.0.0\r\n", true), ("", false)] {
+        for (headers, runs_quorate) in [("X-Quorate-Version: 1.0.0\r\n", true), ("", false)] {
             let response = format!("HTTP/1.1 503 x\r\n{headers}Content-Length: 4\r\n\r\nbusy");
             let (member, url) = member_with_response(&Arc::default(), response.leak());
             let request = PeerRequest::get("/leases", 10);
             let response = request_once(&member.settings.dialer, &url, 1, &request, TIMEOUT).await;
-            let expected = PeerResponse { status: 503, body: "busy".into(), quorate };
+            let expected = PeerResponse { status: 503, body: "busy".into(), quorate: runs_quorate };
             assert_eq!(response.expect("any status is a response"), expected);
         }
     }

@@ -1,7 +1,8 @@
 //! The quota of the store, and the NOSPACE alarm, which a member activates when its store is full.
 //!
-//! A request that is rejected for lack of space gets its response only after the alarm was activated, or the activation
-//! has failed. The reason is that clients request the list of alarms after this error, and expect the alarm in it.
+//! A request that is rejected for lack of space gets its response only when the alarm is active, its activation has
+//! failed, or the member stops. The reason is that clients request the list of alarms after this error, and expect the
+//! alarm in it.
 
 use crate::shared::Shared;
 use crate::{Error, Server};
@@ -12,6 +13,7 @@ use api::etcdserverpb::AlarmType;
 pub(crate) async fn raise_alarm(server: Server) {
     let shared = &server.shared;
     loop {
+        // Wait until the response to a rejected request is added to the queue.
         shared.rejected_for_space.added().await;
         if !is_active(shared)
             && let Err(error) = server.activate_alarm(AlarmType::Nospace, shared.id).await
@@ -29,7 +31,9 @@ fn is_active(shared: &Shared) -> bool {
 }
 
 impl Server {
-    /// Returns an error if the store would reach its quota with a request, and then also starts to activate the alarm.
+    /// Rejects a request if the size of the store plus `cost` reaches the quota. A rejection also starts the activation
+    /// of the alarm.
+    ///
     /// `cost` is the estimated space that the request needs, in bytes. It is 0 for a request that adds no data, which
     /// is accepted even if the store is full.
     ///

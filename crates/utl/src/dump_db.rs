@@ -1,7 +1,7 @@
 //! `dump-db`: prints the content of buckets in the format of etcd-dump-db.
 //!
 //! Source: etcd `tools/etcd-dump-db/backend.go`. Unlike etcd's tool, `scan-keys` reads only pages that the buckets use,
-//! and prints no page numbers.
+//! so it does not print old records that remain in free pages. It also prints no page numbers.
 
 use crate::database::{Database, check_exists, error_exit};
 use crate::status::parse_revision_key;
@@ -150,7 +150,7 @@ fn format_raw(key: &[u8], value: &[u8]) -> String {
     format!("key={}, value={}", go::quote(key), go::quote(value))
 }
 
-/// Formats an item of the bucket `key`: a revision and its `KeyValue`.
+/// Formats an item of the bucket named "key". `key` is an encoded revision, and `value` an encoded `KeyValue`.
 fn format_record(key: &[u8], value: &[u8]) -> Result<String, Exit> {
     let (revision, is_deletion) = parse_revision_key(key).map_err(|error| error_exit(&error))?;
     let record = KeyValue::parse(value);

@@ -1,8 +1,8 @@
 //! Names of segment files, and the selection of the segments to read.
 //!
 //! A segment is named `<seq>-<index>.wal`, with 16 hex digits for each number. `seq` starts at 0 and increases by one.
-//! `index` is the raft index after the last one in the log when the segment was started. The segment can still contain
-//! lower indexes, if a new leader replaces uncommitted entries. Files with other names are ignored.
+//! `index` is the log's last raft index plus one when the segment was started. The segment can still contain lower
+//! indexes, if a new leader replaces uncommitted entries. Files with other names are ignored.
 
 use crate::scan::Source;
 use crate::{Error, Result};
@@ -70,7 +70,7 @@ pub(crate) fn sources<'a>(dir: &Path, segments: &'a [Segment]) -> Vec<Source<'a>
 }
 
 /// Returns the names of the segments in a directory in ascending order. The list is empty if the directory does not
-/// exist.
+/// exist. Unlike `all`, this function does not check that the sequence numbers are consecutive.
 pub(crate) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
     let names = match fs.read_dir(dir) {
         Ok(names) => names,
@@ -82,7 +82,7 @@ pub(crate) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
     Ok(names)
 }
 
-/// Returns the names of all segments. Fails if there is no segment, or if a sequence number between two is missing.
+/// Returns the names of all segments. Fails if there is no segment, or if the sequence numbers are not consecutive.
 pub(crate) fn all(fs: &dyn Fs, dir: &Path) -> Result<Vec<Name>> {
     let names = list(fs, dir)?;
     if names.is_empty() {

@@ -33,7 +33,7 @@ pub(super) fn add_user(name: &str) -> InternalRaftRequest {
     request!(auth_user_add: AuthUserAddRequest { name, hashed_password, ..Default::default() })
 }
 
-pub(super) fn grant(user: &str, role: &str) -> InternalRaftRequest {
+pub(super) fn grant_role(user: &str, role: &str) -> InternalRaftRequest {
     let (user, role) = (user.to_owned(), role.to_owned());
     request!(auth_user_grant_role: AuthUserGrantRoleRequest { user, role })
 }
@@ -64,10 +64,10 @@ pub(super) fn with_guest(requests: impl IntoIterator<Item = InternalRaftRequest>
     let role = AuthRoleAddRequest { name: "guests".to_owned() };
     let users = [
         add_user("root"),
-        grant("root", "root"),
+        grant_role("root", "root"),
         add_user("guest"),
         request!(auth_role_add: role),
-        grant("guest", "guests"),
+        grant_role("guest", "guests"),
     ];
     let enable = request!(auth_enable: AuthEnableRequest {});
     for request in users.into_iter().chain(requests).chain([enable]) {
@@ -159,8 +159,8 @@ fn each_lease_of_a_transaction_is_checked() {
     let mut machine = with_guest(permit_writing_g());
     // The guest may write all keys of the lease 5, but not those of the lease 6.
     for (id, key) in [(5, "g1"), (6, "x")] {
-        let grant = request!(lease_grant: LeaseGrantRequest { ttl: 60, id });
-        apply(&mut machine, "root", grant).unwrap();
+        let grant_lease = request!(lease_grant: LeaseGrantRequest { ttl: 60, id });
+        apply(&mut machine, "root", grant_lease).unwrap();
         apply(&mut machine, "root", put(key, id)).unwrap();
     }
     let txn = |leases: &[i64]| {
@@ -203,7 +203,7 @@ fn invalid_changes_of_users_are_rejected() {
     let enable = request!(auth_enable: AuthEnableRequest {});
     assert_eq!(rejected(enable.clone()), Error::RootUserNotExist);
     assert_eq!(rejected(add_user("")), Error::UserEmpty);
-    assert_eq!(rejected(grant("root", "root")), Error::UserNotFound);
+    assert_eq!(rejected(grant_role("root", "root")), Error::UserNotFound);
     assert_eq!(rejected(permit("none", Type::Read, "a", "")), Error::RoleNotFound);
     // A range that ends before its first key is rejected before the role is looked up.
     assert_eq!(rejected(permit("none", Type::Read, "b", "a")), Error::InvalidAuthMgmt);
@@ -213,13 +213,13 @@ fn invalid_changes_of_users_are_rejected() {
     let mut rejected = |request| apply(&mut machine, "", request).unwrap_err();
     assert_eq!(rejected(add_user("root")), Error::UserAlreadyExist);
     assert_eq!(rejected(enable), Error::RootRoleNotExist);
-    assert_eq!(rejected(grant("root", "none")), Error::RoleNotFound);
+    assert_eq!(rejected(grant_role("root", "none")), Error::RoleNotFound);
     // The auth revision starts at 1, and only the addition of root has succeeded.
     assert_eq!(machine.auth().revision(), 2);
 }
 
 #[test]
-fn operations_without_a_request_need_no_permission() {
+fn an_empty_operation_in_a_transaction_needs_no_permission() {
     let mut machine = with_guest(permit_writing_g());
     let empty = TxnRequest { success: vec![RequestOp { request: None }], ..Default::default() };
     assert_eq!(apply(&mut machine, "guest", request!(txn: empty)), Ok(()));

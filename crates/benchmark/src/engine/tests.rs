@@ -24,13 +24,14 @@ impl Load for Puts {
     }
 }
 
-/// Sends `total` puts after the warmup, and returns the number of recorded puts. `rate` is in puts per second.
-/// Without a rate, each of two clients sends its next put as soon as it receives a response.
+/// Sends puts during the warmup, and then `total` more. Returns the number of recorded puts. `rate` is in puts per
+/// second. Without a rate, each of two clients sends its next put as soon as it receives a response.
 fn run_puts(total: u64, rate: Option<f64>, warmup: Duration) -> u64 {
     let mut pool = Pool::connect(&[empty_server::start()], 2, Duration::from_secs(10)).unwrap();
     let mut recorders = [Recorder::new("put", Style::default())];
     let group =
         Group { load: &mut Puts, clients: 2, rate, total: Some(total), starts_after_warmup: false };
+    // With `Length::Totals`, the run lasts until the group has completed its `total` puts.
     let run_length = RunLength { warmup, length: Length::Totals };
     let mut meter = Meter::new(&[]).unwrap();
     let count = |recorders: &[Recorder]| recorders[0].count();

@@ -91,6 +91,7 @@ async fn puts_are_retried_only_if_the_server_cannot_have_processed_them() {
 async fn a_read_that_a_learner_rejects_is_retried_at_the_next_endpoint() {
     let server = FakeServer::default();
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
+    // This client has only one endpoint, so it does not retry.
     let result = connect(&server).get("a").await;
     assert!(matches!(result, Err(Error::Refused(EtcdError::NotSupportedForLearner))), "{result:?}");
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::NotSupportedForLearner));
@@ -123,7 +124,8 @@ async fn requests_and_responses_above_the_size_limits_are_rejected() {
     let limited = |request, response| {
         config(&server).limits(request, response).connect().expect("valid settings")
     };
-    // With a key of one byte, an encoded put is five bytes longer than its value.
+    // With a key of one byte, an encoded put is five bytes longer than its value. The response limit of 0 bytes has no
+    // effect here, because the client does not send the request.
     limited(10, 0).put("a", "123456").await.expect_err("the request has 11 bytes");
     assert!(server.requests::<PutRequest>("Put").is_empty());
     limited(10, 100).put("a", "12345").await.expect("the request has 10 bytes");
@@ -270,7 +272,7 @@ async fn a_member_without_a_leader_can_be_backed_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_download_renews_an_expired_token() {
+async fn a_snapshot_renews_an_expired_token() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     let client = ann(&server);
@@ -396,7 +398,7 @@ async fn streams_retry_a_login_without_a_leader_and_report_a_wrong_password() {
 /// All watches of a client share one stream. The client replaces the stream if a watch is canceled for an invalid
 /// token. A watch that is canceled for a compaction must not affect the stream.
 #[tokio::test(start_paused = true)]
-async fn a_compacted_watch_of_a_user_does_not_end_the_others() {
+async fn a_compacted_watch_does_not_end_the_other_watches_of_a_logged_in_client() {
     let server = FakeServer::default();
     server.require_login("ann", "secret");
     let first = server.put("a", "1");
@@ -412,7 +414,7 @@ async fn a_compacted_watch_of_a_user_does_not_end_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_download_is_retried_after_an_old_auth_revision() {
+async fn a_snapshot_is_retried_after_an_old_auth_revision() {
     let server = FakeServer::default();
     let part = SnapshotResponse { blob: "data".into(), ..SnapshotResponse::default() };
     server.set_next_outcome("Snapshot", Outcome::Fail(EtcdError::AuthOldRevision));

@@ -23,8 +23,8 @@ fn encode_string(block: &mut Vec<u8>, text: &[u8]) {
     block.extend_from_slice(text);
 }
 
-/// A dynamic table size update to 0. The encoder must send an update after the peer has reduced the maximum size of the
-/// table (RFC 7541, section 4.2).
+/// The encoded instruction that sets the size of the dynamic table to 0. The encoder must send such a size update after
+/// the peer has reduced the maximum size of the table (RFC 7541, section 4.2).
 pub(crate) const TABLE_UNUSED: u8 = 0x20;
 
 /// The encoded fields `:status: 200` and `content-type: application/grpc`, which start a gRPC response.

@@ -48,11 +48,11 @@ fn written_keys(ops: &[RequestOp]) -> Result<Writes, Error> {
     Ok(writes)
 }
 
-/// Rejects a put with `ignore_value` or `ignore_lease` if an earlier deletion with the range end `\0`
-/// (all keys from a first key on) may have deleted its key. Such a put needs an existing key. [`written_keys`] accepts
-/// this combination, and etcd's members panic when they apply it.
+/// Checks the puts that set `ignore_value` or `ignore_lease`, and so need an existing key. Rejects such a put if an
+/// earlier deletion with the range end `\0` (all keys from its start key on) may have deleted the key. [`written_keys`]
+/// accepts this combination, and etcd's members panic when they apply it.
 ///
-/// `deleted_from` is the lowest first key of such deletions in the operations before `ops`, or `None` if there is no
+/// `deleted_from` is the lowest start key of such deletions in the operations before `ops`, or `None` if there is no
 /// such deletion. Returns the same value, updated with the deletions in `ops`.
 fn check_ignored_fields(
     ops: &[RequestOp],

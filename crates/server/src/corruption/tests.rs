@@ -41,8 +41,8 @@ fn a_member_serves_clients_unless_another_has_different_keys() {
         (vec![no_hash(2, HashError::OtherCluster)], true),
         (vec![no_hash(2, HashError::Failed), no_hash(3, HashError::Failed)], true),
     ];
-    for (others, same) in cases {
-        assert_eq!(may_serve_clients(LOCAL_ID, own, &others), same, "{others:?}");
+    for (others, may_serve) in cases {
+        assert_eq!(may_serve_clients(LOCAL_ID, own, &others), may_serve, "{others:?}");
     }
 }
 
@@ -94,16 +94,17 @@ fn members_whose_hash_differs_from_the_quorums_are_corrupt() {
     // Each case has the replies of the followers, and the corrupt members. The leader's hash is 7. `None` means that
     // the comparison has no result, and the id 0 means the whole cluster.
     let cases = [
-        // All reported the same hash, or some reported no hash with the leader's compact revision.
+        // All members have the same hash.
         (vec![peer_hash(2, 7, 3)], Some(vec![])),
         (vec![peer_hash(2, 7, 3), peer_hash(3, 7, 3)], Some(vec![])),
+        // No hash differs, but a follower does not reply or has another compact revision.
         (vec![peer_hash(2, 7, 3), failed(3)], None),
         (vec![peer_hash(2, 7, 3), peer_hash(3, 8, 4)], None),
         (vec![failed(2), failed(3)], None),
         // One of three members differs. It can be the leader.
         (vec![peer_hash(2, 7, 3), peer_hash(3, 8, 3)], Some(vec![3])),
         (vec![peer_hash(2, 8, 3), peer_hash(3, 8, 3)], Some(vec![LOCAL_ID])),
-        // With two members, or three of which one does not reply, it is unknown which is right.
+        // The hashes differ and no quorum has the same hash, so it is unknown which one is right.
         (vec![peer_hash(2, 8, 3)], Some(vec![0])),
         (vec![failed(2), peer_hash(3, 8, 3)], Some(vec![0])),
         (vec![peer_hash(2, 8, 3), peer_hash(3, 9, 3)], Some(vec![0])),
@@ -143,6 +144,7 @@ fn differences_are_logged_as_by_etcd() {
         logs.take(Level::WARN),
         [r#"Skipped peer's hash number_of_peers=2 leader_id="1" peer_id="3" reason="no response""#]
     );
+    // `take` has also discarded the lines of the other levels, so compare again to log the errors.
     compactions.compare(LOCAL_ID, hash(7, 3, 10), &others);
     let leader = r#"leader_id="1" leader_revision=10 leader_compact_revision=3 leader_hash=7"#;
     let mismatch = "Detected compaction hash mismatch";

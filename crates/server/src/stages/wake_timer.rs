@@ -38,6 +38,8 @@ impl WakeTimer {
     fn from_kernel() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        // Tokio deprecates `with_interest` because it is unsound for a type that does not own its file descriptor.
+        // `OwnedFd` owns it. The replacement, `register_with_interest`, would need an `unsafe` block.
         #[allow(
             deprecated,
             reason = "its replacement is unsafe, for types that do not own their file"
@@ -60,7 +62,8 @@ impl WakeTimer {
         while deadline.is_none_or(|deadline| Instant::now() < deadline) {
             let expired = timer.readable().await;
             expired.expect("the runtime exists while its tasks run").clear_ready();
-            // The timer may have expired for an earlier deadline, or too early. So set it again, and check the time.
+            // The timer may have expired for an earlier deadline. It also expires before `deadline` if a test has
+            // paused tokio's clock. So set it again, and check the time.
             set(timer, deadline);
         }
     }

@@ -29,7 +29,8 @@ pub(crate) async fn expire_waiters(server: Server) {
                 "timed out waiting for read index response (local node might have slow network)"
             );
         }
-        // A request that arrives during the pause has a later deadline, so it never needs an earlier wake-up.
+        // All requests have the same timeout. So a request that arrives during the pause has a deadline after
+        // `next_deadline`, and never needs an earlier wake-up.
         let next_deadline = shared.waiters.next_deadline().unwrap_or(now + timeout);
         let pause = next_deadline.saturating_sub(now).max(TIMEOUT_CHECK_PERIOD.get());
         tokio::time::sleep(pause).await;

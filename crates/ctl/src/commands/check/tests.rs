@@ -132,14 +132,14 @@ async fn failed_puts_and_missing_metrics_fail_the_check() {
 
 #[test]
 fn loads_have_short_and_long_names() {
-    // `level_for_load` selects one of four values, here the numbers 1 to 4.
-    let level = |load| level_for_load(&call(&format!("check perf --load {load}")).0, [1, 2, 3, 4]);
-    for (nth, names) in
+    // `level_for_load` uses `--load` to select one of four values, here the numbers 1 to 4.
+    let select = |load| level_for_load(&call(&format!("check perf --load {load}")).0, [1, 2, 3, 4]);
+    for (expected, names) in
         [(1, ["s", "small"]), (2, ["m", "medium"]), (3, ["l", "large"]), (4, ["xl", "xLarge"])]
     {
-        assert_eq!(names.map(level), [Ok(nth), Ok(nth)]);
+        assert_eq!(names.map(select), [Ok(expected), Ok(expected)]);
     }
-    assert_eq!(level("x"), Err(Exit::bad_flag_value("unknown load option x")));
+    assert_eq!(select("x"), Err(Exit::bad_flag_value("unknown load option x")));
 }
 
 /// The exit code shows scripts whether the cluster is fast enough.
@@ -193,8 +193,8 @@ async fn failures_to_fetch_the_metrics_are_reported_and_tls_flags_select_https()
         let message = metrics(&call).await.expect_err(&flags);
         assert!(message.contains(error), "{message}");
     }
-    // With TLS flags, an endpoint without a scheme uses HTTPS. This needs a new listener, because the first one would
-    // accept the connection of the call that timed out above.
+    // With TLS flags, an endpoint without a scheme uses HTTPS. This needs a new listener, because the connection that
+    // timed out above is still in the accept queue of the first one.
     let (listener, address) = bind().await;
     let (call, _) = call(&format!(
         "check datascale --insecure-skip-tls-verify --insecure-transport=false --endpoints {address}"

@@ -42,32 +42,33 @@ fn the_load_of_all_members_is_added_up() {
     let want = "   LOAD  WRITES  CLIENT    PREFIX\n60  75%      10  10.0.0.7  /app/\n";
     assert_eq!(output, want);
     let sent: Vec<ActivityRequest> = test_server.server.requests("Activity");
+    // `--limit` applies only to the output. `top` requests up to `ACTIVITY_ROWS_MAX` rows from each member.
     let want = ActivityRequest { group: Group::Client.into(), period: 500, limit: 1000 };
     assert_eq!(sent, [want, want]);
 }
 
 #[test]
-fn members_without_figures_are_named() {
+fn members_without_usage_statistics_are_reported() {
     let test_server = TestServer::start();
     let endpoints = [test_server.address.to_string(), test_server.address.to_string()].join(",");
     let words = ["top", "--once", "--endpoints", &endpoints];
     let not_implemented = Outcome::FailWith(Code::Unimplemented, "unknown service");
     test_server.server.set_next_outcome("Activity", not_implemented);
     test_server.server.set_next_outcome("Activity", response(1));
-    let ended = test_server.run(&words, "");
+    let result = test_server.run(&words, "");
     // The output has the headings, and the two rows of the other member.
-    assert_eq!((ended.code, ended.output.lines().count()), (0, 3), "{ended:?}");
+    assert_eq!((result.code, result.output.lines().count()), (0, 3), "{result:?}");
     let note = format!("Note: {}: this member has no usage statistics", test_server.address);
-    assert!(ended.errors.starts_with(&note), "{ended:?}");
+    assert!(result.errors.starts_with(&note), "{result:?}");
 
     for _ in 0..2 {
         let failure = Outcome::Fail(Error::PermissionDenied);
         test_server.server.set_next_outcome("Activity", failure);
     }
-    let ended = test_server.run(&words, "");
-    assert_eq!((ended.code, &*ended.output), (1, ""));
-    assert!(ended.errors.contains("only root may see usage statistics"), "{ended:?}");
-    assert!(ended.errors.ends_with("Error: no member returned usage statistics\n"));
+    let result = test_server.run(&words, "");
+    assert_eq!((result.code, &*result.output), (1, ""));
+    assert!(result.errors.contains("only root may see usage statistics"), "{result:?}");
+    assert!(result.errors.ends_with("Error: no member returned usage statistics\n"));
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn json_includes_zero_rates_and_the_number_of_members() {
     let test_server = TestServer::start();
     test_server.server.set_next_outcome("Activity", response(1));
     let output = test_server.succeed(&["top", "--once", "-w", "json", "--by", "prefix"], "");
-    // The prefix is `/app/` in base64.
+    // The prefix is `/app/` in base64. The fake response ignores `--by`, so its rows still have a client.
     let start = r#"{"rows":[{"client":"10.0.0.7","user":"","prefix":"L2FwcC8=","load":40,"reads":0,"writes":10,"#;
     assert!(output.starts_with(start), "{output}");
     assert!(output.ends_with("\"members\":1,\"missing\":[]}\n"), "{output}");
@@ -101,11 +102,11 @@ fn the_clients_of_a_lease_are_listed() {
     assert!(run(response(rows()), "table").output.contains("10.0.0.7:1 \u{2502}"));
 
     assert_eq!(run(response(Vec::new()), "json").output, "{\"rows\":[]}\n");
-    let ended = run(response(Vec::new()), "simple");
-    assert_eq!((ended.code, &*ended.output), (0, ""));
-    assert!(ended.errors.starts_with("Note: no client is known"), "{ended:?}");
-    let ended = run(Outcome::Fail(Error::PermissionDenied), "simple");
-    assert!(ended.code == 1 && ended.errors.contains("only root may see"), "{ended:?}");
+    let result = run(response(Vec::new()), "simple");
+    assert_eq!((result.code, &*result.output), (0, ""));
+    assert!(result.errors.starts_with("Note: no client is known"), "{result:?}");
+    let result = run(Outcome::Fail(Error::PermissionDenied), "simple");
+    assert!(result.code == 1 && result.errors.contains("only root may see"), "{result:?}");
 }
 
 #[test]
@@ -119,10 +120,11 @@ fn invalid_flags_are_rejected() {
         (&["top", "--once", "--interval", "1ms"], "--interval must be at least 100ms"),
         (&["top", "--once", "--interval", "11m"], "--interval must be at most 10m"),
     ] {
-        // The exit code is 4 for an invalid value of a flag, and 128 for a surplus argument.
-        let ended = test_server.run(words, "");
-        assert!(ended.code == 4 && ended.errors.contains(text), "{ended:?}");
+        // The exit code is 4 for an invalid value of a flag.
+        let result = test_server.run(words, "");
+        assert!(result.code == 4 && result.errors.contains(text), "{result:?}");
     }
+    // The exit code is 128 for a surplus argument.
     assert_eq!(test_server.run(&["top", "x"], "").code, 128);
 }
 
