@@ -188,7 +188,7 @@ async fn a_member_waits_until_a_cluster_of_etcd_has_an_entry_for_it() {
     let failed =
         failure_details(&format!("b={}", mock_with_bodies(&[("/members", etcd)]).url)).await;
     let denied = format!("{}: 403 permission denied", denied.url);
-    for text in ["`etcdctl member add` is necessary", "http://user@h:2: ", &denied, &broken.url] {
+    for text in ["needs `etcdctl member add`", "http://user@h:2: ", &denied, &broken.url] {
         assert!(failed.contains(text), "{failed}");
     }
     // `lagging` does not know the entry with `OWN_URL` yet.
