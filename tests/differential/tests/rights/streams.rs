@@ -120,6 +120,9 @@ fn observers_have_equal_responses_after_a_revocation() {
         scenario.put("b/1", "first", 0).await;
         let mut leaders = observe(&scenario, &token).await.unwrap();
         scenario.record_next("the leader", &mut leaders, remove_header).await;
+        // etcd starts its watch after the first response. The second one proves that the watch runs.
+        scenario.put("b/1", "second", 0).await;
+        scenario.record_next("the leader's new value", &mut leaders, remove_header).await;
         scenario.revoke("guest").await;
         scenario.put("b/1", "again", 0).await;
         scenario.record_next("the leader after the revocation", &mut leaders, remove_header).await;
