@@ -61,9 +61,11 @@ async fn wait_until_first<S: Store>(
     canceled: impl Future<Output = CancelReason> + Send,
 ) -> Result<Option<ResponseHeader>> {
     wait(store, prefix, entry, &mut pin!(canceled)).await?;
-    // The lease may have been revoked during the wait, which deletes the key.
+    // The lease may have been revoked during the wait, which deletes the key. Another call of the same session can also
+    // delete the key, and create it again at the end of the queue.
     let response = store.range(get(entry.key.clone())).await?;
-    if response.kvs.is_empty() { Err(Error::SessionExpired) } else { Ok(response.header) }
+    let has_entry = response.kvs.first().is_some_and(|kv| kv.create_revision == entry.revision);
+    if has_entry { Ok(response.header) } else { Err(Error::SessionExpired) }
 }
 
 impl Session {

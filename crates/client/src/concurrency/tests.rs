@@ -255,6 +255,28 @@ async fn closing_a_session_releases_its_lock_despite_a_lost_revoke_response() {
     assert!(other.try_lock("a").await.expect("the server responds").is_some());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_call_whose_key_has_moved_to_the_end_of_the_queue_does_not_get_the_lock() {
+    let client = connect(&FakeServer::default());
+    let session = async || Session::new(&client, 60).await.expect("the server responds");
+    let (holder, moved, other) = (session().await, session().await, session().await);
+    let held = holder.lock("a").await.expect("the lock is free");
+    let queue = async |session: &Session| {
+        let session = session.clone();
+        let waiting = tokio::spawn(boxed(async move { session.lock("a").await }));
+        sleep(millis(1)).await;
+        waiting
+    };
+    let first_call = queue(&moved).await;
+    // All calls of a session share one key, which the failed attempt deletes.
+    assert!(moved.try_lock("a").await.expect("the server responds").is_none());
+    let (other_call, second_call) = (queue(&other).await, queue(&moved).await);
+    held.unlock().await.expect("the server responds");
+    let _lock = other_call.await.unwrap().expect("its key is the oldest");
+    assert!(matches!(first_call.await.unwrap(), Err(Error::SessionExpired)));
+    assert!(!second_call.is_finished());
+}
+
 #[test]
 fn keys_of_negative_leases_have_the_same_format_as_in_go() {
     for (lease, key) in [(0x1f, "a/1f"), (-0x1f, "a/-1f"), (i64::MIN, "a/-8000000000000000")] {
