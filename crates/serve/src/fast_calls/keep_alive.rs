@@ -72,7 +72,7 @@ impl KeepAlive {
         }
         if let (Some(queue), Some(responder)) = (&self.queue, &self.responder) {
             // If many renewals wait, `pause` keeps the flow-control window of the stream closed.
-            queue.push(id, || responder.pause());
+            queue.push(id, size_of_val(&id), || responder.pause());
         }
     }
 

@@ -1,8 +1,8 @@
 //! The requests of a `Watch` or `LeaseKeepAlive` stream that wait for an earlier request of the same stream.
 //!
 //! As in etcd, a client may send as many requests as the flow-control window of its stream allows. If more than
-//! `WAITING_REQUESTS_MAX` requests arrive before the earlier ones are taken, the server stops opening the window. This
-//! bounds the length of the queue.
+//! `WAITING_REQUESTS_MAX` requests arrive before the earlier ones are taken, or if a large request waits, the server stops
+//! opening the window. This bounds the memory of the queue.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +12,10 @@ limits::limit! {
     /// Number of requests of a stream that can wait without an effect on flow control. Each further request keeps the
     /// window of the stream closed until it leaves the queue.
     pub(super) const WAITING_REQUESTS_MAX: usize = 1024, random_min 1;
+
+    /// Maximum size in bytes of a request that can wait without an effect on flow control. Ordinary requests are much
+    /// smaller. Without this limit, the waiting requests of one stream could use gigabytes.
+    const WAITING_REQUEST_BYTES_MAX: usize = 1 << 10, random_min 1;
 }
 
 /// The sending half of the queue. `G` is a guard that keeps the window closed.
@@ -40,11 +44,12 @@ impl<T, G> RequestQueue<T, G> {
         (Self(Arc::clone(&shared)), RequestReceiver(shared))
     }
 
-    /// Adds a request. If `WAITING_REQUESTS_MAX` or more requests wait already, this calls `pause` to close the window,
-    /// and keeps the returned guard until the receiver takes the request.
-    pub(super) fn push(&self, request: T, pause: impl FnOnce() -> G) {
+    /// Adds a request of `bytes` bytes. If it is large, or `WAITING_REQUESTS_MAX` or more requests wait already, this
+    /// calls `pause` to close the window, and keeps the returned guard until the receiver takes the request.
+    pub(super) fn push(&self, request: T, bytes: usize, pause: impl FnOnce() -> G) {
         let mut queue = self.0.lock();
-        let guard = (queue.requests.len() >= WAITING_REQUESTS_MAX.get()).then(pause);
+        let is_full = queue.requests.len() >= WAITING_REQUESTS_MAX.get();
+        let guard = (is_full || bytes > WAITING_REQUEST_BYTES_MAX.get()).then(pause);
         queue.requests.push_back((request, guard));
         drop(queue);
         self.0.changed.notify_one();
@@ -102,7 +107,7 @@ mod tests {
         let guards = || Arc::strong_count(&window) - 1;
         let (queue, mut receiver) = RequestQueue::new();
         for (request, expected_guards) in [(1, 0), (2, 0), (3, 1), (4, 2)] {
-            queue.push(request, || Arc::clone(&window));
+            queue.push(request, 1, || Arc::clone(&window));
             assert_eq!(guards(), expected_guards, "request {request}");
         }
         for (request, expected_guards) in [(1, 2), (2, 2), (3, 1), (4, 0)] {
@@ -110,9 +115,19 @@ mod tests {
             assert_eq!(guards(), expected_guards, "request {request}");
         }
         assert_eq!(receiver.next().now_or_never(), None, "the queue is empty but still open");
-        queue.push(5, || Arc::clone(&window));
+        queue.push(5, 1, || Arc::clone(&window));
         drop(queue);
         assert_eq!(receiver.next().now_or_never(), Some(Some(5)));
         assert_eq!(receiver.next().now_or_never(), Some(None));
+    }
+
+    #[test]
+    fn a_large_request_keeps_the_flow_control_window_closed() {
+        let _limit = WAITING_REQUEST_BYTES_MAX.set(10);
+        let (queue, _receiver) = RequestQueue::new();
+        for (bytes, expected_guards) in [(10, 0), (11, 1)] {
+            queue.push("request", bytes, || ());
+            assert_eq!(queue.guards(), expected_guards, "{bytes} bytes");
+        }
     }
 }

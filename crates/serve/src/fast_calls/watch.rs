@@ -100,12 +100,13 @@ impl Watch {
     }
 
     pub(crate) fn message(&mut self, message: Bytes) {
+        let bytes = message.len();
         let Ok(request) = WatchRequest::decode(message) else {
             self.metrics.watches().receive_failures.inc();
             return self.responder.clone().finish(malformed_on_stream());
         };
         if let Some(queue) = &self.queue {
-            return queue.push(request, || self.responder.pause());
+            return queue.push(request, bytes, || self.responder.pause());
         }
         let handler = Arc::clone(&self.handler);
         let mut handling = Box::pin(async move { handler.handle(request).await });

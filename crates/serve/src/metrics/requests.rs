@@ -54,6 +54,10 @@ limits::limit! {
     /// Maximum number of client versions that have their own metrics, including `unknown`, which counts all further
     /// versions. The limit is needed because a client can send any text as its version.
     const CLIENT_VERSIONS_MAX: usize = 64, random_min 1;
+
+    /// Maximum length in bytes of a client version that has its own metrics. Longer texts count as `unknown`, because
+    /// a version stays in memory, and is part of every page of metrics.
+    const CLIENT_VERSION_BYTES_MAX: usize = 128, random_min 16;
 }
 
 /// The version of clients that send none.
@@ -189,9 +193,10 @@ impl RequestMetrics {
     }
 
     /// Returns the index of a client's API version, and registers the version if it is new. Returns the index of
-    /// `unknown` if `name` is `None` or the list is full.
+    /// `unknown` if `name` is `None` or too long, or if the list is full.
     #[must_use]
     pub fn version(&self, name: Option<&str>) -> VersionId {
+        let name = name.filter(|name| name.len() <= CLIENT_VERSION_BYTES_MAX.get());
         let name = name.unwrap_or(UNKNOWN);
         // The used entries come first. If none of them has the name, `get_or_init` stores it in the first free entry.
         let has_or_takes_name =
@@ -397,5 +402,12 @@ mod tests {
         let ids = [None, Some("3.5"), Some("3.6"), Some("3.7"), Some("3.5"), Some("3.8")]
             .map(|version| metrics.version(version).0);
         assert_eq!(ids, [0, 1, 2, 0, 1, 0], "further versions count as unknown");
+    }
+
+    #[test]
+    fn a_long_client_version_counts_as_unknown() {
+        let _limit = CLIENT_VERSION_BYTES_MAX.set(3);
+        let metrics = RequestMetrics::new(false);
+        assert_eq!(["3.10", "3.9"].map(|version| metrics.version(Some(version)).0), [0, 1]);
     }
 }
