@@ -12,8 +12,7 @@ use server::Server;
 /// Returns the variables as JSON. Compat: the top-level names, their order and the line breaks are the same as in etcd.
 pub(super) async fn vars(server: &Server) -> Response {
     let process = tokio::task::spawn_blocking(Process::read).await.unwrap_or_default();
-    let arguments: Vec<String> =
-        std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
+    let arguments = config::redact_args(std::env::args_os());
     let memory = &process.memory;
     // Compat: etcd reports Go's `runtime.MemStats`. Quorate reports only the fields that it can approximate with the
     // memory figures of the process, in bytes. It has no garbage collections to count.

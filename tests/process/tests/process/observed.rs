@@ -117,6 +117,17 @@ struct Sample {
 }
 
 #[test]
+fn debug_pages_hide_the_secrets_of_the_command_line() {
+    let options =
+        Options::without_sync().flag("--enable-pprof").flag("--discovery-password=secret");
+    let server = Server::start(&subject(), options);
+    for path in ["/debug/vars", "/debug/pprof/cmdline"] {
+        let page = get(server.client_address(), path);
+        assert!(page.contains("--discovery-password=(hidden)"), "{page}");
+    }
+}
+
+#[test]
 fn a_cpu_profile_contains_function_names() {
     let server = Server::start(&subject(), Options::without_sync().flag("--enable-pprof"));
     let address = server.client_address();

@@ -36,8 +36,7 @@ pub(super) async fn handle(name: &str, query: &str) -> Response {
     match name {
         "" => respond(StatusCode::OK, "text/html; charset=utf-8", INDEX),
         "cmdline" => {
-            let args: Vec<_> =
-                std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+            let args = config::redact_args(std::env::args_os());
             respond(StatusCode::OK, PLAIN, args.join("\0"))
         }
         "heap" => match heap().await {
