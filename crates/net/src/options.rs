@@ -253,7 +253,7 @@ const TLS13_SUITES: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
 /// Suites that Go supports and rustls does not: without forward secrecy, or with CBC or RC4.
-const INSECURE_SUITES: [&str; 15] = [
+const INSECURE_SUITES: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
     "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
@@ -269,6 +269,7 @@ const INSECURE_SUITES: [&str; 15] = [
     "TLS_RSA_WITH_AES_128_GCM_SHA256",
     "TLS_RSA_WITH_AES_256_CBC_SHA",
     "TLS_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
 #[cfg(test)]
@@ -307,7 +308,10 @@ mod tests {
         );
         check(
             TlsOptions {
-                cipher_suites: vec!["TLS_RSA_WITH_AES_128_CBC_SHA".into()],
+                cipher_suites: vec![
+                    "TLS_RSA_WITH_AES_128_CBC_SHA".into(),
+                    "TLS_RSA_WITH_RC4_128_SHA".into(),
+                ],
                 max_version: Some(Version::Tls12),
                 ..with_pair
             },
