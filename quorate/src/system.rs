@@ -21,7 +21,7 @@ pub fn ignore_signals() {
     }
 }
 
-/// The number on Linux. `signal-hook` has no name for it.
+/// The number of the signal SIGPWR (power failure) on Linux. `signal-hook` has no constant for it.
 const SIGPWR: i32 = 30;
 
 /// The real-time signals that the C library does not use itself.

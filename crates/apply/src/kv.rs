@@ -24,7 +24,8 @@ pub(crate) enum Failure {
     /// The request contains no known operation.
     #[error("unknown operation")]
     Unknown,
-    /// An invalid change of members or of the version, after which no member can continue.
+    /// The request sets the attributes of an unknown member, contains an invalid version, or sets a cluster version
+    /// that is too new for this server. The entry is committed, so the member cannot skip it.
     #[error(transparent)]
     Cluster(#[from] member::Error),
 }
@@ -78,10 +79,10 @@ pub(crate) fn put(
     let needs_previous = request.ignore_value || request.ignore_lease || returns_previous;
     let previous_kv = if needs_previous { previous(txn, request)? } else { None };
     let (mut value, mut lease) = (&request.value, request.lease);
-    // Compat: an earlier operation of the same transaction can have deleted the key since `check_put`. `previous_kv` is
-    // then `None`, and the put uses the value and lease of the request, despite `ignore_value` or `ignore_lease`.
-    // etcd's members panic in this case, so Quorate rejects such a transaction before proposing it (`written_keys.rs`
-    // in the crate `serve`).
+    // Compat: etcd's members panic if a put has `ignore_value` or `ignore_lease`, and an earlier operation of the same
+    // transaction has deleted the key. Quorate's API therefore rejects such a transaction (`written_keys.rs` in the
+    // crate `serve`), but an etcd member of the same cluster can still propose one. `previous_kv` is then `None`, and
+    // the put uses the value and lease of the request.
     if let Some(previous_kv) = &previous_kv {
         value = if request.ignore_value { &previous_kv.value } else { value };
         lease = if request.ignore_lease { previous_kv.lease } else { lease };

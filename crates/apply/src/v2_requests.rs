@@ -4,9 +4,12 @@
 //! kinds concern the cluster and are applied: one sets the name and client URLs of a member, the other sets the cluster
 //! version. All other kinds change nothing, because etcd 3.6 and later have no v2 keys.
 //!
-//! Compat: unlike Quorate, etcd 3.7.4 ignores these two kinds, so it lacks the names of members that ran etcd 3.5 until
-//! they restart with a later release. etcd 3.7.4 exits when it applies any other v2 request, and 3.7.1 exits at every
-//! v2 request. Source: etcd 3.5 `server/etcdserver/apply_v2.go`, etcd 3.7.4 `server/internal/legacyv2`.
+//! Compat: etcd 3.7 behaves differently.
+//! - etcd 3.7.4 ignores these two kinds. It therefore learns the name of an etcd 3.5 member only when that member
+//!   restarts with a later release. It exits when it applies any other v2 request.
+//! - etcd 3.7.1 exits when it applies any v2 request.
+//!
+//! Source: etcd 3.5 `server/etcdserver/apply_v2.go`, etcd 3.7.4 `server/internal/legacyv2`.
 
 use backend::Store;
 use member::{Cluster, Version};

@@ -1,8 +1,11 @@
-//! The storage layer below `mvcc`, which keeps revisions in segment files.
+//! Stores revisions in segment files. This is the storage layer below `mvcc`.
 //!
-//! The crate owns the directory of the segments (`docs/formats/segment.md`). Durability does not depend on this crate:
-//! the write-ahead log survives a crash, and the store's files are written later. [`open`] creates the `Store`,
-//! `Flusher`, `Compactor` and `Reader` of the diagram. Start reading at [`Store`], which appends records.
+//! The crate owns the directory of the segments (`docs/formats/segment.md`). A write is durable once it is synced in
+//! the write-ahead log, so the store's files can be written later. The server removes entries from that log only after
+//! the store has synced their changes.
+//!
+//! [`open`] creates the `Store`, `Flusher`, `Compactor` and `Reader` of the diagram. Start reading at [`Store`], which
+//! appends records.
 //!
 //! ```text
 //!  apply ---> Store ---- frames ----> overlay ---> Flusher ---> segment files <--- Compactor
@@ -17,9 +20,12 @@
 //! - The *overlay* contains the committed frames that are not yet written to a file.
 //! - A record is *live* while a read can return it, and *unused* afterwards. A compaction in `mvcc` makes records
 //!   unused. A *rewrite* by the [`Compactor`] then removes them from the files.
+//! - A defragmentation makes the rewrites *thorough*: a file is then rewritten even if only `THOROUGH_PERCENT` percent
+//!   of it is unused.
 //! - A *segment* is a numbered sequence of frames. A new segment has its own file; a rewrite can combine several
-//!   segments in one file. A segment *ends* when it is full, or earlier. It is *sealed* when its footer, a list of its
-//!   revisions, is written.
+//!   segments in one file. A segment *ends* when it is full, when a very large commit continues in the next segment, or
+//!   when `Store::end_segment` ends it so that its unused records can be removed. It is *sealed* when its footer, a
+//!   list of its revisions, is written.
 //!
 //! Invariants:
 //! - A frame is either complete or absent. After a crash, the store has the state of a commit, and includes at least

@@ -18,16 +18,16 @@ impl Stop {
     /// Installs the signal handlers. After that, the signals do not end the process: the command must handle them.
     pub(crate) fn new() -> Result<Stop, Exit> {
         let stop = Stop::install()?;
-        // Set the flag only after the handlers are installed. After a password prompt, the task of
-        // `clean_up_before_end` is running, and ignores signals once the flag is set. In the opposite order, a signal
-        // between the two steps would reach neither that task nor the command.
+        // Set the flag only after `install`. An earlier password prompt may have started a task that ends the process
+        // on a signal, unless the flag is set (see `clean_up_before_end`). If the flag were set first, a signal before
+        // `install` would be lost: that task would ignore it, and the command would not receive it.
         IS_HANDLED.store(true, Ordering::Relaxed);
         Ok(stop)
     }
 
-    /// Arranges that a signal first runs `clean_up` and then ends the process. The password prompt uses this to restore
-    /// the terminal. Has no effect outside of a tokio runtime, or if the command handles the signals itself
-    /// ([`Stop::new`]).
+    /// Starts a task that waits for SIGINT or SIGTERM, runs `clean_up`, and then ends the process. `clean_up` does not
+    /// run at a normal exit. The password prompt uses this to restore the terminal. Has no effect outside of a tokio
+    /// runtime, or if the command handles the signals itself ([`Stop::new`]).
     pub(crate) fn clean_up_before_end(clean_up: impl FnOnce() + Send + 'static) {
         if Handle::try_current().is_err() {
             return;

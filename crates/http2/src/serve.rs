@@ -48,18 +48,20 @@ where
         woken: AtomicBool::new(true),
         task_waker: Mutex::new(Waker::noop().clone()),
     });
-    // `task_waker` is a copy of the waker in `shutdown_waker`, so that each poll can compare it without the lock.
-    let (waker, mut task_waker) = (Waker::from(Arc::clone(&shutdown_waker)), Waker::noop().clone());
+    let waker_for_shutdown = Waker::from(Arc::clone(&shutdown_waker));
+    // A copy of `shutdown_waker.task_waker`, so that each poll can compare it without the lock.
+    let mut registered_waker = Waker::noop().clone();
     let mut is_shutting_down = false;
     let serving = poll_fn(|cx| {
         // Most wake-ups of this task are not caused by `shutdown`. So `shutdown` has a waker of its own, and is polled
         // only at the start and after that waker was called.
-        if !is_shutting_down && !task_waker.will_wake(cx.waker()) {
-            task_waker.clone_from(cx.waker());
-            shutdown_waker.task_waker().clone_from(&task_waker);
+        if !is_shutting_down && !registered_waker.will_wake(cx.waker()) {
+            registered_waker.clone_from(cx.waker());
+            shutdown_waker.lock_task_waker().clone_from(&registered_waker);
         }
         if !is_shutting_down && shutdown_waker.woken.swap(false, Ordering::AcqRel) {
-            is_shutting_down = shutdown.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+            is_shutting_down =
+                shutdown.as_mut().poll(&mut Context::from_waker(&waker_for_shutdown)).is_ready();
             if is_shutting_down {
                 driver.start_shutdown();
             }
@@ -71,8 +73,8 @@ where
     if !matches!(result, Err(Error::Io(_))) {
         driver.close().await;
     }
-    // The calls are closed already. `close_all_calls` is only called again because it returns the service's tasks.
-    // `JoinSet::shutdown` aborts them and waits until they have stopped.
+    // Abort the service's tasks, and wait until they have stopped. `close_all_calls` returns their `JoinSet`; this
+    // second call has nothing left to close.
     driver.close_all_calls().shutdown().await;
     result
 }
@@ -86,7 +88,7 @@ struct ShutdownWaker {
 }
 
 impl ShutdownWaker {
-    fn task_waker(&self) -> MutexGuard<'_, Waker> {
+    fn lock_task_waker(&self) -> MutexGuard<'_, Waker> {
         self.task_waker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -94,7 +96,7 @@ impl ShutdownWaker {
 impl Wake for ShutdownWaker {
     fn wake(self: Arc<Self>) {
         self.woken.store(true, Ordering::Release);
-        let task_waker = self.task_waker().clone();
+        let task_waker = self.lock_task_waker().clone();
         task_waker.wake();
     }
 }

@@ -1,9 +1,11 @@
 //! [`Mvcc`], the writing side of the multi-version key store. The state machine of `crates/apply` owns it, so it needs
 //! no locks. The same log entries lead to the same state on every member.
 //!
-//! A change is immediately in the writer's index and in the open frame of the store, which collects the writes until
-//! the next commit. Readers see it after two more steps: the caller commits the frame, and calls [`Mvcc::publish`]. So
-//! the order for each batch of log entries is: transactions and compactions, `Store::commit`, `publish`.
+//! `Mvcc` keeps the index of the keys in memory, and writes the records to a `backend::Store`. A change is immediately
+//! in the writer's index and in the open frame of that `Store`, which collects the writes until the next commit.
+//! Readers see it after two more steps: the caller commits the frame, and calls [`Mvcc::publish`]. So the order for
+//! each batch of log entries is: transactions and `Mvcc::compact`, then `Store::commit`, then `publish`.
+//! `Mvcc::compaction_step` runs between the batches.
 
 use crate::compact::{Budget, Compaction, Progress, Target};
 use crate::index::Index;
@@ -26,9 +28,10 @@ pub struct Mvcc {
     /// The revision of the last transaction with changes.
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
-    /// A lower bound for the raft index of the last compaction that has removed revisions from `index`; 0 after the
-    /// store was opened. Once the store is synced up to this raft index, the compaction survives a crash, so the
-    /// records of these revisions are never needed again.
+    /// The raft index up to which `Store` must be synced before the records of revisions that were removed from `index`
+    /// may be deleted from the files; 0 after the store was opened. The compaction that removed them then survives a
+    /// crash. The value is the first raft index of the commit that contains this compaction, which is sufficient
+    /// because a commit becomes durable as a whole.
     pub(crate) pruned_raft_index: u64,
     /// The revision of the last finished compaction. `index` contains none of the revisions that this compaction made
     /// unused.

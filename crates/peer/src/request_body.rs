@@ -1,7 +1,8 @@
 //! Reads the bodies of requests from peers.
 //!
 //! Reading fails if a raft message is too long, or if no data arrives for some time. The database of a snapshot can
-//! have any size. Only a few large messages are received at the same time, because they are completely in memory.
+//! have any size. A raft message is kept completely in memory, so a semaphore limits the number of large messages that
+//! are received at the same time.
 
 use crate::codec;
 use crate::raft::SnapshotBody;

@@ -1,4 +1,4 @@
-//! The tables with the figures (request counters) of each key prefix and each user.
+//! The tables with the request counters of each key prefix and each user. This crate calls the counters *figures*.
 
 use crate::prefix;
 use crate::table::{ShardLimits, Table};
@@ -22,7 +22,7 @@ limits::limit! {
 /// The number of shards of a table. Requests on different processors rarely wait for the same one.
 pub(crate) const SHARDS: usize = 16;
 
-/// The figures by prefix and by user.
+/// The request counters by prefix and by user.
 #[derive(Debug)]
 pub(crate) struct Tables {
     pub prefixes: Table<SHARDS>,
@@ -46,7 +46,8 @@ impl Tables {
         }
     }
 
-    /// Starts a new period: moves the recent figures of each row to its older figures.
+    /// Starts a new measurement period. Each row has counters for the current period (`recent`), and for all earlier
+    /// periods together (`older`). This adds `recent` to `older`, and resets `recent`.
     pub(crate) fn start_period(&self) {
         self.prefixes.start_period();
         self.users.start_period();

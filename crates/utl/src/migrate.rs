@@ -1,7 +1,8 @@
-//! `migrate`: changes the storage version of a data directory of etcd, which is the etcd version for which the
-//! directory is prepared. Since etcd 3.6, the key `storageVersion` in the bucket `meta` of the database contains this
-//! version. `migrate` rewrites the database with the key set to the target version, or without the key if the target is
-//! 3.5.
+//! `migrate`: changes the storage version of an etcd data directory.
+//!
+//! The *storage version* is the etcd version for which the directory is prepared. Since etcd 3.6, the key
+//! `storageVersion` in the bucket `meta` of the database contains it. `migrate` rewrites the database with the key set
+//! to the target version, or without the key if the target is 3.5.
 //!
 //! Source: etcd `etcdutl/etcdutl/migrate_command.go`, `server/storage/schema/schema.go`.
 
@@ -34,7 +35,8 @@ pub(crate) fn migrate(call: &mut Call) -> Result<(), Exit> {
     }
     let db = etcd_database_path(&data_dir);
     check_exists(&db)?;
-    // `true` requests an exclusive lock, because the file may be replaced.
+    // `true` requests an exclusive lock, because the file may be replaced. If the file is damaged, `with_remedy` adds
+    // advice on recovery to the error.
     let mut reader = open_file(call, &db, true).map_err(|error| with_remedy(&db, error))?;
     let current = stored_version(&mut reader);
     let current = current.map_err(|error| with_remedy(&db, database_error(&db, &error)))?;
@@ -143,9 +145,9 @@ fn check(data_dir: &Path, current: Version, target: Version) -> Result<(), Exit>
         let why = format!("version \"{next}\" is not supported");
         return Err(Exit::error(format!("cannot create migration plan: {why}")));
     }
-    // `first_release` returns the oldest version of etcd that knows all fields of an entry.
-    let needed = contents.entries.iter().filter_map(first_release).max();
-    if let Some(needed) = needed.filter(|needed| target < current && target < *needed) {
+    // Each entry requires the first release of etcd that knows all its fields.
+    let min_etcd_version = contents.entries.iter().filter_map(first_release).max();
+    if let Some(needed) = min_etcd_version.filter(|needed| target < current && target < *needed) {
         return Err(Exit::error(format!(
             "cannot downgrade storage, WAL contains newer entries, as the target version ({target}) is \
              lower than the version ({needed}) detected from WAL logs"

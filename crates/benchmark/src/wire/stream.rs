@@ -7,7 +7,7 @@ use api::Code;
 use grpc::PREFIX_LEN;
 use std::time::Instant;
 
-/// An open call.
+/// A call in progress.
 #[derive(Debug)]
 pub(super) struct Stream {
     /// The number that identifies the call in events.
@@ -16,7 +16,7 @@ pub(super) struct Stream {
     pub(super) window: i64,
     /// The number of bytes received since the last window update for the stream.
     pub(super) unacknowledged: u32,
-    /// Whether the request is open, so that the client can send more messages.
+    /// Whether the client's sending side of the stream is open, so that the client can send more messages.
     pub(super) open: bool,
     reader: MessageReader,
     /// The error from the response headers or trailers. `None` if they have reported no error so far.

@@ -104,6 +104,8 @@ pub(super) async fn enter<S: Store>(
 /// Waits until the queue has no key that is older than `entry`. Does not check that the key of `entry` itself still
 /// exists. Watches only the youngest of the older keys, because its deletion usually ends the wait. So the deletion of
 /// a key does not wake all waiting clients.
+///
+/// Fails with `Error::Gone`, which means that the caller has stopped waiting, if `canceled` completes first.
 pub(super) async fn wait<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -118,8 +120,9 @@ pub(super) async fn wait<S: Store>(
             biased;
             result = deletion => match result {
                 // The event of the deletion may have been compacted, so read the queue again.
-                // Compat: this retry happens only in a client. When the lock and election services of a server run this
-                // code, their `Store` reports a compaction as a different error, which they return to their callers.
+                // Compat: this retry happens only in a client. In the lock and election services of a server, the
+                // `Store` reports a compaction as `Refused(EtcdError::Compacted)`. The call then fails with that error,
+                // as in etcd.
                 Err(Error::Store(crate::Error::Compacted(_))) => {}
                 result => result?,
             },

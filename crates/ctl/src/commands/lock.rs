@@ -54,6 +54,7 @@ async fn lock_with(
         ("ETCD_LOCK_KEY", OsStr::from_bytes(&queue_entry.key).to_owned()),
         ("ETCD_LOCK_REV", revision.to_string().into()),
     ];
+    // The program's standard input is empty (`Stdio::null`).
     // Compat: `stop` is not awaited while the program runs. So a SIGINT or SIGTERM has no effect unless the program
     // receives it too.
     let mut running = pin!(subprocess::run(program, env, Stdio::null()));
@@ -73,6 +74,7 @@ async fn lock_with(
 
 /// Returns the result of `waiting`, which acquires a lock or wins an election. If the session is lost first, fails at
 /// once with the message `lost_text`: the cluster may be unreachable, so `waiting` might never complete.
+/// `waiting` is then dropped without deleting its key, so the key remains until its lease expires.
 async fn while_session_lives<T>(
     session: &Session,
     lost_text: &str,
@@ -93,8 +95,8 @@ async fn canceled_by_signal(stop: Stop) -> CancelReason {
 /// Prints the key of a lock or an election, and waits until a signal arrives. The caller must then delete the key.
 /// Fails with the message `lost_text` if the session is lost first.
 ///
-/// After an error, the caller does not delete the key: the session is usually lost, and a request would only delay the
-/// message. The key is then deleted when its lease expires.
+/// After an error, the caller does not delete the key: the session is usually lost, and a delete request would only
+/// delay the error message. The key is then deleted when its lease expires.
 async fn keep_until_signal(
     call: &mut Call,
     client: &Client,

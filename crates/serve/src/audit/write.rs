@@ -5,9 +5,9 @@
 //! puts.
 //!
 //! The line of a transaction lists the keys that the executed branch has written; after an error, the keys that either
-//! branch would have written. It also lists the keys that were read or compared, if the transaction writes nothing, or
-//! if the audit rules (`rules.rs`) select one of these keys. Without the second case, a client could hide a read by
-//! adding a put to the transaction.
+//! branch would have written. If the transaction writes nothing, the line lists the keys that were read or compared. If
+//! it writes, the line lists those keys only if the audit rules (`rules.rs`) select one of them. So a client cannot
+//! hide the read of a selected key by adding a put to the transaction.
 
 use crate::audit::AuditedClient;
 use crate::audit::buffer::Importance;
@@ -98,13 +98,14 @@ impl AuditedClient {
             is_denied: result.err().is_some_and(is_denied),
         };
         let rules = &self.log.rules;
+        // `is_logged`: the request gets a line. `shows_reads`: the line also lists the keys that were only read.
         let (is_logged, shows_reads) = if rules.is_empty() {
             (subject.is_logged_by_default(), !is_change)
         } else {
-            // The rules decide separately about the written keys, and about the keys that were only read. If a
-            // transaction that writes was denied, the denial is no reason to log the keys that it only reads.
-            let is_denied = subject.is_denied && !is_change;
-            let read = Subject { class: Class::Read, is_denied, ..subject };
+            // The rules decide separately about the written keys, and about the keys that were only read. Denied reads
+            // are logged by default, but the reads of a denied transaction count as denied only if it writes nothing.
+            let is_denied_read = subject.is_denied && !is_change;
+            let read = Subject { class: Class::Read, is_denied: is_denied_read, ..subject };
             let (mut writes, mut reads) = (rules.decide(&subject), rules.decide(&read));
             request.for_each_key(response, &mut |key| {
                 let decision = if key.is_written() { &mut writes } else { &mut reads };
@@ -112,7 +113,7 @@ impl AuditedClient {
             });
             let shows_reads = !is_change || reads.has_logged_key();
             let decision = if is_change { writes } else { reads };
-            // A change is also logged if the rules select only a key that it reads.
+            // If the rules select a key that a change reads, the change needs a line, even if they skip its writes.
             (decision.is_logged() || (is_change && shows_reads), shows_reads)
         };
         if !is_logged {

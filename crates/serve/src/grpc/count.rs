@@ -16,7 +16,7 @@ use api::etcdserverpb::{
 use server::Identity;
 use usage::{Sender, prefix};
 
-/// Returns the client and the user for which a request is counted.
+/// Returns the sender of a request: the client and the user for which the request is counted.
 pub(super) fn sender<'a>(connection: &'a Connection, identity: &'a Identity) -> Sender<'a> {
     Sender { client: connection.usage.as_ref(), user: identity.info().username }
 }
@@ -42,8 +42,11 @@ pub(super) trait CountedWrite: Sized {
 
 impl Resources {
     /// Counts a request that is proposed: as a deletion if it only deletes, and otherwise as a write, even if it
-    /// changes nothing. `response_bytes` is the estimated size of the response if memory is reserved for it. It is
-    /// `None` for a response of up to `SMALL_RESPONSE_BYTES`, whose bytes are not counted.
+    /// changes nothing.
+    ///
+    /// `response_bytes` is the estimated size of the response, and is counted as bytes read. The caller passes the
+    /// estimate for which it has reserved memory (`budget.rs`). A response of up to `SMALL_RESPONSE_BYTES` needs no
+    /// reservation, so the value is `None`, and its bytes are not counted.
     pub(super) fn count_write(
         &self,
         changes: Changes<'_>,
@@ -58,7 +61,8 @@ impl Resources {
             }
         }
         if let Some(bytes) = response_bytes {
-            // Add the response to the bytes that were read. This counts no further request, and 0 visited keys.
+            // A write can also return data, such as previous values. `read_more` adds these bytes and 0 keys, without
+            // counting a second request.
             self.usage.read_more(sender, prefix, 0, bytes);
         }
     }

@@ -14,14 +14,15 @@ pub(crate) struct WatchedRange {
     pub range_end: Bytes,
 }
 
-/// The ranges of a stream's watchers, if [`server::Config::recheck_watches`] is set. The stream
-/// ends when the permission for one of them is revoked. etcd checks permissions only when a watcher
-/// is created.
+/// A shared list of the ranges of one stream, whose permissions are checked periodically. The stream ends
+/// when the permission for one of them is revoked. The list exists only if [`server::Config::recheck_watches`] is set.
+/// etcd checks permissions only when a watcher is created.
 #[derive(Clone, Default)]
-pub(crate) struct RecheckedRanges(Arc<Mutex<Ranges>>);
+pub(crate) struct RecheckedRanges(Arc<Mutex<State>>);
 
+/// The content of `RecheckedRanges`.
 #[derive(Default)]
-struct Ranges {
+struct State {
     /// The ranges of the create requests that have no response yet, oldest first. `None` stands for a request that is
     /// already known to be rejected, for example for a missing permission.
     requested: VecDeque<Option<WatchedRange>>,
@@ -29,7 +30,7 @@ struct Ranges {
     watched: BTreeMap<i64, WatchedRange>,
 }
 
-impl Ranges {
+impl State {
     fn all(&self) -> impl Iterator<Item = &WatchedRange> {
         self.requested.iter().flatten().chain(self.watched.values())
     }
@@ -80,7 +81,7 @@ impl RecheckedRanges {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Ranges> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         // The guarded data stays consistent when a thread panics.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,9 +1,9 @@
 //! Requests of clients about downgrades: validate, start and cancel. The leader completes a downgrade by itself
 //! (`tasks/cluster_version.rs`).
 //!
-//! Invariant: a member checks a request against the cluster's state only after a linearizable read (except in
-//! `validate_downgrade`). The client may just have started or cancelled a downgrade through another member, and this
-//! member may not have applied that yet.
+//! Invariant: a member checks a client's request against the cluster's state only after a linearizable read. The client
+//! may just have started or cancelled a downgrade through another member, and this member may not have applied that
+//! yet.
 //!
 //! Source: etcd `server/etcdserver/v3_server.go`, `server/etcdserver/version/manager.go`.
 
@@ -14,7 +14,8 @@ use api::membershippb::DowngradeInfoSetRequest;
 use member::Version;
 
 impl Server {
-    /// Checks whether the cluster can be downgraded to a version, which has the form `X.Y` or `X.Y.Z`.
+    /// Checks whether the cluster can be downgraded to a version, which has the form `X.Y` or `X.Y.Z`. Starts with a
+    /// linearizable read. This function serves the action `VALIDATE` of etcd's `Downgrade` call.
     ///
     /// # Errors
     /// The errors of [`Server::validate_downgrade`] and [`Server::linearizable`].
@@ -25,7 +26,8 @@ impl Server {
     }
 
     /// Like [`Server::check_downgrade`], but without the linearizable read. The check uses only the entries that this
-    /// member has applied, so its result can be out of date.
+    /// member has applied, so its result can be out of date. Despite the name, do not use it alone to serve a client's
+    /// `VALIDATE` request.
     ///
     /// # Errors
     /// [`api::Error::WrongDowngradeVersionFormat`], `ClusterVersionUnavailable`,

@@ -41,9 +41,11 @@ impl Server {
         self.submit_linearizable_read(waiter);
     }
 
-    /// Returns true if linearizable reads currently need not wait: this member is the leader and the only member,
-    /// without learners, and has applied all entries that other members could have committed before. So every
-    /// acknowledged write is already visible here.
+    /// Returns true if linearizable reads currently need not wait, because every acknowledged write is already visible
+    /// on this member. This requires that:
+    /// - This member is the leader and the only member. Despite the function's name, a learner makes the result false,
+    ///   because it may have served entries that this member has not applied yet.
+    /// - This member has applied all entries that were committed in earlier terms, or while there were other members.
     #[must_use]
     pub fn is_single_voter_leader(&self) -> bool {
         self.shared.is_single_voter_leader()
