@@ -1,5 +1,6 @@
-//! Types for metrics and logs. [`Op`] is the kind of a request, with the names that etcd uses for it. [`Operations`]
-//! counts the operations on keys, as etcd's metrics do.
+//! Two independent types for metrics and logs:
+//! - [`Op`] is the kind of a request, with the names that etcd uses for it.
+//! - [`Operations`] is a set of counters for reads, puts and deletions of keys, as in etcd's metrics.
 
 use api::etcdserverpb::InternalRaftRequest;
 
@@ -91,7 +92,8 @@ pub struct Operations {
     pub ranges: u64,
     pub puts: u64,
     pub deletes: u64,
-    /// Transactions of the store with more than one operation. A put that reads the previous value is one too.
+    /// Transactions of the store with more than one operation. A put that also reads the previous value has two
+    /// operations, so it counts as such a transaction.
     pub txns: u64,
     /// Total size of the keys and values of all puts, in bytes.
     pub put_bytes: u64,

@@ -1,4 +1,7 @@
 //! The stored users and roles, and the permission checks.
+//!
+//! `planted::is` returns true if a test has enabled a deliberate bug (`planted.rs`). In all other builds, it is a
+//! constant `false`.
 
 use crate::intervals::{Interval, Intervals};
 use crate::names::{decode_user, encode_user, name_from_bytes, name_to_bytes};
@@ -184,10 +187,11 @@ impl AuthStore {
     }
 
     /// Returns the ranges of keys that a user may read, which can overlap. Returns `None` if the user may read all
-    /// keys, because the user has the role root or authentication is disabled.
+    /// keys, because the user has the role root or authentication is disabled. The list is empty if the user may
+    /// read no key.
     ///
     /// # Errors
-    /// Same as [`check_read`](Self::check_read), but a user without any permission has an empty list.
+    /// Same as [`check_read`](Self::check_read), but `PermissionDenied` only if the user does not exist.
     pub fn readable_ranges(
         &self,
         auth_info: AuthInfo<'_>,
@@ -232,40 +236,40 @@ impl AuthStore {
         permissions.map(|permissions| Some(&**permissions)).ok_or(api::Error::PermissionDenied)
     }
 
-    /// Stores a user, and computes the user's permissions.
-    pub(crate) fn store_user(&mut self, store: &mut Store, name: &str, user: User) {
-        store.set(Bucket::AuthUsers, &name_to_bytes(name), &encode_user(&user));
+    /// Writes a user to the backend, and computes the user's permissions.
+    pub(crate) fn store_user(&mut self, backend: &mut Store, name: &str, user: User) {
+        backend.set(Bucket::AuthUsers, &name_to_bytes(name), &encode_user(&user));
         let permissions = self.permissions_of(user);
         self.users.insert(name.to_owned(), Arc::new(permissions));
     }
 
-    pub(crate) fn delete_user(&mut self, store: &mut Store, name: &str) {
-        store.delete(Bucket::AuthUsers, &name_to_bytes(name));
+    pub(crate) fn delete_user(&mut self, backend: &mut Store, name: &str) {
+        backend.delete(Bucket::AuthUsers, &name_to_bytes(name));
         self.users.remove(name);
     }
 
-    /// Stores a role, and updates the permissions of all users with this role.
-    pub(crate) fn store_role(&mut self, store: &mut Store, name: &str, role: Role) {
-        store.set(Bucket::AuthRoles, &name_to_bytes(name), &role.encode_to_vec());
+    /// Writes a role to the backend, and updates the permissions of all users with this role.
+    pub(crate) fn store_role(&mut self, backend: &mut Store, name: &str, role: Role) {
+        backend.set(Bucket::AuthRoles, &name_to_bytes(name), &role.encode_to_vec());
         self.roles.insert(name.to_owned(), Arc::new(role));
         self.update_users_with_role(name);
     }
 
     /// Deletes a role. The caller must then remove it from all users, whose permissions still include it.
-    pub(crate) fn delete_role(&mut self, store: &mut Store, name: &str) {
-        store.delete(Bucket::AuthRoles, &name_to_bytes(name));
+    pub(crate) fn delete_role(&mut self, backend: &mut Store, name: &str) {
+        backend.delete(Bucket::AuthRoles, &name_to_bytes(name));
         self.roles.remove(name);
     }
 
-    pub(crate) fn set_enabled(&mut self, store: &mut Store, enabled: bool) {
-        store.set(Bucket::Auth, ENABLED, &[u8::from(enabled)]);
+    pub(crate) fn set_enabled(&mut self, backend: &mut Store, enabled: bool) {
+        backend.set(Bucket::Auth, ENABLED, &[u8::from(enabled)]);
         self.enabled = enabled;
     }
 
     /// Increases the auth revision. Each change ends with this call, except for enabling authentication.
-    pub(crate) fn increase_revision(&mut self, store: &mut Store) {
+    pub(crate) fn increase_revision(&mut self, backend: &mut Store) {
         self.revision += 1;
-        store.set(Bucket::Auth, REVISION, &self.revision.to_be_bytes());
+        backend.set(Bucket::Auth, REVISION, &self.revision.to_be_bytes());
     }
 
     fn update_users_with_role(&mut self, role: &str) {
@@ -321,8 +325,8 @@ fn interval(key: &Bytes, range_end: &Bytes) -> Interval {
     Interval { begin: key.clone(), end }
 }
 
-/// Returns true if the user has the role root. A user's list of roles is sorted. Compat: etcd also uses a binary
-/// search.
+/// Returns true if the user has the role root. As in etcd, this is a binary search, which relies on the list of
+/// roles being sorted. Granting a role keeps it sorted.
 fn is_root(user: &User) -> bool {
     let has_root = user.roles.binary_search_by(|role| role.as_str().cmp(ROOT)).is_ok();
     has_root || (planted::is(Bug::AnyRoleIsRoot) && !user.roles.is_empty())

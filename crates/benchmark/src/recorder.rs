@@ -26,7 +26,7 @@ pub(crate) struct Recorder {
     samples: Option<Samples>,
 }
 
-/// Latencies, grouped by the second of Unix time in which the operation was due.
+/// Latencies, grouped by the second (in Unix time) in which the operation should have been sent.
 #[derive(Debug)]
 struct Samples {
     /// The same moment on both clocks, to convert an `Instant` to Unix time.
@@ -52,7 +52,7 @@ pub(crate) struct Style {
     pub(crate) sample: bool,
 }
 
-/// The figures of a [`Recorder`], for the JSON output.
+/// The statistics of a [`Recorder`], for the JSON output.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figures {
     pub(crate) name: String,
@@ -110,6 +110,7 @@ impl Recorder {
         }
     }
 
+    /// Records a failed operation.
     pub(crate) fn failed(&mut self, error: &Failure) {
         self.record_errors(error, 1);
     }
@@ -128,7 +129,7 @@ impl Recorder {
         self.latencies.len()
     }
 
-    /// Returns the figures of a run that took `seconds`.
+    /// Returns the statistics of a run that took `seconds`.
     pub(crate) fn figures(&self, seconds: f64) -> Figures {
         let micros = |nanos: u64| nanos as f64 / 1e3;
         let quantile_micros = |quantile: f64| micros(self.latencies.value_at_quantile(quantile));

@@ -1,6 +1,10 @@
 //! [`Tree`], which packs sorted items into leaves, and leaves into branches, from the bottom up. `writer.rs` uses one
 //! for each bucket, and one for the list of buckets.
 //!
+//! The file consists of *slots*, each with `page_bytes` bytes and one id. A *page* is an encoded leaf or branch. A
+//! large page occupies several slots; bbolt calls the additional ones its overflow. To *cut* a page means to finish it:
+//! it receives no further elements, gets its id, and is written to the output (the `Sink`).
+//!
 //! ```text
 //! push ->  [ leaf, open ] -> cut: gets the next page id, goes to the sink
 //!                              | first key, id
@@ -9,15 +13,14 @@
 //!          [ branch, previous ] [ branch, open ]
 //! ```
 //! Invariants:
-//! - A page gets its id and is written when it is *cut*, which means that no further elements are added to it. So pages
-//!   are written in the order of their ids, children before their parents.
+//! - Pages are written in the order of their ids, children before their parents.
 //! - Only the open leaf and two branches for each level are in memory. A branch needs at least two children, but the
 //!   last branch of a level can end up with one. It then takes a child from the previous branch, which must therefore
 //!   not be written yet.
 //! - The key of a child in a branch is the child's first key. bbolt relies on this when it changes the child later.
-//! - Pages are filled to 90 %, as bbolt does for appends. Large items would leave much of a page unused: a leaf for
-//!   each value of 4 KiB would double the size of the file. Instead, several large items share a leaf that spans
-//!   several pages (bbolt's overflow).
+//! - Pages are filled to 90 % of a slot, which is the fill percent that etcd sets for appends. Large items would leave
+//!   much of a slot unused: a leaf for each value of 4 KiB would double the size of the file. Instead, several large
+//!   items share a leaf that occupies several slots.
 
 use crate::Result;
 use crate::page::{
@@ -26,7 +29,7 @@ use crate::page::{
 };
 
 /// At most 1 / `PADDING_DIVISOR` of a written leaf should be padding. If the leaf would have more padding, it gets the
-/// next item too, as long as the leaf then fits into `SHARED_PAGES_MAX` pages.
+/// next item too, as long as the leaf then fits into `SHARED_PAGES_MAX` slots.
 const PADDING_DIVISOR: usize = 8;
 
 limits::limit! {
@@ -38,12 +41,11 @@ limits::limit! {
 /// Receives the finished pages. `writer.rs` builds each tree twice: first to compute the layout, and then to write the
 /// pages to a sink.
 pub(crate) trait Sink {
-    /// Writes the next page. Its size is a multiple of the page size.
+    /// Writes the next page, which fills one or more whole slots.
     fn page(&mut self, bytes: &[u8]) -> Result<()>;
 }
 
-/// Assigns page ids in ascending order, and pads pages to whole slots. A slot has `page_bytes` bytes and one id. A
-/// large page occupies several slots; bbolt calls the additional ones its overflow.
+/// Assigns page ids in ascending order, and pads pages to whole slots.
 pub(crate) struct Pages<'a> {
     /// `None` in the first pass, which only computes the layout.
     sink: Option<&'a mut dyn Sink>,
@@ -58,7 +60,7 @@ impl<'a> Pages<'a> {
         Self { sink, page_bytes, next_id: FIRST_ID, scratch: Vec::new() }
     }
 
-    /// Returns the first unused page id, bbolt's high-water mark.
+    /// Returns the high-water mark, which is bbolt's term for the first unused page id.
     pub(crate) fn mark(&self) -> u64 {
         self.next_id
     }
@@ -80,14 +82,14 @@ impl<'a> Pages<'a> {
         Ok(id)
     }
 
-    /// Returns the number of bytes up to which a page is filled, like bbolt's fill percent for appends.
+    /// Returns the number of bytes up to which a page is filled, like etcd's fill percent for appends.
     fn fill_limit(&self) -> usize {
         self.page_bytes * 9 / 10
     }
 
     /// Returns true if an item should be added to the open leaf `leaf`, and false if it should start a new leaf.
     /// `data_bytes` is the total size of the item's key and value.
-    fn should_share_leaf(&self, leaf: &Node, data_bytes: usize) -> bool {
+    fn should_add_to_leaf(&self, leaf: &Node, data_bytes: usize) -> bool {
         if leaf.fits(data_bytes, self.fill_limit()) {
             return true;
         }
@@ -131,7 +133,7 @@ impl Tree {
         kind: ValueKind,
         value: &[u8],
     ) -> Result<()> {
-        if !pages.should_share_leaf(&self.leaf, key.len() + value.len()) {
+        if !pages.should_add_to_leaf(&self.leaf, key.len() + value.len()) {
             self.cut_leaf(pages)?;
         }
         self.leaf.push_item(key, kind, value);

@@ -14,14 +14,16 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some((&first, after)) = rest.split_first() {
-        // The length of the word at the start of `rest`, including its quotes.
+        // The length of the word at the start of `rest`, including its quotes. Both searches start after the opening
+        // quote, which adds 1. `position` also excludes the closing quote, which adds another 1.
         let length = match first {
             b'\'' => after.iter().position(|byte| *byte == b'\'').map(|end| end + 2),
-            b'"' => after_closing_quote(after).map(|end| end + 1),
+            b'"' => len_with_closing_quote(after).map(|len| len + 1),
             _ if is_space(first) => None,
             _ => Some(rest.iter().position(|byte| is_space(*byte)).unwrap_or(rest.len())),
         };
-        // No word starts here: skip the white space, or the opening quote that has no closing one.
+        // No word starts here: skip the white space, or the opening quote that has no closing one. Compat: etcdctl also
+        // ignores such a quote.
         let Some(length) = length else {
             rest = after;
             continue;
@@ -37,8 +39,9 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Word>, Exit> {
     Ok(words)
 }
 
-/// Returns the position after the first unescaped double quote, if any. `text` starts after the opening quote.
-fn after_closing_quote(text: &[u8]) -> Option<usize> {
+/// Returns the length of `text` up to and including its first unescaped double quote, if any. `text` starts after the
+/// opening quote.
+fn len_with_closing_quote(text: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {
         match text.get(at)? {

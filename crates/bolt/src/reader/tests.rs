@@ -5,7 +5,8 @@
 //! - Page header, 16 bytes: the number of elements at 10, the overflow at 12.
 //! - Element of a branch, 16 bytes: the id of the child page at 8.
 //! - Element of a leaf, 16 bytes: the flags at 0 (0 for an item, 1 for a bucket), the size of the value at 12.
-//! - Value of a bucket, 16 bytes: the id of its root page at 0 (0 for an inline bucket), its counter at 8.
+//! - Value of a bucket, 16 bytes: the id of its root page at 0 (0 for an inline bucket), its sequence (a counter)
+//!   at 8.
 
 use super::*;
 use crate::page::{self, element_at, write_at};
@@ -174,7 +175,8 @@ fn keys_outside_their_branch_are_reported() {
         write_at(file, branch * PAGE + element_at(j) + 8, &a.to_le_bytes());
     };
     check(&|file, branch| swap(file, branch, 1, 2), "expected keys below");
-    // Swap the last two children. The keys of the second to last child are then not below the last key of the branch.
+    // Swap the last two children. The last key of the branch is the exclusive upper bound for the second to last
+    // position. The child with the highest keys is now in that position, and violates the bound.
     check(
         &|file, branch| {
             let count = usize::from(file[branch * PAGE + 10]);
@@ -264,9 +266,10 @@ fn a_page_may_be_as_large_as_the_limit() {
 /// Returns a file in which the list of buckets is a chain of `branches` branch pages with one child each, and a leaf
 /// below them. The leaf contains one inline bucket, whose page `inline` is stored inside the bucket's value.
 ///
-/// Each page has one element at byte 16, and the key `k` at byte 32. `mark` is the number of pages in the file.
+/// Each page has one element at byte 16, and the key `k` at byte 32.
 fn chain(branches: u64, inline: &[u8]) -> Vec<u8> {
     let leaf = 2 + branches;
+    // `mark` (the high-water mark) is the number of pages in the file.
     let meta = |txid| Meta { page_bytes: 1024, root: 2, mark: leaf + 1, txid }.encode(txid);
     let mut file = [meta(0), meta(1)].concat();
     for id in 2..leaf {

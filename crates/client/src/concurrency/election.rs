@@ -26,8 +26,8 @@ use std::pin::pin;
 /// `canceled` completes when the caller stops waiting. The candidate then resigns.
 ///
 /// # Errors
-/// [`Error::NotLeader`] if an existing key is deleted before its value is replaced, [`Error::Gone`] if `canceled`
-/// completes, [`Error::LostWatch`], and the errors of the store.
+/// [`Error::NotLeader`] if an existing key is deleted before its value is replaced, [`Error::Gone`] if the caller
+/// has canceled the wait, [`Error::LostWatch`], and the errors of the store.
 pub async fn campaign<S: Store>(
     store: &S,
     prefix: &[u8],
@@ -35,15 +35,16 @@ pub async fn campaign<S: Store>(
     value: Bytes,
     canceled: impl Future<Output = CancelReason> + Send,
 ) -> Result<(QueueEntry, Option<ResponseHeader>)> {
-    let entered = enter(store, prefix, lease, value.clone()).await?;
-    let entry = entered.entry;
-    if entered.existing_value.is_some_and(|existing| existing != value)
+    // Add the candidate's key to the queue.
+    let enqueued = enter(store, prefix, lease, value.clone()).await?;
+    let entry = enqueued.entry;
+    if enqueued.existing_value.is_some_and(|existing| existing != value)
         && let Err(error) = proclaim(store, &entry, value).await
     {
         leave_after_error(store, &entry).await;
         return Err(error);
     }
-    if !entered.is_first
+    if !enqueued.is_first
         && let Err(error) = wait(store, prefix, &entry, &mut pin!(canceled)).await
     {
         // Compat: only a cancellation of the wait deletes the candidate's key. After other errors of the wait, the key
@@ -53,7 +54,7 @@ pub async fn campaign<S: Store>(
         }
         return Err(error);
     }
-    Ok((entry, entered.header))
+    Ok((entry, enqueued.header))
 }
 
 /// Replaces the value in the key of `entry`. Checks only that the key still exists, not that it is the oldest one.
@@ -148,8 +149,8 @@ impl<S: Store> Observer<S> {
         }
     }
 
-    /// Returns the key of the present leader, and a header with a revision at which the key had this value. Waits if
-    /// there is no leader.
+    /// Returns the present leader's key with its value. Waits if there is no leader. The returned header has a revision
+    /// at which that value was current, so the caller can watch for changes from the next revision on.
     async fn find_leader(&mut self) -> Result<(Option<ResponseHeader>, KeyValue)> {
         let response = self.store.range(oldest(&self.prefix)).await?;
         if let Some(kv) = response.kvs.into_iter().next() {
@@ -175,6 +176,9 @@ impl<S: Store> Observer<S> {
 impl Session {
     /// Waits until this session is the leader of the election with this name. Observers then see `value`. Dropping the
     /// future ends the candidacy.
+    ///
+    /// As in etcd, the wait does not detect that another client has deleted the candidate's key. Use `held_condition`
+    /// in transactions that require the leadership.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the lease is lost during the wait, and the errors of the store.
@@ -230,7 +234,7 @@ impl Leadership {
         &self.0.entry().key
     }
 
-    /// Returns a condition for a transaction that is true while this candidate is the leader.
+    /// Returns a condition for a transaction that is true while this candidate holds the leadership.
     #[must_use]
     pub fn held_condition(&self) -> Compare {
         self.0.held_condition()

@@ -49,9 +49,9 @@ struct RecordingTransport {
     reads: Vec<usize>,
     /// The number of slices in each write.
     writes: Vec<usize>,
-    /// Flushes are pending, but writes succeed, as with TLS if the socket is full.
+    /// If true, `poll_flush` returns `Pending` although writes succeed, as with TLS if the socket is full.
     is_blocked: bool,
-    /// All written bytes have left the buffer of the transport.
+    /// Whether all written bytes have left the buffer of the transport.
     is_flushed: bool,
 }
 
@@ -186,8 +186,8 @@ async fn timeouts_wake_the_current_task() {
 #[tokio::test]
 async fn the_read_buffer_grows_when_full_and_shrinks_when_idle() {
     let _limits = [READ_BUFFER_BYTES_MIN.set(100), READ_BUFFER_BYTES_MAX.set(350)];
-    let ignored = frame(0x77, 0, 0, &[0; 91]).repeat(10);
-    let mut driver = driver([[preface(), ignored].concat()]);
+    let unknown_frames = frame(0x77, 0, 0, &[0; 91]).repeat(10);
+    let mut driver = driver([[preface(), unknown_frames].concat()]);
     poll_once(&mut driver).await;
     assert_eq!(driver.stream.reads[..3], [100, 200, 350]);
     assert!(driver.input.is_empty());
@@ -200,12 +200,12 @@ async fn the_read_buffer_grows_when_full_and_shrinks_when_idle() {
 #[tokio::test]
 async fn the_read_buffer_is_extended_if_little_space_remains() {
     let _limits = [READ_BUFFER_BYTES_MIN.set(100), READ_SPACE_BYTES_MIN.set(30)];
-    // The input has 33 + 9 + `ignored` bytes. So 30 bytes of the buffer are free after the first read in the first
-    // case, and 29 in the second. `second` is the free space in the second read.
-    for (ignored, second) in [(28, 30), (29, 100)] {
-        let mut driver = driver([[preface(), frame(0x77, 0, 0, &vec![0; ignored])].concat()]);
+    // The input has 33 + 9 + `payload_len` bytes. So after the first read, the buffer has 30 free bytes in the first
+    // case, and 29 in the second. `next_space` is the free space that the next read receives.
+    for (payload_len, next_space) in [(28, 30), (29, 100)] {
+        let mut driver = driver([[preface(), frame(0x77, 0, 0, &vec![0; payload_len])].concat()]);
         poll_once(&mut driver).await;
-        assert_eq!(driver.stream.reads, [100, second]);
+        assert_eq!(driver.stream.reads, [100, next_space]);
     }
 }
 
@@ -235,6 +235,7 @@ async fn memory_is_freed_after_a_burst() {
     let mut driver = driver([[preface()].into_iter().chain(calls).collect::<Vec<_>>().concat()]);
     poll_once(&mut driver).await;
     assert_eq!(driver.handler.events.closed.load(Ordering::SeqCst), 10, "all calls have ended");
+    // The driver keeps `IDLE_CALL_STATES_MAX` call states, and capacity for `IDLE_OUTBOX_ENTRIES_MAX` entries.
     assert_eq!((driver.idle_states.0.len(), driver.entries.capacity()), (2, 3));
 }
 
@@ -315,7 +316,7 @@ async fn a_blocked_flush_starts_the_stall_timeout() {
 }
 
 /// A stream is added to `paused_streams` by the first bytes that arrive during its pause. Empty DATA frames before
-/// these bytes must not add it, too.
+/// these bytes must not add it, because it would then be listed more than once.
 #[tokio::test]
 async fn a_paused_stream_is_listed_once_after_empty_frames() {
     let events: Arc<HandlerEvents> = Arc::default();
@@ -365,7 +366,7 @@ async fn a_failed_connection_is_closed_after_the_hang_up_timeout() {
     );
 }
 
-/// Returns a message with varying bytes.
+/// Returns `len` varying bytes, without the prefix of a gRPC message.
 fn text(len: usize) -> Vec<u8> {
     ByteSequence::bytes(0..len)
 }
@@ -373,6 +374,7 @@ fn text(len: usize) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn calls_succeed_with_random_limits() {
     for seed in 0..60_u8 {
+        // Set all limits to pseudo-random values.
         let _limits = limits::draw(seed.into());
         let mut client = Client::open(Options::default()).await;
         let len = 100 * (usize::from(seed) % 50);

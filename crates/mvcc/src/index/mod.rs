@@ -11,8 +11,8 @@
 //! Invariants:
 //! - Each subtree has two counters: the number of its live keys, and an upper bound of its newest revision. So counting
 //!   the keys of a range takes O(log n), plus the time for the leaves that changed since the requested revision.
-//! - The keys of a leaf share one buffer, and their newest revisions share another one. A key has no allocation of its
-//!   own, unless it has many revisions.
+//! - A leaf has one buffer for its keys, and another one for the newest few revisions of each key. A key has no
+//!   allocation of its own, unless it has many revisions.
 
 mod builder;
 mod history;
@@ -108,7 +108,7 @@ impl Index {
         }
     }
 
-    /// Removes the revisions of `key` that a compaction at `main` makes unused, and passes each to `dropped`.
+    /// Removes the revisions of `key` that are obsolete after a compaction at `main`, and passes each to `dropped`.
     /// Then removes root nodes that have only one child.
     pub fn prune(&mut self, key: &[u8], main: i64, dropped: &mut impl FnMut(&Item)) {
         let delta = self.root.prune(key, main, dropped);
@@ -120,6 +120,7 @@ impl Index {
             };
             match only {
                 Some(only) => self.root = only,
+                // The root has no keys or children. Replace it with an empty leaf.
                 None if self.root.node.len() == 0 => return self.root = Node::empty(),
                 None => return,
             }
@@ -141,60 +142,63 @@ impl Index {
         }
     }
 
-    /// Passes the keys in `range` to `take` in order, until `take` returns `Break`. Skips subtrees in which no key has
-    /// changed at revision `since` or later; 0 skips nothing. `take` receives all keys of the other subtrees, including
-    /// unchanged ones.
+    /// Passes the keys in `range` to `on_key` in order, until it returns `Break`. Skips subtrees in which no key has
+    /// changed at revision `since` or later; 0 skips nothing. `on_key` receives all keys of the other subtrees,
+    /// including unchanged ones.
     pub fn visit(
         &self,
         range: KeyRange<'_>,
         since: i64,
-        take: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
+        on_key: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        self.visit_unless(range, |child, _| child.newest < since, take)
+        self.visit_unless(range, |child, _| child.newest < since, on_key)
     }
 
-    /// Passes the keys in `range` that are live at revision `main` to `take` in order, until `take` returns `Break`.
+    /// Passes the keys in `range` that are live at revision `main` to `on_key` in order, until it returns `Break`.
     ///
-    /// `skip` lets the caller skip a whole leaf, which is much faster than reading each key. It is called for leaves
-    /// that lie inside the range and have not changed after `main`, and returns true to skip the leaf. It receives the
-    /// keys of the leaf, concatenated without separators and including deleted keys, and the number of live keys.
+    /// `should_skip` lets the caller skip a whole leaf, which is much faster than reading each key. It is called for
+    /// leaves that lie inside the range and have not changed after `main`. It receives the concatenated keys of the
+    /// leaf, including deleted ones, and the number of live keys. For example, a search skips the leaf if its text does
+    /// not occur in these bytes.
     pub fn visit_live(
         &self,
         range: KeyRange<'_>,
         main: i64,
-        mut skip: impl FnMut(&[u8], i64) -> bool,
-        mut take: impl FnMut(&[u8], &Item) -> ControlFlow<()>,
+        mut should_skip: impl FnMut(&[u8], i64) -> bool,
+        mut on_key: impl FnMut(&[u8], &Item) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let mut skip_leaf = |child: &Child| match &child.node {
-            Node::Leaf(leaf) => child.newest <= main && skip(leaf.key_bytes(), child.live),
+            Node::Leaf(leaf) => child.newest <= main && should_skip(leaf.key_bytes(), child.live),
             Node::Inner(_) => false,
         };
         self.visit_unless(
             range,
             |child, is_inside| child.has_no_live_keys(main) || (is_inside && skip_leaf(child)),
             |key, history| match history.at(main) {
-                Some(item) => take(key, item),
+                Some(item) => on_key(key, item),
                 None => ControlFlow::Continue(()),
             },
         )
     }
 
-    /// Passes the keys in `range` to `take` in order, until `take` returns `Break`. Skips subtrees for which `skip`
-    /// returns true. The second argument of `skip` is true if the range certainly includes the whole subtree.
+    /// Passes the keys in `range` to `on_key` in order, until it returns `Break`. Skips subtrees for which
+    /// `should_skip` returns true. Its second argument is true if the range certainly includes the whole subtree.
     fn visit_unless(
         &self,
         range: KeyRange<'_>,
-        mut skip: impl FnMut(&Child, bool) -> bool,
-        mut take: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
+        mut should_skip: impl FnMut(&Child, bool) -> bool,
+        mut on_key: impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match range {
             KeyRange::One(key) => match self.get(key) {
-                Some(history) => take(key, history),
+                Some(history) => on_key(key, history),
                 None => ControlFlow::Continue(()),
             },
-            KeyRange::From(from) => visit(&self.root, Some(from), None, &mut skip, &mut take),
+            KeyRange::From(from) => {
+                visit(&self.root, Some(from), None, &mut should_skip, &mut on_key)
+            }
             KeyRange::Between(from, end) if from < end => {
-                visit(&self.root, Some(from), Some(end), &mut skip, &mut take)
+                visit(&self.root, Some(from), Some(end), &mut should_skip, &mut on_key)
             }
             KeyRange::Between(..) => ControlFlow::Continue(()),
         }
@@ -233,23 +237,23 @@ fn visit(
     child: &Child,
     from: Bound<'_>,
     end: Bound<'_>,
-    skip: &mut impl FnMut(&Child, bool) -> bool,
-    take: &mut impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
+    should_skip: &mut impl FnMut(&Child, bool) -> bool,
+    on_key: &mut impl FnMut(&[u8], History<'_>) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    if skip(child, from.is_none() && end.is_none()) {
+    if should_skip(child, from.is_none() && end.is_none()) {
         return ControlFlow::Continue(());
     }
     match &child.node {
         Node::Leaf(leaf) => {
             let first = from.map_or(0, |from| leaf.count_below(from));
             let end_index = end.map_or(leaf.len(), |end| leaf.count_below(end));
-            (first..end_index).try_for_each(|index| take(leaf.key(index), leaf.history(index)))
+            (first..end_index).try_for_each(|index| on_key(leaf.key(index), leaf.history(index)))
         }
         Node::Inner(inner) => {
             let (first, last) = child_range(inner, from, end);
             (first..=last).try_for_each(|index| {
                 let (from, end) = child_bounds(index, first, last, from, end);
-                visit(&inner.children()[index], from, end, skip, take)
+                visit(&inner.children()[index], from, end, should_skip, on_key)
             })
         }
     }

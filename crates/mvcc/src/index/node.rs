@@ -1,8 +1,9 @@
 //! The inner nodes of the index, which is a copy-on-write B+ tree, and changes of the tree: splitting, joining and
 //! removing nodes.
 //!
-//! Before a change, `Arc::make_mut` copies those nodes on the path from the root to the leaf that a reader also uses.
-//! The other nodes are changed in place. A key is *live* at a revision if it exists and is not deleted.
+//! A change affects the nodes on the path from the root to a leaf. If a reader also uses such a node, `Arc::make_mut`
+//! copies it first. Otherwise, the node is changed in place. A key is *live* at a revision if it exists and is not
+//! deleted.
 
 use super::item::Item;
 use super::keys::Keys;
@@ -29,7 +30,7 @@ pub(crate) enum Node {
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
     pub node: Node,
-    /// Number of keys that are live at their newest revision.
+    /// Number of keys that are live now: their newest revision is not a deletion.
     pub live: i64,
     /// An upper bound of the newest revision of all keys. A compaction does not lower it.
     pub newest: i64,
@@ -106,7 +107,7 @@ impl Child {
         (delta, split)
     }
 
-    /// Removes the revisions of `key` that a compaction at revision `main` makes unused, and passes each to `dropped`.
+    /// Removes the revisions of `key` that are obsolete after a compaction at `main`, and passes each to `dropped`.
     pub(crate) fn prune(
         &mut self,
         key: &[u8],
@@ -146,7 +147,7 @@ impl Child {
 }
 
 /// Moves half of the keys to a new leaf. If `key` was appended at the end of the index, moves only this key, so that
-/// keys in ascending order fill their leaves.
+/// keys in ascending order fill their leaves. The leaf must have at least two keys, which `exceeds_limit` implies.
 fn split_leaf(leaf: &mut Leaf, key: &[u8], is_last: bool) -> Split {
     let is_appended = is_last && leaf.key(leaf.len() - 1) == key;
     let index = if is_appended { leaf.len() - 1 } else { leaf.len() / 2 };
@@ -272,7 +273,7 @@ impl Inner {
 }
 
 impl Node {
-    /// Returns an empty tree.
+    /// Returns the root of an empty tree: a `Child` with an empty leaf.
     pub(crate) fn empty() -> Child {
         Child::leaf(Leaf::default())
     }

@@ -1,10 +1,10 @@
 //! The older revisions of a key, in chunks that all copies of a leaf of the index share.
 //!
-//! A frequently written key can have a million older revisions. If they were in a single list that a reader uses, the
-//! writer would have to copy all of them to add one. With chunks, it copies only the pointers to the chunks, and a
-//! short tail to which it adds new revisions. A full tail becomes a chunk, and neighboring chunks of similar size are
-//! joined, up to `HISTORY_CHUNK_MAX`. So each revision is copied O(log n) times, and a lookup needs a binary search
-//! over the chunks and another one in a chunk.
+//! A frequently written key can have a million older revisions. While a reader uses them, the writer can only change a
+//! copy. With a single list, it would have to copy all revisions to add one. With chunks, it copies only the pointers
+//! to the chunks, and a short tail to which it adds new revisions. A full tail becomes a chunk, and neighboring chunks
+//! of similar size are joined, up to `HISTORY_CHUNK_MAX`. So each revision is copied O(log n) times, and a lookup needs
+//! a binary search over the chunks and another one in a chunk.
 
 use super::item::Item;
 use backend::Revision;
@@ -154,7 +154,7 @@ mod tests {
         let _limits = (HISTORY_TAIL_MAX.set(2), HISTORY_CHUNK_MAX.set(4));
         let mut older = RevisionChunks::default();
         (1..=5).for_each(|main| older.push(put(main)));
-        // Two chunks of 2 revisions were joined. Below, chunks of 4 + 4 and of 1 + 4 revisions stay separate.
+        // Two chunks of 2 revisions were joined.
         assert_eq!(chunk_lengths(&older), [4], "the joined chunk has exactly the maximum length");
         (6..=9).for_each(|main| older.push(put(main)));
         assert_eq!(chunk_lengths(&older), [4, 4], "a joined chunk would exceed the limit");

@@ -34,8 +34,8 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
     loop {
         redial.tick().await;
         let Some(url) = peer.pick_url() else { continue };
-        let exchange = match timeout(open_timeout, request_stream(&peer, kind, &url)).await {
-            Ok(Ok(exchange)) => exchange,
+        let connection = match timeout(open_timeout, request_stream(&peer, kind, &url)).await {
+            Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
                 let stream = kind.path();
                 debug!(peer = peer_id, stream, %url, error, "cannot open stream from peer");
@@ -49,7 +49,7 @@ pub(crate) async fn read_streams(peer: Arc<PeerState>, kind: StreamKind, raft_qu
         };
         info!(peer = peer_id, stream = kind.path(), "opened stream from peer");
         peer.set_active();
-        let error = read(&peer, kind, exchange, &raft_queues).await;
+        let error = read(&peer, kind, connection, &raft_queues).await;
         warn!(peer = peer_id, stream = kind.path(), error, "lost stream from peer");
         peer.set_inactive(&url, &error);
     }
@@ -69,29 +69,30 @@ async fn request_stream(
     *request.headers_mut() = local.request_headers();
     request.headers_mut().insert(RAFT_TO, header_value(&format_id(peer.id)));
     request.headers_mut().insert(HOST, url.host_header());
-    let mut exchange = connection::send(&peer.settings, url, request).await.map_err(|error| {
+    let mut connection = connection::send(&peer.settings, url, request).await.map_err(|error| {
         if error.is_refused() {
-            // The peer's process has probably stopped.
+            // Report that the peer's process has probably exited.
             peer.raft.report_gone(peer.id);
         }
         error_text(&error)
     })?;
-    if !serves_streams(exchange.response.headers()) {
+    if !serves_streams(connection.response.headers()) {
         return Err("the peer is too old to serve streams".to_owned());
     }
-    match exchange.response.status() {
-        StatusCode::OK => Ok(exchange),
+    match connection.response.status() {
+        StatusCode::OK => Ok(connection),
         StatusCode::GONE => {
+            // The peer replies that the local member was removed. Report this to the server, which then stops.
             peer.raft.removed();
             Err("this member was removed from the cluster".to_owned())
         }
         StatusCode::PRECONDITION_FAILED => {
             // The body is a short error text. One of more than 1024 bytes is treated as empty.
-            let body = Limited::new(exchange.response.body_mut(), 1024).collect().await;
+            let body = Limited::new(connection.response.body_mut(), 1024).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
             let why = String::from_utf8_lossy(&body).trim().to_owned();
             if why == CLUSTER_ID_MISMATCH {
-                let remote = exchange.response.headers().get(CLUSTER_ID);
+                let remote = connection.response.headers().get(CLUSTER_ID);
                 let remote = remote.and_then(|id| id.to_str().ok()).unwrap_or_default();
                 warn!(
                     remote,
@@ -109,7 +110,7 @@ async fn request_stream(
 async fn read(
     peer: &PeerState,
     kind: StreamKind,
-    mut exchange: ResponseWithConnection,
+    mut connection: ResponseWithConnection,
     raft_queues: &RaftQueues,
 ) -> String {
     let mut decoder = match kind {
@@ -119,7 +120,7 @@ async fn read(
     let mut buffer = BytesMut::new();
     let idle_timeout = peer.settings.read_timeout;
     loop {
-        let frame = match timeout(idle_timeout, exchange.response.body_mut().frame()).await {
+        let frame = match timeout(idle_timeout, connection.response.body_mut().frame()).await {
             Err(_) => return format!("no data received for {idle_timeout:?}"),
             Ok(None) => return "closed by the peer".to_owned(),
             Ok(Some(Err(error))) => return error.to_string(),
@@ -156,9 +157,9 @@ mod tests {
     async fn a_cluster_id_mismatch_is_logged_with_both_ids() {
         let response = "HTTP/1.1 412 Precondition Failed\r\nX-Server-Version: 3.7.4\r\n\
                         X-Etcd-Cluster-ID: 2000\r\nContent-Length: 20\r\n\r\ncluster ID mismatch\n";
-        let (member, url) = member_with_response(&Arc::default(), response);
+        let (peer, url) = member_with_response(&Arc::default(), response);
         let logs = Logs::record("quorate_peer");
-        let error = request_stream(&member, StreamKind::Append, &url).await.err();
+        let error = request_stream(&peer, StreamKind::Append, &url).await.err();
         assert_eq!(error.as_deref(), Some("cluster ID mismatch"));
         let warning = "peer belongs to another cluster remote=\"2000\" local=\"1\"";
         assert_eq!(logs.take(Level::WARN), [warning]);
@@ -168,11 +169,11 @@ mod tests {
     /// were passed to raft.
     async fn read_response(kind: StreamKind, response: &'static str) -> (String, usize) {
         let raft = Arc::<NullRaft>::default();
-        let (member, url) = member_with_response(&raft, response);
-        let member = Arc::new(member);
-        let exchange = request_stream(&member, kind, &url).await.expect("the peer responds");
-        let (queues, process_messages, _process_proposals) = raft_queues(&member);
-        let reason = read(&member, kind, exchange, &queues).await;
+        let (peer, url) = member_with_response(&raft, response);
+        let peer = Arc::new(peer);
+        let connection = request_stream(&peer, kind, &url).await.expect("the peer responds");
+        let (queues, process_messages, _process_proposals) = raft_queues(&peer);
+        let reason = read(&peer, kind, connection, &queues).await;
         drop(queues);
         process_messages.await;
         (reason, raft.processed.load(Ordering::SeqCst))
@@ -213,35 +214,35 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_url_without_a_response_is_replaced_by_the_next_one() {
-        let (member, first) = unresponsive_member();
-        let member = Arc::new(member);
+        let (peer, first) = unresponsive_member();
+        let peer = Arc::new(peer);
         let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
-        member.update_urls(vec![first, second.clone()]);
+        peer.update_urls(vec![first, second.clone()]);
         // The peer starts as active, so that the test can check that it becomes inactive.
-        member.set_active();
-        let (queues, ..) = raft_queues(&member);
-        let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
-        let limit = member.settings.read_timeout + member.settings.dial_timeout;
+        peer.set_active();
+        let (queues, ..) = raft_queues(&peer);
+        let reading = read_streams(Arc::clone(&peer), StreamKind::Message, queues);
+        let limit = peer.settings.read_timeout + peer.settings.dial_timeout;
         timeout(limit + Duration::from_secs(1), reading)
             .await
             .expect_err("the reader runs until it is dropped");
-        assert_eq!(member.pick_url(), Some(second));
-        assert_eq!(member.active_since(), None);
+        assert_eq!(peer.pick_url(), Some(second));
+        assert_eq!(peer.active_since(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_url_that_closes_connections_is_replaced_by_the_next_one() {
-        let (member, first) = member_served_by(&Arc::default(), |_| std::future::ready(()));
-        let member = Arc::new(member);
+        let (peer, first) = member_served_by(&Arc::default(), |_| std::future::ready(()));
+        let peer = Arc::new(peer);
         let second = PeerUrl::parse("http://second:1").expect("the URL is valid");
-        member.update_urls(vec![first, second.clone()]);
-        let (queues, ..) = raft_queues(&member);
-        let reading = read_streams(Arc::clone(&member), StreamKind::Message, queues);
+        peer.update_urls(vec![first, second.clone()]);
+        let (queues, ..) = raft_queues(&peer);
+        let reading = read_streams(Arc::clone(&peer), StreamKind::Message, queues);
         // Stop after the first attempt, before a second one could change the URL again.
         timeout(REDIAL_INTERVAL.get() / 2, reading)
             .await
             .expect_err("the reader runs until it is dropped");
-        assert_eq!(member.pick_url(), Some(second));
+        assert_eq!(peer.pick_url(), Some(second));
     }
 
     #[tokio::test(start_paused = true)]
@@ -251,13 +252,13 @@ mod tests {
         let times = Arc::<Mutex<Vec<u128>>>::default();
         let dialed = Arc::clone(&times);
         // The peer closes each connection at once.
-        let (member, _) = member_served_by(&Arc::default(), move |_| {
+        let (peer, _) = member_served_by(&Arc::default(), move |_| {
             lock(&dialed).push(start.elapsed().as_millis());
             std::future::ready(())
         });
-        let member = Arc::new(member);
-        let (queues, ..) = raft_queues(&member);
-        let reading = read_streams(member, StreamKind::Message, queues);
+        let peer = Arc::new(peer);
+        let (queues, ..) = raft_queues(&peer);
+        let reading = read_streams(peer, StreamKind::Message, queues);
         timeout(Duration::from_millis(130), reading)
             .await
             .expect_err("the reader runs until it is dropped");
@@ -268,12 +269,12 @@ mod tests {
     async fn a_stream_without_heartbeats_is_closed() {
         let head =
             "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n";
-        let (member, url) = member_with_response(&Arc::default(), head);
-        let member = Arc::new(member);
-        let exchange =
-            request_stream(&member, StreamKind::Message, &url).await.expect("the peer responds");
-        let (queues, ..) = raft_queues(&member);
-        let reason = read(&member, StreamKind::Message, exchange, &queues).await;
+        let (peer, url) = member_with_response(&Arc::default(), head);
+        let peer = Arc::new(peer);
+        let connection =
+            request_stream(&peer, StreamKind::Message, &url).await.expect("the peer responds");
+        let (queues, ..) = raft_queues(&peer);
+        let reason = read(&peer, StreamKind::Message, connection, &queues).await;
         assert_eq!(reason, "no data received for 5s");
     }
 }

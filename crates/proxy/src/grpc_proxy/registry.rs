@@ -76,18 +76,18 @@ impl Registry {
         frame(&MemberListResponse { members, ..MemberListResponse::default() })
     }
 
-    /// Registers this proxy with a lease whose TTL is `seconds`, and renews the lease. Registers again if the lease is
-    /// lost, and never returns.
+    /// Registers this proxy with a lease, and renews the lease. Registers again if the lease is lost, and never
+    /// returns.
     pub(super) async fn register(
         self: Arc<Self>,
         client: Client,
         keys: RegistryKeys,
-        seconds: i64,
+        ttl_seconds: i64,
     ) {
         let service = keys.service(&client);
         loop {
             let registration = async {
-                let lease = client.grant(seconds).await?.id;
+                let lease = client.grant(ttl_seconds).await?.id;
                 let metadata = serde_json::json!({"name": host_name()}).to_string().into();
                 let endpoint = Endpoint { address: self.address.clone(), metadata };
                 service.add(&self.address, endpoint, lease).await?;
@@ -105,18 +105,18 @@ impl Registry {
         }
     }
 
-    /// Keeps the list of proxies up to date with a watch of the registry's keys.
+    /// Watches the registry's keys to keep the list of proxies up to date. Never returns.
     pub(super) async fn follow(self: Arc<Self>, client: Client, keys: RegistryKeys) {
         let service = keys.service(&client);
         loop {
-            let Err(error) = self.follow_until_error(&service).await;
+            let Err(error) = self.watch_until_error(&service).await;
             tracing::warn!(%error, "cannot watch the other proxies");
             sleep(REGISTRY_RETRY_DELAY.get()).await;
         }
     }
 
     /// Reads the whole list, and then applies its changes.
-    async fn follow_until_error(&self, service: &Service<Namespace<Client>>) -> Result<Infallible> {
+    async fn watch_until_error(&self, service: &Service<Namespace<Client>>) -> Result<Infallible> {
         let (all, revision) = service.list().await?;
         let lock = || self.endpoints.write().unwrap_or_else(PoisonError::into_inner);
         *lock() = all.into_iter().collect();

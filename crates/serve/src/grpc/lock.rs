@@ -83,7 +83,8 @@ pub(crate) async fn observe(
 }
 
 /// Spawns the future of `run` as a task, and waits for its result. If the client disconnects, the future of this
-/// function is dropped, but the task continues. The receiver that was passed to `run` then completes.
+/// function is dropped, but the task continues. That also drops the sender of a channel whose receiver was passed to
+/// `run`, so the receiver notifies the task of the disconnect.
 async fn run_detached<T, F>(
     call: Call<'_>,
     run: impl FnOnce(InProcessStore, oneshot::Receiver<()>) -> F,
@@ -93,10 +94,10 @@ where
     F: Future<Output = Result<T, client::concurrency::Error>> + Send + 'static,
 {
     let store = InProcessStore::new(call);
-    let (client_waits, client_gone) = oneshot::channel();
+    let (cancel_on_drop, client_gone) = oneshot::channel();
     let running = tokio::spawn(boxed(run(store.clone(), client_gone)));
     let result = running.await.map_err(|_| api::Error::Stopped)?;
-    drop(client_waits);
+    drop(cancel_on_drop);
     convert_error(&store, result)
 }
 

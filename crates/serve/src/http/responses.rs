@@ -4,16 +4,20 @@ use crate::body::{Body, Response, whole};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 
-/// Returns a response with `text` as its whole body. `kind` is the value of `Content-Type`.
-pub(super) fn respond(status: StatusCode, kind: &'static str, text: impl Into<Bytes>) -> Response {
-    respond_with(status, kind, whole(text))
+/// Returns a response with `text` as its body. `whole` creates a body from bytes that are already in memory.
+pub(super) fn respond(
+    status: StatusCode,
+    content_type: &'static str,
+    text: impl Into<Bytes>,
+) -> Response {
+    respond_with(status, content_type, whole(text))
 }
 
 /// Like [`respond`], but accepts any body, such as a stream.
-pub(super) fn respond_with(status: StatusCode, kind: &'static str, body: Body) -> Response {
+pub(super) fn respond_with(status: StatusCode, content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 

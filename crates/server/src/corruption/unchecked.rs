@@ -1,4 +1,5 @@
-//! Check of an "unchecked" store: one that may contain writes which other members rejected.
+//! Compares the keys of an *unchecked* store with those of the other members. A store is unchecked if it may contain
+//! writes that were applied without a permission check.
 //!
 //! The first version of Quorate did not support users. In a cluster with authentication, a member with that version
 //! also applied the writes that the other members rejected for lack of permission. So its keys can differ from theirs,
@@ -28,7 +29,8 @@ limits::limit! {
 /// this until the result is certain.
 ///
 /// # Errors
-/// [`Fatal::Lost`] if the keys differ from those of the other members.
+/// [`Fatal::Lost`] if the keys differ from those of the other members. As after a loss of data, the operator must then
+/// replace this member.
 pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     let shared = &server.shared;
     if !*shared.unchecked.borrow() {
@@ -68,8 +70,13 @@ pub(crate) async fn compare_unchecked(server: Server) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Returns `Some(false)` if any other member has different keys. Otherwise, returns `Some(true)` if a majority,
-/// including this member, has the same keys, and `None` if too few members reply with a comparable hash.
+/// Compares the keys once. Returns:
+/// - `Some(false)` if any other member has different keys.
+/// - `Some(true)` if no member differs, and a majority has the same keys. This member and learners count too.
+/// - `None` if too few members reply with a comparable hash.
+///
+/// # Errors
+/// If this member cannot compute its own hash.
 async fn compare(server: &Server) -> Result<Option<bool>, Error> {
     // Revision 0 means the current revision.
     let own = own_hash(server, 0).await?;
@@ -81,10 +88,10 @@ async fn compare(server: &Server) -> Result<Option<bool>, Error> {
             Some(false) => return Ok(Some(false)),
             None if peer_hash.reply == Err(HashError::FutureRev) => {
                 // The other member lags behind, or this one has applied writes that the other rejected. Up to the other
-                // member's current revision, the keys must be the same, so compare the hashes at that revision (0 in
-                // the request). An equal hash does not count for the majority, because it does not cover this member's
-                // later revisions.
+                // member's current revision, the keys must be the same, so compare the hashes at that revision. An
+                // equal hash does not count for the majority, because it does not cover this member's later revisions.
                 let Some(member) = cluster.member(peer_hash.id) else { continue };
+                // Revision 0 selects the other member's current revision.
                 let peer_hash = request_hash(server, member, 0).await;
                 let Ok(peer) = peer_hash.reply else { continue };
                 let own = own_hash(server, peer.keys.hash_revision).await?;
@@ -219,8 +226,9 @@ mod tests {
             unlock_rx.recv().expect("the test continues");
         });
         locked_rx.recv().expect("the thread runs");
-        // The apply stage waits for the lock when it replies to the first request, and the second one fills its queue.
-        // `None` means that a request was queued. A request that finds the queue full fails at once, and is repeated.
+        // Block the apply stage with two requests. The stage waits for the lock while it handles the first one, and
+        // the second one fills its queue. `now_or_never` polls each request once, and returns `None` if it was queued.
+        // If the queue is still full, the request fails at once, and the iterator sends another one.
         let requests = std::iter::repeat_with(|| server.leases().now_or_never());
         assert_eq!(requests.filter(Option::is_none).take(2).count(), 2);
         compare_unchecked(server.clone()).await.expect("the keys are the same");

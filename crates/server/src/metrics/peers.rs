@@ -27,16 +27,18 @@ pub struct PeerMetrics {
     pub received_bytes: Counter,
     pub send_failures: Counter,
     pub receive_failures: Counter,
-    /// Number of times that contact with the member was lost: a stream from it failed, or sending it a message or a
-    /// snapshot failed. Further failures count only after the contact was restored.
+    /// Number of disconnections from the member: a stream from it failed, or sending it a message or a snapshot
+    /// failed. Further failures count only after the contact was restored.
     pub lost: Counter,
     /// Round-trip times to the member.
     pub round_trips: Histogram,
+    /// Number of snapshots that were sent successfully.
     pub snapshots_sent: Counter,
     pub snapshot_send_failures: Counter,
     pub snapshots_being_sent: Gauge,
     /// Durations of the successful transfers of snapshots to the member.
     pub snapshot_sends: Histogram,
+    /// Number of snapshots that were received successfully.
     pub snapshots_received: Counter,
     pub snapshot_receive_failures: Counter,
     pub snapshots_being_received: Gauge,
@@ -86,9 +88,9 @@ impl Peers {
             Traffic::Lost => metrics.lost.inc(),
             Traffic::RoundTrip { took } => metrics.round_trips.record(took),
             Traffic::SnapshotSending => metrics.snapshots_being_sent.add(1),
-            Traffic::SnapshotSent { took, good } => {
+            Traffic::SnapshotSent { took, good: succeeded } => {
                 metrics.snapshots_being_sent.add(-1);
-                if good {
+                if succeeded {
                     metrics.snapshots_sent.inc();
                     metrics.snapshot_sends.record(took);
                 } else {
@@ -96,9 +98,9 @@ impl Peers {
                 }
             }
             Traffic::SnapshotReceiving => metrics.snapshots_being_received.add(1),
-            Traffic::SnapshotReceived { took, good } => {
+            Traffic::SnapshotReceived { took, good: succeeded } => {
                 metrics.snapshots_being_received.add(-1);
-                if good {
+                if succeeded {
                     metrics.snapshots_received.inc();
                     metrics.snapshot_receives.record(took);
                 } else {

@@ -1,5 +1,5 @@
-//! Tests of the Explore service (list, search, history and undo) with a running member. The crate `mvcc` tests which
-//! keys are found.
+//! Tests of the Explore service (list, search, history and undo) with a running member. The selection of keys has its
+//! own tests in the crate `mvcc`.
 
 use super::*;
 use crate::caller::Caller;
@@ -182,8 +182,8 @@ async fn an_undo_attaches_keys_only_to_existing_leases() {
     test.put("changed", "new", 2).await;
     test.delete("deleted").await;
     lease::revoke(test.call().await, LeaseRevokeRequest { id: 3 }).await.expect("the lease exists");
-    // The lease of "expired" is gone. Such a key can be a lock, which would stay forever without a lease. So the undo
-    // of a range omits the key, and only an undo of this single key restores it.
+    // The lease of "expired" is gone. Such a key can be a lock. If the undo restored it without a lease, the lock would
+    // never expire. So the undo of a range omits the key, and only an undo of this single key restores it.
     assert_eq!(test.undo(undo_all(revision)).await.map(|undone| undone.puts), Ok(2));
     let single = UndoRequest { key: "expired".into(), revision, ..UndoRequest::default() };
     assert_eq!(test.undo(single).await.map(|undone| undone.puts), Ok(1));
@@ -244,7 +244,7 @@ async fn pages_of_keys_have_a_maximum_size() {
     for key in ["a", "b", "c"] {
         test.put(key, "", 0).await;
     }
-    // An entry needs 129 bytes: 128, and 1 for its key.
+    // An entry needs 129 bytes: a fixed overhead of 128 (`ENTRY_BYTES`), and 1 for its key.
     for (bytes, expected) in [(2 * 129, 2), (2 * 129 - 1, 1)] {
         let _limit = KEYS_PAGE_BYTES.set(bytes);
         let page = list(test.call().await, ListRequest::default()).await.expect("a valid request");
@@ -333,7 +333,7 @@ async fn the_size_limit_of_a_history_page_counts_keys_and_values() {
     for value in ["12345", "23456", "34567"] {
         test.put("a", value, 0).await;
     }
-    // A revision needs 134 bytes: 128, 1 for its key, and 5 for its value.
+    // A revision needs 134 bytes: a fixed overhead of 128 (`ENTRY_BYTES`), 1 for its key, and 5 for its value.
     for (bytes, expected) in [(2 * 134, 2), (2 * 134 - 1, 1)] {
         let _limit = history::HISTORY_PAGE_BYTES.set(bytes);
         let request = HistoryRequest { key: "a".into(), ..HistoryRequest::default() };
@@ -459,6 +459,7 @@ async fn an_undo_without_permission_for_a_lease_is_denied_before_any_write() {
     let before = test.member.server.revision();
     test.caller = writer.clone();
     assert_eq!(test.undo(undo()).await.map(|undone| undone.puts), denied());
+    // Any write before the denial would have increased the revision.
     assert_eq!(test.member.server.revision(), before, "the denied undo has written keys");
     test.caller = root;
     test.delete("/b/1").await;

@@ -13,8 +13,8 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct DiskStall {
     ticks: u32,
-    /// Number of configured ticks in one `NORMAL_TICK`, rounded up. `ticks` is divided by this number before it is
-    /// compared with `DISK_STALL_TICKS`, so that a sync of normal length does not count as a stall if ticks are short.
+    /// Number of ticks that count as one for `DISK_STALL_TICKS`. It is 1 unless the time between two ticks is shorter
+    /// than `NORMAL_TICK`. With such short ticks, a sync of normal length would otherwise count as a stall.
     divisor: u32,
 }
 
@@ -40,10 +40,10 @@ impl DiskStall {
         self.ticks = 0;
     }
 
-    /// Counts a tick; `has_outstanding` is true if this member leads and appends are outstanding. Returns true if the
+    /// Counts a tick. `is_waiting_leader` is true if this member leads and appends are outstanding. Returns true if the
     /// disk has been stalled for [`DISK_STALL_TICKS`], and then starts to count again.
-    pub(super) fn tick(&mut self, has_outstanding: bool) -> bool {
-        self.ticks = if has_outstanding { self.ticks + 1 } else { 0 };
+    pub(super) fn tick(&mut self, is_waiting_leader: bool) -> bool {
+        self.ticks = if is_waiting_leader { self.ticks + 1 } else { 0 };
         let is_stalled = self.ticks / self.divisor >= DISK_STALL_TICKS.get();
         if is_stalled {
             self.ticks = 0;
@@ -53,10 +53,11 @@ impl DiskStall {
 }
 
 /// Returns the voter that should lead instead of this member: the one with the longest log among those that have all
-/// committed entries. Members that do not respond are in state `Probe`, and are not eligible.
+/// committed entries. A member that has been silent for an election timeout is in state `Probe` (`peer_activity.rs`),
+/// and is not eligible.
 ///
 /// Returns `None` if no voter is eligible, or if this member's disk has written all committed entries. In the latter
-/// case, no quorum has entries that this disk lacks, so the other disks may be just as slow.
+/// case, the other members have not committed anything ahead of this disk, so their disks may be just as slow.
 pub(super) fn transfer_target(status: &Status) -> Option<u64> {
     let own = status.basic.id;
     let committed = status.basic.hard_state.commit();
