@@ -1,4 +1,6 @@
 //! Maintenance calls. Most of them concern only the contacted member, which [`Client::at`] selects.
+//!
+//! This file also has `range_stream`, a call of the KV service whose response arrives in parts, as a snapshot does.
 
 use crate::download::Download;
 use crate::method::Method;
@@ -73,7 +75,8 @@ impl Client {
     /// Transfers the leadership to another member. The request must be sent to the leader.
     ///
     /// # Errors
-    /// [`Error::Refused`](crate::Error::Refused), if the contacted member is not the leader.
+    /// [`Error::Refused`](crate::Error::Refused), if the contacted member is not the leader. This error can also follow
+    /// a successful transfer, because the client repeats the request if the response is lost.
     pub async fn move_leader(&self, target_id: u64) -> Result<pb::MoveLeaderResponse> {
         self.caller().unary(MOVE_LEADER, &pb::MoveLeaderRequest { target_id }).await
     }
@@ -109,7 +112,8 @@ impl Client {
     }
 }
 
-/// A snapshot that is being downloaded. Its last 32 bytes are the SHA-256 hash of the preceding bytes.
+/// A snapshot that is being downloaded. Its last 32 bytes are the SHA-256 hash of the preceding bytes. The client does
+/// not verify this hash; the caller should.
 #[derive(Debug)]
 pub struct Snapshot(Download);
 

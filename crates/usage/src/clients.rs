@@ -1,9 +1,14 @@
 //! The figures (request counters) of clients: one set for each open connection, and one for all closed connections of
-//! an IP address. `Figures` refer to clients, prefixes and users by *ids*, which are 32-bit hashes of their names.
+//! an IP address.
+//!
+//! - `Work` is the amounts that one request adds to the counters, and `Counters` is a sum of such amounts.
+//! - `Figures` are `Counters` together with the client, the prefix and the user of most of the counted requests. These
+//!   three are stored as *ids*, which are 32-bit hashes of their names.
+//! - The *load* is the estimated cost of the counted work. Its unit is a put of a small value.
 //!
 //! A request usually has the same prefix and user as the one before on the same connection. So a connection collects
 //! the figures of such requests, and adds them to the tables of prefixes and users when a request differs, or when
-//! the figures are read. As a result, processors rarely compete for the memory of these tables.
+//! the figures are read. This reduces lock and cache-line contention on these tables.
 //!
 //! But some clients use a different prefix each time. So the first request after a change of the prefix is added to the
 //! table of prefixes at once, which is cheaper than collecting the figures of a single request.
@@ -25,7 +30,8 @@ limits::limit! {
     pub(crate) const CLOSED_CLIENTS_MAX: usize = 896, random_min 2;
 }
 
-/// A handle for the figures of a client's open connection. Dropping it records that the connection is closed.
+/// A handle for the figures of one open connection. A host with several connections has one `Client` for each.
+/// Dropping the handle records that the connection is closed.
 #[derive(Debug)]
 pub struct Client {
     pub(crate) clients: Arc<Clients>,
@@ -69,11 +75,12 @@ impl Client {
             return state.repeated.add(work);
         }
         if state.is_repeated {
-            state.add_repeated(connection.id, &clients.tables);
+            state.flush_repeated(connection.id, &clients.tables);
         }
         state.prefix_hash = hash;
         let ids = state.ids(connection.id);
         // The prefix has changed. The table of prefixes gets the work now; the client and the user get it later.
+        // The "sender" is the client and the user, which are the same for all requests in `pending`.
         state.pending.count_for_sender(work, ids.prefix);
         clients.tables.prefixes.count_in_prefix(hash, prefix, work, ids);
     }
@@ -87,7 +94,7 @@ impl Drop for Client {
 
 #[derive(Debug)]
 struct Connection {
-    /// The id of the client: a hash of the address without the port. Connections from the same host have the same id.
+    /// The id of the client's host: a hash of the address without the port. All connections of a host have this id.
     id: u32,
     /// `None` for a client on this machine that does not use the network.
     address: Option<SocketAddr>,
@@ -171,7 +178,7 @@ impl State {
 
     /// Moves the work in `repeated` to `pending` and to the table of prefixes.
     #[cold]
-    fn add_repeated(&mut self, client: u32, tables: &Tables) {
+    fn flush_repeated(&mut self, client: u32, tables: &Tables) {
         self.is_repeated = false;
         let figures = Figures::new(std::mem::take(&mut self.repeated), self.ids(client));
         self.pending.merge(&figures);
@@ -179,11 +186,12 @@ impl State {
     }
 
     /// Moves all collected work, `repeated` and `pending`, to `recent` and to the tables of prefixes and users.
-    fn add_pending(&mut self, client: u32, clients: &Clients) {
+    fn flush_all(&mut self, client: u32, clients: &Clients) {
         if self.is_repeated {
-            self.add_repeated(client, &clients.tables);
+            self.flush_repeated(client, &clients.tables);
         }
         let mut figures = std::mem::take(&mut self.pending);
+        // Attribute all requests in `figures` to this client and user.
         figures.set_sender(client, self.user_id);
         self.recent.merge(&figures);
         if !self.user.is_empty() && !figures.is_empty() {
@@ -195,7 +203,7 @@ impl State {
     /// Starts to collect the figures of another user.
     #[cold]
     fn change_user(&mut self, user: &str, client: u32, clients: &Clients) {
-        self.add_pending(client, clients);
+        self.flush_all(client, clients);
         self.user.clear();
         self.user.push_str(user);
         self.user_id = user_id(&clients.hasher, user);
@@ -240,7 +248,7 @@ impl Clients {
     fn close(&self, number: u64) {
         let mut connections = self.connections();
         let connection = connections.open.remove(&number).expect("a connection is closed once");
-        connection.state().add_pending(connection.id, self);
+        connection.state().flush_all(connection.id, self);
         let row = connection.row(connection.host());
         if !row.recent.is_empty() || !row.older.is_empty() {
             self.closed.merge(row);
@@ -264,7 +272,7 @@ impl Clients {
     /// Adds the figures that the connections have collected to the tables.
     pub(crate) fn flush_pending(&self) {
         for connection in self.connections().open.values() {
-            connection.state().add_pending(connection.id, self);
+            connection.state().flush_all(connection.id, self);
         }
     }
 
@@ -279,8 +287,9 @@ impl Clients {
         self.closed.start_period();
     }
 
-    /// Passes the rows of all open and closed connections to `visit`. Returns the maximum load that a row of
-    /// `closed` can lack because it was evicted earlier.
+    /// Passes the rows of all open and closed connections to `visit`. A row of `closed` that was evicted and
+    /// created again undercounts its load. Returns an upper bound for that undercount, in the current period and before
+    /// it.
     pub(crate) fn visit(&self, mut visit: impl FnMut(&Row)) -> Loads {
         let connections = self.connections();
         connections.open.values().for_each(|open| visit(&open.row(open.name())));

@@ -33,7 +33,7 @@ impl<K> Delete<K> {
 
     range_options!();
 
-    /// Includes the deleted keys in the response.
+    /// Includes the deleted keys and their values in the response.
     pub fn prev_kv(mut self) -> Self {
         self.request.prev_kv = true;
         self

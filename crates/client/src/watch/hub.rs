@@ -89,13 +89,14 @@ struct Entry {
     /// The id at the server. It is set when the watch is requested, before the server confirms it. `None` if the watch
     /// was not requested on the current stream, or was canceled since.
     server_id: Option<i64>,
-    /// The events of the last revision in the fragments received so far. They are kept here, because the next fragment
-    /// can contain more events of that revision. The number is the encoded size, in bytes, of the fragments that do not
-    /// count toward the queue's size limit yet.
+    /// The state between two fragments, a pair of:
+    /// - The events of the last revision received so far. The next fragment can contain more events of that revision.
+    /// - The encoded size, in bytes, of the fragments that do not count toward the queue's size limit yet.
     fragments: Option<(WatchResponse, usize)>,
     /// Whether the watch was canceled at the server because its queue is full. `Command::Resume` requests it again.
     paused: bool,
-    /// Determines which progress responses are valid for this watch.
+    /// Rejects progress responses that can be older than this watch. Their revision does not cover its events, so
+    /// accepting one could skip events (`progress.rs`).
     progress_filter: ProgressFilter,
 }
 
@@ -339,7 +340,8 @@ impl Watches {
             entry.queue.start();
             return Ok(());
         }
-        // This response is newer than the start of the watch, so all further progress responses are valid for it.
+        // The server created this response after it started the watch. Progress responses from before that start have
+        // arrived by now, so the filter can accept all further ones.
         entry.progress_filter.stop_ignoring();
         let (mut joined, mut total_bytes) = (response, bytes);
         if let Some((mut earlier, bytes_before)) = entry.fragments.take() {
@@ -381,7 +383,7 @@ impl Watches {
         {
             let has_started =
                 !self.unconfirmed.iter().any(|(_, unconfirmed)| unconfirmed == number);
-            // `allows` counts the responses, and must also be called before the watch has started.
+            // `allows` has a side effect: it counts the progress responses. So call it even if `has_started` is false.
             if entry.progress_filter.allows(revision) && has_started {
                 entry.advance(revision);
                 // Count the size in memory: for a response without events, it is much larger than the encoded size.
@@ -401,7 +403,7 @@ impl Watches {
     fn handle_created(&mut self, response: &WatchResponse, call: &mut Call) -> Option<u64> {
         let response_id = response.watch_id;
         // Rejected watches have no id, and proxies assign their own ids. Such responses arrive in the order of the
-        // requests.
+        // requests, so each belongs to the oldest unconfirmed watch, at index 0.
         let is_client_id = response_id > CLIENT_ID_BASE;
         let index = match is_client_id {
             true => self.unconfirmed.iter().position(|(id, _)| *id == response_id)?,

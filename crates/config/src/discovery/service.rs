@@ -27,12 +27,12 @@ pub struct Service {
     pub dial_timeout: Duration,
     /// The timeout of a request.
     pub request_timeout: Duration,
-    /// The time between two pings, and the timeout of a ping.
+    /// The time between two pings, and the timeout of a ping. Pings detect an unresponsive member of the service.
     pub keepalive: (Duration, Duration),
     /// The paths of the client certificate, its key, and the CA certificates for the service. Each is empty if unset.
     pub tls_files: [String; 3],
-    /// Whether endpoints without a scheme are used without TLS. It has no effect if `tls_files` contains a path or
-    /// `insecure_skip_verify` is set: such endpoints then use TLS.
+    /// Whether plaintext is the default for endpoints that have no scheme. A path in `tls_files` or
+    /// `insecure_skip_verify` overrides this setting, and enables TLS.
     pub insecure_transport: bool,
     /// Whether any certificate of the service is accepted, without verification.
     pub insecure_skip_verify: bool,
@@ -106,7 +106,7 @@ impl Service {
         let urls: Vec<String> = advertised.iter().map(|url| format!("{name}={url}")).collect();
         let mut pause = DISCOVERY_RETRY_DELAY.get();
         loop {
-            match self.wait_for_members(&client, &key, &urls.join(",")).await {
+            match self.register_and_wait(&client, &key, &urls.join(",")).await {
                 Ok(Some(members)) => return parse_members(&members),
                 Ok(None) => return Err("discovery: cluster is full".to_owned()),
                 Err(JoinError::InvalidSize(text)) => return Err(text),
@@ -121,7 +121,7 @@ impl Service {
 
     /// Registers this member by putting `urls` at `key`, unless that key exists or the cluster is full. Returns all
     /// members once they are registered, or `None` if this member is not one of them.
-    async fn wait_for_members(
+    async fn register_and_wait(
         &self,
         client: &Client,
         key: &str,

@@ -23,8 +23,8 @@ pub(super) struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// Returns true for the lines that a terminal shows by default: warnings and above, except those about default
-    /// settings.
+    /// Returns true if a terminal shows this line even if the user has not set a log level. These are warnings and
+    /// above, except the warnings about default settings, such as an unset `--name`.
     pub(super) fn is_notable(&self) -> bool {
         self.level >= Severity::Warn && self.target != super::DEFAULT_SETTINGS_TARGET
     }

@@ -92,8 +92,8 @@ impl Writer {
             self.attached.store(true, Ordering::Release);
             next = tokio::select! {
                 replacement = connections.recv() => {
-                    // The last messages on the previous connection may be lost. Their number is unknown (0), and
-                    // streams carry no snapshots (`false`).
+                    // The last messages on the previous connection may be lost. The count 0 means that their number is
+                    // unknown. The second argument, `with_snapshot`, is always false: streams carry no snapshots.
                     self.peer.report_lost_messages(0, false);
                     replacement
                 }
@@ -134,8 +134,8 @@ impl Writer {
                 let bytes = buffer.len() as u64;
                 let sending = connection.send(buffer.split().freeze());
                 if !matches!(timeout(self.peer.settings.write_timeout, sending).await, Ok(Ok(()))) {
-                    // Count the rest of the batch as dropped, without the messages in the failed buffer. `false`: none
-                    // of these messages is a snapshot.
+                    // Count the messages that are not encoded yet as dropped. Those in the failed buffer are lost too,
+                    // but their number is not tracked. Only statistics use the count; raft is notified in any case.
                     self.peer.report_lost_messages(messages.count() as u64, false);
                     return;
                 }
@@ -159,6 +159,7 @@ impl Writer {
 mod tests {
     use super::*;
     use crate::codec::{self, is_link_heartbeat};
+    // `member` and `member_for` return the `PeerState` of peer 2, from the view of member 1.
     use crate::testing::{NullRaft, member, member_for, message};
     use raftpb::{Entry, MessageType};
     use std::time::Duration;
@@ -224,8 +225,8 @@ mod tests {
     #[tokio::test]
     async fn replacing_a_stream_is_reported_because_messages_may_be_lost() {
         let raft = Arc::<NullRaft>::default();
-        let member = Arc::new(member_for(Arc::clone(&raft), Vec::new()));
-        let (queue, writing) = stream_queue(member, StreamKind::Message);
+        let peer = Arc::new(member_for(Arc::clone(&raft), Vec::new()));
+        let (queue, writing) = stream_queue(peer, StreamKind::Message);
         let writing = tokio::spawn(writing);
         let (first, _first_buffers) = mpsc::channel(1);
         queue.attach(first).await;
@@ -273,8 +274,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn queued_messages_of_a_lost_connection_are_counted_as_dropped() {
         let _limits = (STREAM_BATCH_MESSAGES_MAX.set(3), STREAM_BATCH_BYTES_MAX.set(1));
-        let member = Arc::new(member());
-        let (queue, writing) = stream_queue(Arc::clone(&member), StreamKind::Message);
+        let peer = Arc::new(member());
+        let (queue, writing) = stream_queue(Arc::clone(&peer), StreamKind::Message);
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
@@ -283,11 +284,11 @@ mod tests {
             queue.messages().try_send(message(2, 0)).expect("the queue has capacity");
         }
         while queue.is_attached() {
-            tokio::time::sleep(member.settings.write_timeout).await;
+            tokio::time::sleep(peer.settings.write_timeout).await;
         }
         // Of the 9 messages, the one in the channel and the one whose write timed out are not counted, which leaves 7.
         // If a link heartbeat took the place of one of these two, 8 are counted.
-        assert!([7, 8].contains(&member.dropped()), "{} messages", member.dropped());
+        assert!([7, 8].contains(&peer.dropped()), "{} messages", peer.dropped());
         writing.abort();
     }
 
@@ -308,9 +309,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_stream_sends_three_heartbeats_per_read_timeout() {
-        let member = Arc::new(member());
-        let read_timeout = member.settings.read_timeout;
-        let (queue, writing) = stream_queue(member, StreamKind::Message);
+        let peer = Arc::new(member());
+        let read_timeout = peer.settings.read_timeout;
+        let (queue, writing) = stream_queue(peer, StreamKind::Message);
         let writing = tokio::spawn(writing);
         let (connection, mut buffers) = mpsc::channel(1);
         queue.attach(connection).await;
@@ -327,9 +328,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_is_closed_after_a_write_that_takes_too_long() {
         let raft = Arc::<NullRaft>::default();
-        let member = Arc::new(member_for(Arc::clone(&raft), Vec::new()));
-        let write_timeout = member.settings.write_timeout;
-        let (queue, writing) = stream_queue(member, StreamKind::Message);
+        let peer = Arc::new(member_for(Arc::clone(&raft), Vec::new()));
+        let write_timeout = peer.settings.write_timeout;
+        let (queue, writing) = stream_queue(peer, StreamKind::Message);
         let writing = tokio::spawn(writing);
         // The first heartbeat fills the channel, and nothing is read from it.
         let (connection, buffers) = mpsc::channel(1);

@@ -21,9 +21,11 @@ fn log(terms: &[u64], stable: usize) -> RaftLog<MemoryStorage> {
 
 #[test]
 fn an_append_matches_conflicts_or_is_rejected() {
-    // The log has the terms 1, 2 and 3, and the commit index 1. `prev` and `new` are the (index, term) of the entry
-    // before the append and of its entries, and `commit` is the leader's commit index. `want` is (last index of the
-    // append, last index of the log, commit index), or `None` if the append is rejected.
+    // The log has the terms 1, 2 and 3, and the commit index 1. The arguments are:
+    // - `prev`: the (index, term) of the entry that precedes the new entries.
+    // - `new`: the (index, term) of each new entry.
+    // - `commit`: the leader's commit index.
+    // - `want`: (last index of the append, last index of the log, commit index), or `None` if the append is rejected.
     let check = |prev: (u64, u64), new: &[(u64, u64)], commit, want: Option<(u64, u64, u64)>| {
         let mut log = log(&[1, 2, 3], 2);
         log.commit_to(1);
@@ -84,7 +86,8 @@ fn replaced_entries_do_not_become_stable_when_a_snapshot_arrives() {
 #[test]
 fn the_conflict_hint_skips_terms() {
     let log = log(&[2, 2, 5, 5, 5], 3);
-    // Returns (index, term) of the last entry up to `index` whose term is at most `term`.
+    // Returns (index, term) of the last entry up to `index` whose term is at most `term`. If `index` is beyond the end
+    // of the log, returns `index` with the term 0, which means unknown.
     let hint = |index, term| log.find_conflict_by_term(index, term);
     assert_eq!(hint(100, 2), (100, 0)); // beyond the end of the log
     assert_eq!(hint(5, 6), (5, 5));

@@ -1,5 +1,5 @@
-//! Estimates the size of responses to deletions and transactions. If a response is large, `resources.rs` reserves this
-//! many bytes of the memory budget before the request is executed.
+//! Estimates the size of responses to deletions and transactions. If the estimate is large, `resources.rs` reserves it
+//! in the memory budget before the request is executed.
 //!
 //! A request can contain many ranges, and adding up the sizes of their records takes long. Invariant: the sizes
 //! are not added up for a user who may not read these records. Such a request is rejected later, when it is executed.
@@ -11,7 +11,8 @@ use server::{Identity, Server};
 
 pub(super) trait ResponseSize: Sync {
     /// Returns the approximate size of the response in bytes, for the current state of the store. Returns 0 if the
-    /// response is known to be small, or if the user lacks a permission.
+    /// response is known to be small, or if the user may not read its records. For a transaction, also returns 0 if the
+    /// user may not write its keys.
     fn response_bytes(&self, server: &Server, identity: &Identity) -> u64;
 }
 

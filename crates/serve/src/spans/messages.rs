@@ -159,8 +159,8 @@ pub(super) fn number(key: &str, value: i64) -> KeyValue {
     attribute(key, Value::Number(value))
 }
 
-/// Returns the request that exports the spans of the `finished` calls. Each call has one span, and a child span if its
-/// operation on keys was recorded.
+/// Returns the request that exports the spans of the `finished` calls. Each call has one span. A put, range, deletion
+/// or transaction can also have a child span (`FinishedSpan::inner`), whose attributes describe the request.
 pub(super) fn request(tracing: &Tracing, finished: &[FinishedSpan]) -> ExportRequest {
     let mut attributes = vec![text("service.name", &tracing.service)];
     if !tracing.instance.is_empty() {
@@ -168,8 +168,8 @@ pub(super) fn request(tracing: &Tracing, finished: &[FinishedSpan]) -> ExportReq
     }
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let spans = finished.iter().flat_map(|call| {
-        let inner = call.inner.as_ref().map(|inner| Span::inner(call, inner));
-        std::iter::once(Span::from(call)).chain(inner)
+        let child = call.inner.as_ref().map(|inner| Span::child(call, inner));
+        std::iter::once(Span::from(call)).chain(child)
     });
     let scope = Some(Scope { name: "quorate".to_owned(), version });
     let scope_spans = vec![ScopeSpans { scope, spans: spans.collect() }];
@@ -202,9 +202,9 @@ impl From<&FinishedSpan> for Span {
 }
 
 impl Span {
-    /// Returns the child of a call's span, which describes the call's operation on keys. Both spans end at the same
-    /// time.
-    fn inner(call: &FinishedSpan, inner: &InnerSpan) -> Span {
+    /// Returns the child of a call's span, which describes the call's put, range, deletion or transaction. Both spans
+    /// end at the same time.
+    fn child(call: &FinishedSpan, inner: &InnerSpan) -> Span {
         Span {
             trace_id: call.start.trace.to_vec(),
             span_id: inner.id.to_vec(),
@@ -281,7 +281,7 @@ mod tests {
             per_million: 0,
         };
         let request = request(&tracing, &[call]);
-        let [call, inner] = &request.resource_spans[0].scope_spans[0].spans[..] else {
+        let [call, child] = &request.resource_spans[0].scope_spans[0].spans[..] else {
             panic!("{request:?}")
         };
         assert_eq!((&call.span_id[..], &call.parent_span_id[..]), (&id[..], &parent[..]));
@@ -297,6 +297,6 @@ mod tests {
             status: None,
             flags: LOCAL_PARENT,
         };
-        assert_eq!(*inner, expected);
+        assert_eq!(*child, expected);
     }
 }

@@ -25,22 +25,24 @@ limits::limit! {
 /// is the version of the cluster that a new member joins; `None` if the member does not join, or the version is
 /// unknown.
 ///
-/// While the cluster may have a member of etcd 3.4, the entry has the form for that release, a request of the v2 API.
-/// The task then keeps running, and publishes the name and URLs again in the current form after the upgrade.
+/// A member of etcd 3.4 panics if it applies the current form of the entry. So while the cluster may have such a
+/// member, the entry is a request of the v2 API. The task then keeps running, and publishes the name and URLs again in
+/// the current form after the upgrade.
 pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
     let mut applied = server.shared.applied.subscribe();
     failpoint::hit("beforePublishing");
     let must_publish_again = loop {
-        let published = tokio::select! {
+        // Any `Ok` means that the name and URLs are published. Its value is `must_publish_again`.
+        let result = tokio::select! {
             // If a snapshot contains the name and URLs, the member is ready without a request.
             biased;
-            // `true`: the name and URLs must be published again. The entry that set them may have had the form for etcd
-            // 3.4, even if the cluster's version has increased since then.
+            // Always publish again after a snapshot. The entry that set the name and URLs may have used the v2 API,
+            // even if the cluster's version has increased since then.
             () = published_by_snapshot(&server.shared) => Ok(true),
-            published = propose_attributes(&server, joined_version) => published,
+            result = propose_attributes(&server, joined_version) => result,
         };
-        match published {
-            Ok(may_be_for_etcd_3_4) => break may_be_for_etcd_3_4,
+        match result {
+            Ok(must_publish_again) => break must_publish_again,
             Err(Error::Api(api::Error::Stopped)) => return,
             Err(error) => {
                 tracing::warn!(%error, "failed to publish local member to cluster through raft")
@@ -59,8 +61,9 @@ pub(crate) async fn run(server: Server, joined_version: Option<Version>) {
         // This cannot fail, because the sender lives as long as the member.
         let _ = applied.changed().await;
     }
-    // If the store may contain writes that other members have rejected, serve no clients before the keys are compared
-    // with those of the other members (`corruption/unchecked.rs`).
+    // The first version of Quorate did not check permissions, so its store may contain writes that other members have
+    // rejected. For such a store, `unchecked` is true until its keys are compared with those of the other members
+    // (`corruption/unchecked.rs`). Serve no clients before that.
     let _ = server.shared.unchecked.subscribe().wait_for(|unchecked| !unchecked).await;
     server.shared.published.send_replace(true);
     let config = &server.shared.config;
@@ -107,12 +110,14 @@ pub(crate) fn attributes_request(shared: &Shared) -> InternalRaftRequest {
     InternalRaftRequest { cluster_member_attr_set: Some(set), ..InternalRaftRequest::default() }
 }
 
-/// Proposes the name and client URLs of this member. Returns true if the entry has the form for etcd 3.4.
+/// Proposes the name and client URLs of this member, and waits until they are applied. Returns true if the entry used
+/// the v2 API, and must therefore be published again after the upgrade from etcd 3.4.
 async fn propose_attributes(
     server: &Server,
     joined_version: Option<Version>,
 ) -> Result<bool, Error> {
-    // "Older members" are members that may run etcd 3.4.
+    // `find_older_members` returns true if a member may run etcd 3.4. Unlike `has_older_members`, it also works before
+    // this member knows the cluster's version.
     if !server.find_older_members(joined_version).await? {
         let request = attributes_request(&server.shared);
         return server.propose(request).await.map(|_| false);
@@ -176,6 +181,7 @@ mod tests {
         };
         let op = Op::of(&attributes_request(&server.shared));
         // Counts the successful requests that set a member's name and URLs in the current form, as `rename` does.
+        // `good` is the histogram of successful requests, and `read` returns a snapshot of it.
         let requests = || server.metrics().requests.of(op).good.read().count;
         set_cluster_version(&server, "3.4.0").await;
         rename().await;
@@ -249,8 +255,8 @@ mod tests {
     async fn publish_again_retries_after_an_error() {
         let other = MockMember::start(|_, _| (404, Vec::new()));
         let (_dir, running) = other.start_follower().await;
-        // The request with this URL is too large, so each attempt fails. As in etcd, the metrics count such a request
-        // as a success, so `requests` below counts the attempts.
+        // The request with this URL is too large, so each attempt fails. The metrics have a quirk of etcd: they record
+        // a request that is too large in `good`. So `requests` below counts the failed attempts.
         let advertise_client_urls = vec![format!("http://{}:1", "h".repeat(100))];
         let config = Config { advertise_client_urls, max_request_bytes: 60, ..Config::default() };
         let mut single = SingleMember::start(config);

@@ -34,14 +34,14 @@ async fn a_release_without_a_response_is_retried_until_the_lease_expires() {
     let server = FakeServer::default();
     let session = Session::new(&connect(&server), 60).await.expect("the server responds");
     let lock = session.lock("a").await.expect("the lock is free");
-    // The task that releases the lock owns a clone of the session, so `inner` shows whether the task still runs.
-    let inner = Arc::downgrade(&session.0);
+    // The task that releases the lock owns a clone of the session, so `weak_session` is valid until that task exits.
+    let weak_session = Arc::downgrade(&session.0);
     server.pause();
     drop((lock, session));
     sleep(millis(30_000)).await;
-    assert!(inner.upgrade().is_some(), "the release is repeated while the lease can exist");
+    assert!(weak_session.upgrade().is_some(), "the release is repeated while the lease can exist");
     sleep(millis(31_000)).await;
-    assert!(inner.upgrade().is_none());
+    assert!(weak_session.upgrade().is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +107,8 @@ async fn a_session_waits_for_a_slow_release_before_it_locks_again() {
     drop(lock);
     // The test clock is paused, so this sleep ends only after the release has reached the server.
     sleep(millis(1)).await;
-    // Every request of the session must wait for the release, and not only the first one, which is for `b`.
+    // The session locks `b` first, so that locking `a` is its second request after the drop. Both requests must wait
+    // for the release.
     let (lock_b, lock_a) = tokio::join!(session.lock("b"), session.lock("a"));
     let _locks = (lock_b.expect("the lock is free"), lock_a.expect("the lock was released"));
     sleep(millis(2000)).await;

@@ -184,8 +184,8 @@ fn an_undo_with_an_empty_prefix_selects_all_keys() {
     assert_eq!((&sent[0].key, &sent[0].range_end), (&Bytes::from("\0"), &Bytes::from("\0")));
 }
 
-/// The `Undo` request times out only if `--command-timeout` is set. With the flag's default of five seconds, it could
-/// stop after restoring only a part of the keys. The default does apply to the preceding check that a member responds.
+/// The `Undo` request times out only if `--command-timeout` is set. An undo is not atomic, so a timeout would leave
+/// only some keys restored. The flag's default of five seconds applies only to the checks that a member responds.
 #[tokio::test(start_paused = true)]
 async fn an_undo_times_out_only_with_an_explicit_command_timeout() {
     for (flag, is_limited) in [("", false), (" --command-timeout 7s", true)] {
@@ -244,6 +244,7 @@ async fn members_that_do_not_respond_are_skipped() {
         [only] => Ok(only.to_string()),
         _ => Err(Error::Other { code: Code::Unimplemented, message: String::new() }),
     };
+    // The empty string is the alternative that the error would recommend if no member supported the request.
     let chosen = at_any_member(&client, Duration::from_secs(2), "", send).await;
     assert!(chosen.is_ok_and(|url| url.ends_with(endpoints[1].as_str())));
 }

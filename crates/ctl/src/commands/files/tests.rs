@@ -149,20 +149,21 @@ fn a_failed_edit_keeps_the_text() {
         }
         edit_error(&test_server.run(&["edit", "a"], ""))
     };
-    let text = |text: &str| Some(text.to_owned());
+    // The expected content of the temporary file that `edit` keeps.
+    let kept = |text: &str| Some(text.to_owned());
     // The editor is the program `false`, which always fails.
-    assert_eq!(edit("false", None), ("Error: false: exit status 1".to_owned(), text("old")));
+    assert_eq!(edit("false", None), ("Error: false: exit status 1".to_owned(), kept("old")));
     let unreadable = edit(&format!("sh {}", script.display()), None);
     assert_eq!(unreadable, ("Error: no such file or directory".to_owned(), None));
     let replace = "sed -i s/old/new/";
     let full = edit(replace, Some(Outcome::Fail(EtcdError::NoSpace)));
     let error = "Error: etcdserver: mvcc: database space exceeded".to_owned();
-    assert_eq!(full, (error, text("new")));
+    assert_eq!(full, (error, kept("new")));
     // In the default response, `succeeded` is false, as if another client had changed the key.
     let changed = edit(replace, Some(Outcome::message(&TxnResponse::default())));
     let error = "Error: another client has changed the key in the meantime, so nothing was saved"
         .to_owned();
-    assert_eq!(changed, (error, text("new")));
+    assert_eq!(changed, (error, kept("new")));
 }
 
 #[test]

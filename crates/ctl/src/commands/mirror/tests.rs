@@ -1,7 +1,7 @@
 //! Tests of `make-mirror`, which first copies all keys in pages (`copy`), and then copies each change (`follow`).
 //!
 //! A new `FakeServer` is at revision 1, so its first change has revision 2. The last argument of `follow` is the first
-//! revision to copy.
+//! revision to copy. `call` only parses a command line: it returns the context of the command, and its output.
 
 use super::{COPY_PAGE_KEYS, Mirror, run};
 use crate::exit::Exit;
@@ -66,6 +66,7 @@ async fn changes_are_copied_by_revision_and_up_to_the_limit_of_a_transaction() {
     txn.await.expect("the server responds");
     let txn = client.txn().then(Delete::new("k/0")).then(Put::new("k/1", "2"));
     txn.await.expect("the server responds");
+    // Close the connection of `client`, so that `follow` must reconnect before it can watch.
     from.disconnect();
     let (mut call, output) = call("make-mirror other:2379");
     let mut mirror = mirror(&to, 2);
@@ -178,8 +179,9 @@ async fn revisions_that_arrive_together_are_copied_separately() {
     assert_eq!(keys(&to).await, [("copy/b".to_owned(), "1".to_owned())]);
 }
 
-/// Runs `make-mirror` until the destination rejects a change with `NoSpace`, which the caller must have arranged to end
-/// the command. `flags` is empty or starts with a space. `changing` runs concurrently.
+/// Runs `make-mirror` until the destination rejects a change with `NoSpace`. The command does not stop otherwise, so
+/// the caller must first set that outcome on `to`. `flags` is empty or starts with a space. `changing` runs
+/// concurrently.
 async fn run_until_rejected(
     [from, to]: [&FakeServer; 2],
     flags: &str,

@@ -36,8 +36,11 @@ impl Search<'_> {
     /// cluster's list of members, and `version` is the cluster version.
     pub(super) fn was_active(&self, own: &Member, version: Option<Version>) -> bool {
         // `join::was_active` has two signs of an earlier start: client URLs in the entry, or a name in the entry
-        // together with a decided cluster version. A member that is configured with client URLs publishes them at its
-        // first start, so the first sign is enough for it. Passing `None` as the version disables the second sign.
+        // together with a decided cluster version. The second sign can be wrong: if only the other members were
+        // restored from a backup, the cluster has a version although this member has never started.
+        //
+        // So pass the version only if this member is configured without client URLs, and cannot have the first sign.
+        // As a result, the check misses an earlier start without client URLs if the flags now have some.
         was_active(own, version.filter(|_| self.config.advertise_client_urls.is_empty()))
     }
 }
