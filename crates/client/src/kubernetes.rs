@@ -16,19 +16,23 @@ pub struct Page {
     pub kvs: Vec<KeyValue>,
     /// Number of objects on this page and on all later pages.
     pub count: i64,
-    /// The store's current revision, even if an earlier one was requested. For a consistent list, read all further
-    /// pages at the revision of the first page.
+    /// The store's current revision, even if an earlier one was requested.
+    ///
+    /// For a consistent list, read all pages at the same revision. If the first page was requested with revision 0,
+    /// pass this field of the first page for all further pages. Otherwise, pass the requested revision again.
     pub revision: i64,
 }
 
 /// The result of a change.
 #[derive(Debug, Clone)]
 pub struct ChangeResult {
-    /// Whether the object was changed.
+    /// Whether the object had the expected revision, so that the put or deletion was executed. This is also true for
+    /// the deletion of a missing object with an `expected` of 0.
     pub succeeded: bool,
     /// The revision of the store.
     pub revision: i64,
-    /// The current object, if the change was rejected and the object exists.
+    /// The object that is present in the store instead of the expected one. `None` if the change has succeeded, or if
+    /// the object does not exist.
     pub present: Option<KeyValue>,
 }
 
@@ -48,7 +52,7 @@ impl<K: Kv> Kubernetes<K> {
     }
 
     /// Returns at most `limit` objects with a prefix, as of `revision`. A `limit` of 0 means no limit, and a `revision`
-    /// of 0 means the latest one. If `from` is not empty, the page starts at this key.
+    /// of 0 means the latest one. If `from` is not empty, the page starts at this key, which must have the prefix.
     ///
     /// # Errors
     /// The errors of the store.

@@ -17,7 +17,8 @@
 //!
 //! A method such as `get` or `put` returns a request without sending it. The request's methods set its options, and
 //! `.await` sends it. A request can also become part of a [`Txn`]. Dropping a future cancels its call. Responses are
-//! the protocol's own messages, in [`pb`].
+//! the protocol's own messages, in [`pb`]. The request that `watch` returns is a `Watch`. Awaiting it returns a
+//! `Watcher`, which receives the events.
 //!
 //! # Other features
 //!
@@ -32,10 +33,10 @@
 //!
 //! # Failures
 //!
-//! Calls use the reachable endpoints in turn. If a member fails, the client repeats reads at the next one. It repeats a
-//! change only if it certainly had no effect, or if a second execution does no harm, as with revoking a lease. If the
-//! outcome of any other change is unknown, the call fails, and [`Error::is_uncertain`] returns true. A [`Watcher`]
-//! continues at another member without missing or repeating an event. Lease renewals continue there too.
+//! Calls use the reachable endpoints in turn. If a member fails, the client retries reads at the next endpoint. It
+//! retries a change only if the change certainly had no effect, or if a second execution does no harm, as with revoking
+//! a lease. If the outcome of any other change is unknown, the call fails, and [`Error::is_uncertain`] returns true. A
+//! [`Watcher`] continues at another member without missing or repeating an event. Lease renewals continue there too.
 //!
 //! For contributors: this crate does not depend on the server (layer F3 in ARCHITECTURE.md). Start reading at
 //! `Caller::unary` in `call.rs`.

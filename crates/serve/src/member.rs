@@ -65,6 +65,7 @@ struct ApiSettings {
     extensive_metrics: bool,
     /// Whether the JSON gateway to the gRPC API is served.
     gateway: bool,
+    /// Whether profiling data is served at `/debug/pprof`.
     profiles: bool,
     tracing: Option<Tracing>,
     console: ConsoleSettings,
@@ -134,8 +135,8 @@ impl Opened {
         // member would have to be stopped again.
         let tracer_and_exporter =
             settings.tracing.map(Exporter::start).transpose().map_err(StartError::Tracing)?;
-        // With `auto_join`, a member without data reports this state to its peers while it starts. Otherwise this is
-        // `None`.
+        // `empty_member` is `Some` only if `auto_join` is set and the member has no data. While the member starts,
+        // `empty_member` reports to the peers that the member has no data.
         let empty_member = EmptyMember::of(&config).await?;
         let start = Server::start(config);
         let server = reject_peers_until_started(&ports.peers, empty_member.as_ref(), start).await?;
@@ -280,6 +281,7 @@ impl Member {
             let (permits, stopping) = (permits.clone(), self.stop.subscribe());
             let audit = self.audit.clone();
             self.tasks.spawn(boxed(async move {
+                // Waits for the data of the cluster, as for the client ports.
                 if server.has_data().await {
                     port.announce(&url.text);
                     let api = Api::http(Http::only_console(server, metrics, port), http2);
@@ -361,7 +363,9 @@ impl InProcessListener {
             return client_side;
         }
         connections.spawn(boxed(async move {
+            // Waits for the data of the cluster, as for the client ports.
             if server.has_data().await {
+                // `crate::Client` describes the remote side of a connection. The default has no address and no TLS.
                 api.serve(server_side, crate::Client::default(), stopping).await;
             }
         }));

@@ -43,7 +43,7 @@ pub(crate) struct Parts<P: Peers> {
     pub hub: HubStage,
     /// The driver, which runs the raft node.
     pub driver_loop: DriverLoop<DriverOutputHandler<P>>,
-    /// The driver's ends of the channels.
+    /// The driver's ends of the channels. In these names, a "port" is the end of a channel, not a network port.
     pub ports: DriverPorts,
     pub stages: Stages<LogStage, ApplyStage<ApplyEventHandler<P>>>,
     /// The stage that writes the store's files; `None` once the code that runs the stages has taken it.
@@ -72,9 +72,9 @@ pub(crate) fn assemble<P: Peers>(
     let shared = Arc::new(shared);
     shared.metrics.add_alarms(&shared.alarms());
     if shared.cluster().is_removed(shared.id) {
-        // This member applied its own removal before this start: it was restarted by mistake, or so that the other
-        // members learn that the removal is committed. So it rejects requests, but exits only after a delay
-        // (`tasks::exit_after_removal`).
+        // This member applied its own removal before this start. The operator has restarted it by mistake, or has
+        // restarted it because the other members must still learn that the removal is committed. The member rejects
+        // requests, but exits only after a delay (`tasks::exit_after_removal`).
         shared.leave();
     }
     let peers = connect(&shared);
@@ -102,7 +102,7 @@ pub(crate) fn assemble<P: Peers>(
     );
     // The index up to which the log is durable. The store must not write later entries to its files.
     let durable = Arc::new(AtomicU64::new(booted.durable));
-    // The store stage is created without a store, so `reopen` also opens it for the first time.
+    // The store stage starts in its closed state. Despite its name, `reopen` also opens the stage for the first time.
     let store = ClosedStoreStage::new(restored.views, Arc::clone(&shared), Arc::clone(&durable));
     let store = store.reopen(restored.flusher, restored.compactor);
     let driver = Driver::new(shared.id, raw, booted.applied, &shared.config);
@@ -153,8 +153,11 @@ fn shared_state(
         applied: watch::Sender::new(booted.applied),
         applied_bytes: AtomicU64::new(0),
         last_snapshot: LastSnapshot::default(),
+        // The index of the last snapshot from a leader that was installed since this start; 0 means none.
         installed: AtomicU64::new(0),
         lead: watch::Sender::new(0),
+        // True if the first version of Quorate, which did not check permissions, may have applied writes that the other
+        // members rejected. Clients then wait until this member has compared its keys (`corruption/unchecked.rs`).
         unchecked: watch::Sender::new(machine.may_lack_permission_checks()),
         published: watch::Sender::new(false),
         compacted: watch::Sender::new(compacted),

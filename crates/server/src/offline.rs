@@ -16,8 +16,10 @@ mod unfinished;
 pub use defragment::defragment;
 pub(crate) use directory::PARTIAL;
 pub use directory::replace_database;
+// Returns the oldest etcd release that knows all fields of a log entry.
 pub use entries::first_release;
 pub use export::{Export, Exported, export};
+// Returns a message for the user if a file is obviously not a database.
 pub use file_kind::not_a_database;
 pub use member::Version;
 pub use restore::{Restore, RestoredMember, has_hash, hash_error, restore};
@@ -37,7 +39,7 @@ pub struct Progress {
     pub total: u64,
 }
 
-/// Receives the progress at the start and at the end of each step, and every few megabytes.
+/// Receives the progress every few megabytes, and at the end of each step. Most steps also report their start.
 pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
 /// Selects the progress reports to print: at most one every two seconds. If a report of a step was printed, the end of
@@ -60,7 +62,8 @@ impl ProgressFilter {
     /// Time between two printed reports.
     const PERIOD: Duration = Duration::from_secs(2);
 
-    /// Returns true if `progress` should be printed.
+    /// Returns true if `progress` should be printed. In that case, also records the report as printed, so call this
+    /// only once for each report.
     pub fn is_due(&mut self, progress: &Progress) -> bool {
         let is_end = progress.done >= progress.total;
         let ends_printed_step = is_end && self.unfinished == Some(progress.step);

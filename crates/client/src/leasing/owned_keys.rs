@@ -2,11 +2,11 @@
 //!
 //! A client owns a key while it holds the corresponding "owner key" in the store. Another client that wants to change
 //! the key first requests its release. `mod.rs` describes the protocol. In this file, a "change" is a write of the key
-//! by this client. The deletion of its owner key also counts as a change of the key.
+//! by this client. When this client releases a key, the deletion of the owner key also counts as a change of that key.
 //!
 //! Invariants:
-//! - A value is cached only while no change of its key is in progress. Otherwise, a read could return a value that
-//!   another client has already seen replaced.
+//! - A value is cached only while no change of its key is in progress. Otherwise, a read could return the old value
+//!   after another client has read the new one.
 //! - The value of a key with a lease is not cached, because the lease can delete the key at any time.
 
 use crate::kv::is_within;
@@ -71,7 +71,8 @@ pub(super) struct ActiveRead(u64);
 /// A change in progress.
 #[derive(Debug)]
 pub(super) struct ActiveChange {
-    /// The value of the first key of the first range before the change, if it was cached.
+    /// The value before the change, if it was cached. The caller computes the new value from it if the change has a
+    /// single key. For other changes, this is the value of the first key of the first range, and has no effect.
     pub(super) previous: Option<Value>,
     /// The generation that the start of this change gave to its keys. A key that has another generation at the end of
     /// the change was released, or changed concurrently.
@@ -81,6 +82,8 @@ pub(super) struct ActiveChange {
 impl OwnedKeys {
     /// Returns the response to a read of one key, if the key is cached. As in etcd, `count` ignores the revision
     /// filters of the request, and a maximum revision of 0 means no limit.
+    ///
+    /// Ignores `range_end` and `revision`, so the caller must send requests with these options to the server.
     pub(super) fn cached_response(&self, request: &RangeRequest) -> Option<RangeResponse> {
         let Value { header, kv } = self.entries.get(&request.key)?.value.as_ref()?;
         let between = |low: i64, high: i64, at: i64| low <= at && (high == 0 || at <= high);

@@ -24,15 +24,16 @@ pub struct Windows {
     pub connection: u32,
 }
 
-/// The handle of a connection that `unresponsive` needs to send pings.
+/// A handle for sending pings on a connection. The caller passes it to the function `unresponsive`.
 #[derive(Debug)]
 pub struct Pings {
     pings: PingPong,
-    /// Set when bytes arrive on the connection. `unresponsive` clears it before each wait for a reply.
+    /// Set when bytes arrive on the connection. The function `unresponsive` clears it before each wait for a reply.
     has_received: Arc<AtomicBool>,
 }
 
-/// Starts an HTTP/2 connection, and waits for the first bytes from the member. The returned future runs the connection.
+/// Starts an HTTP/2 connection, and waits for the first bytes from the member. The wait has no time limit, so the
+/// caller must set one. The returned future runs the connection: the caller must keep polling it until it completes.
 ///
 /// Until the member has sent bytes, the connection may be unusable, for two reasons. First, the operating system
 /// accepts connections even if the process of the member does not respond. Second, with TLS 1.3, a server can reject
@@ -107,6 +108,8 @@ impl Drop for ActiveCall {
 /// Sends pings, and returns once the member has neither replied to a ping nor sent other data for `limit`, or a ping
 /// has failed. Before each ping, waits for `interval()`. Omits the ping if `is_needed` then returns false, because
 /// servers close a connection that sends too many pings.
+///
+/// The function checks for data once per `limit`, so it can return up to twice `limit` after the last data.
 pub async fn unresponsive(
     pings: Pings,
     limit: Duration,

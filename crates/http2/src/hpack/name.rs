@@ -25,13 +25,13 @@ impl Name {
     /// have, and names with invalid characters.
     pub(crate) const ILLEGAL: Self = Self(12);
     /// The identifier of the first name in [`crate::Options::names`], the list of additional header fields that the
-    /// application reads. The name at position `i` of that list has the identifier `LISTED + i`.
-    const LISTED: Self = Self(16);
+    /// application reads. The name at position `i` of that list has the identifier `FIRST_LISTED + i`.
+    const FIRST_LISTED: Self = Self(16);
 
     /// Returns the identifier of the name at position `index` of [`crate::Options::names`].
     pub(crate) fn listed(index: usize) -> Self {
         let index = u8::try_from(index).ok().filter(|index| *index < LISTED_MAX);
-        Self(Self::LISTED.0 + index.expect("the list has at most eight names"))
+        Self(Self::FIRST_LISTED.0 + index.expect("the list has at most eight names"))
     }
 
     /// Returns true for the four pseudo-header fields of a request. Any other name that starts with a colon, such as
@@ -79,7 +79,7 @@ fn is_name_byte(byte: u8) -> bool {
 }
 
 /// The length of an array that has an element for each identifier.
-pub(crate) const NAMES: usize = (Name::LISTED.0 + LISTED_MAX) as usize;
+pub(crate) const NAMES: usize = (Name::FIRST_LISTED.0 + LISTED_MAX) as usize;
 
 /// The maximum length of [`crate::Options::names`].
 const LISTED_MAX: u8 = 8;

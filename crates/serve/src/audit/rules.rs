@@ -4,7 +4,7 @@
 //! skip user=backup; log method=Range,Txn prefix=/secrets/; skip prefix="/two words/"
 //! ```
 //! The first matching rule decides. If no rule matches, changes, logins, backups (`Snapshot`) and denied requests are
-//! logged, and all other requests are omitted.
+//! logged, and all other requests are omitted. A matching `skip` rule also omits denied requests.
 //!
 //! Invariant: the rules are evaluated for each key of a request, and the request is omitted from the log only if they
 //! omit it for every key. So a transaction cannot hide a change by also including a skipped key.
@@ -23,7 +23,7 @@ pub(super) struct Rules(Vec<Rule>);
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Rule {
     /// True for `log`, and false for `skip`.
-    is_logged: bool,
+    is_log_rule: bool,
     users: Vec<String>,
     methods: Vec<String>,
     prefixes: Vec<String>,
@@ -65,7 +65,7 @@ pub(super) struct Decision<'a> {
     subject: &'a Subject<'a>,
     has_keys: bool,
     /// The rules log the request for at least one of the added keys.
-    is_logged: bool,
+    has_logged_key: bool,
 }
 
 impl Decision<'_> {
@@ -73,20 +73,20 @@ impl Decision<'_> {
     /// without an end.
     pub(super) fn add_key(&mut self, key: &[u8], range_end: &[u8]) {
         self.has_keys = true;
-        if !self.is_logged {
-            self.is_logged = self.rules.is_logged(self.subject, Some((key, range_end)));
+        if !self.has_logged_key {
+            self.has_logged_key = self.rules.evaluate(self.subject, Some((key, range_end)));
         }
     }
 
     /// Returns true if the rules log the request for at least one of the added keys. Unlike `is_logged`, this returns
     /// false if no key was added.
     pub(super) fn has_logged_key(&self) -> bool {
-        self.is_logged
+        self.has_logged_key
     }
 
     /// Returns true if the request is logged.
     pub(super) fn is_logged(&self) -> bool {
-        if self.has_keys { self.is_logged } else { self.rules.is_logged(self.subject, None) }
+        if self.has_keys { self.has_logged_key } else { self.rules.evaluate(self.subject, None) }
     }
 }
 
@@ -111,14 +111,14 @@ impl Rules {
 
     /// Starts the decision about a request.
     pub(super) fn decide<'a>(&'a self, subject: &'a Subject<'a>) -> Decision<'a> {
-        Decision { rules: self, subject, has_keys: false, is_logged: false }
+        Decision { rules: self, subject, has_keys: false, has_logged_key: false }
     }
 
-    /// Evaluates the rules for one key and its range end. `key` is `None` for a request without keys, which matches no
-    /// rule with a prefix.
-    fn is_logged(&self, subject: &Subject<'_>, key: Option<(&[u8], &[u8])>) -> bool {
+    /// Returns true if the rules log the request for one key and its range end. `key` is `None` for a request without
+    /// keys, which matches no rule with a prefix.
+    fn evaluate(&self, subject: &Subject<'_>, key: Option<(&[u8], &[u8])>) -> bool {
         let rule = self.0.iter().find(|rule| rule.matches(subject, key));
-        rule.map_or_else(|| subject.is_logged_by_default(), |rule| rule.is_logged)
+        rule.map_or_else(|| subject.is_logged_by_default(), |rule| rule.is_log_rule)
     }
 }
 
@@ -132,7 +132,7 @@ impl Rule {
             key.is_some_and(|(key, end)| {
                 // A `log` rule matches a range if any of its keys can have the prefix, and a `skip` rule only if all of
                 // them have it. So a range that is partly covered is logged rather than omitted.
-                if self.is_logged {
+                if self.is_log_rule {
                     overlaps(prefix.as_bytes(), key, end)
                 } else {
                     contains(prefix.as_bytes(), key, end)
@@ -148,10 +148,10 @@ impl Rule {
 /// Returns true if all keys of a range have the prefix.
 fn contains(prefix: &[u8], key: &[u8], range_end: &[u8]) -> bool {
     // The end is the first key that is not in the range, and `\0` means that the range has no end.
-    let ends_in_prefix =
+    let ends_within_prefix_range =
         range_end.is_empty() || (range_end != [0] && range_end <= &*after_prefix(prefix));
     // If no key is after the prefix (it has only bytes 0xff), every later key has the prefix, so any end is allowed.
-    key.starts_with(prefix) && (ends_in_prefix || after_prefix(prefix).is_empty())
+    key.starts_with(prefix) && (ends_within_prefix_range || after_prefix(prefix).is_empty())
 }
 
 /// Returns true if a key of a range can have the prefix.
@@ -192,7 +192,7 @@ impl Parser<'_> {
             return Ok(None);
         }
         let mut rule = match &*self.value()? {
-            "log" => Rule { is_logged: true, ..Rule::default() },
+            "log" => Rule { is_log_rule: true, ..Rule::default() },
             "skip" => Rule::default(),
             other => return Err(format!("a rule must start with log or skip, not {other:?}")),
         };

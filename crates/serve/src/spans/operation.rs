@@ -52,6 +52,8 @@ impl Traced for TxnRequest {
         let compared = self.compare.iter().map(|compare| &compare.key[..]);
         let attributes = vec![
             key("compare_first_key", first_key(compared)),
+            // The next three attributes can describe different operations: the key is that of the first operation with
+            // a key, the type is that of the first operation, and the lease is that of the first put.
             key("success_first_key", first_key(self.success.iter().map(key_of))),
             text("success_first_type", self.success.iter().find_map(kind_of).unwrap_or_default()),
             // Compat: as in etcd, the lease is -1 if the branch has no put.

@@ -1,7 +1,7 @@
 //! The real file system, with fail points for tests of a full, read-only or failing disk:
 //!
 //! - `diskGrow` fails operations that need more space.
-//! - `diskWrite` fails all operations that change a file or directory.
+//! - `diskWrite` fails all operations that change a file or directory, except for `File::free`, which cannot fail.
 //! - `diskSync` fails syncs.
 //!
 //! The value of a fail point is the name of the error, as in `return("ENOSPC")`. Names other than `ENOSPC`, `EDQUOT`
@@ -144,6 +144,7 @@ impl File for FailpointFile {
         self.file.try_lock()
     }
 
+    /// Releases the disk space of the file in the background, if the file was removed and is large.
     fn free(&self) {
         self.file.free();
     }

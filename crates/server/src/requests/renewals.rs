@@ -50,7 +50,7 @@ impl Server {
     /// times to live as in [`RenewBatchResponse`].
     ///
     /// # Errors
-    /// An error text if this member does not lead.
+    /// Returns an error if this member cannot confirm that it is the leader.
     pub async fn lease_renew_many_for_peer(&self, ids: &[u64]) -> Result<Vec<u32>, Error> {
         self.confirm_leadership().await?;
         let results: Vec<_> = ids.iter().map(|id| self.shared.renew(id.cast_signed())).collect();
@@ -60,8 +60,9 @@ impl Server {
         let with_checkpoint: Vec<i64> =
             ids.iter().zip(&results).filter_map(id_with_checkpoint).collect();
         // A checkpoint is the remaining time of a lease, recorded in the log. It would shorten the renewed lease after
-        // a change of leader, so it must be removed before the renewal. If the removal fails, these leases get a TTL of
-        // 0, and the other member renews each of them individually.
+        // a change of leader. So `renew` has not completed the renewal of these leases (`RemoveCheckpointFirst`), and
+        // is called again after the checkpoints are removed. If the removal fails, these leases get a TTL of 0, and the
+        // other member renews each of them individually.
         let checkpoints_removed =
             !with_checkpoint.is_empty() && self.remove_checkpoints(with_checkpoint).await.is_ok();
         let ttls = ids.iter().zip(results).map(|(id, result)| {

@@ -25,9 +25,11 @@ limits::limit! {
 #[derive(Debug)]
 pub(crate) struct LogRetention {
     followers: FxHashMap<u64, Follower>,
-    /// The sizes of the entries that only these followers need, oldest first. Each compaction that retains entries adds
-    /// a pair: the last index that it could have removed, and the bytes of the entries since the previous pair. A pair
-    /// counts in full until no follower needs any of its entries, so the sum can exceed the actual size.
+    /// The entries that only these followers need, as consecutive ranges, oldest first. Each pair is the last index of
+    /// a range and the size of the range in bytes. Each compaction that retains entries adds one range.
+    ///
+    /// A range is removed only when no follower needs any of its entries. So the sum of the sizes can exceed the size
+    /// of the entries that are still in the log.
     retained: VecDeque<(u64, u64)>,
     /// Ticks of silence after which no entries are retained for a follower.
     silence_ticks_max: u64,
@@ -72,21 +74,23 @@ impl LogRetention {
     /// caller wants to compact; the result is lower if a follower still needs entries. Stops tracking the followers
     /// that have caught up, are silent, or need too many entries.
     ///
-    /// `matched` returns the last matching index of the follower with an id, or `None` if this member does not lead or
-    /// the follower was removed. `bytes(after, last)` returns the size of the entries in `after + 1..=last`.
+    /// `matched_of(id)` returns the last matching index of a follower, or `None` if this member does not lead or the
+    /// follower was removed. `bytes(after, last)` returns the size of the entries in `after + 1..=last`.
     pub(crate) fn compactable_index(
         &mut self,
         index: u64,
         now: u64,
-        matched: impl Fn(u64) -> Option<u64>,
+        matched_of: impl Fn(u64) -> Option<u64>,
         bytes: impl Fn(u64, u64) -> u64,
     ) -> u64 {
         let silence_ticks_max = self.silence_ticks_max;
         self.followers.retain(|id, follower| {
-            let Some(matched) = matched(*id) else { return false };
-            follower.matched = follower.matched.max(matched);
+            let Some(acknowledged) = matched_of(*id) else { return false };
+            follower.matched = follower.matched.max(acknowledged);
             let is_active = follower.sending || now - follower.last_message <= silence_ticks_max;
-            is_active && matched < index
+            // Only an acknowledged index shows that the follower has caught up. `follower.matched` can be the index of
+            // a snapshot that is not installed yet, and later compactions must still keep the entries after it.
+            is_active && acknowledged < index
         });
         let mut compactable = self.min_matched(index);
         if compactable == index {

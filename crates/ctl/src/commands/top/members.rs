@@ -1,4 +1,6 @@
-//! Requests the load from each member.
+//! Requests the load from each member, with the gRPC method `Activity`.
+//!
+//! Error messages use the wider term "usage statistics", which also includes the figures of the command `usage`.
 
 use crate::exit::error_text;
 use api::quoratepb::activity_request::Group;
@@ -38,7 +40,8 @@ async fn activity(
     client.activity(&request).await.map_err(|error| usage_error_text(&error))
 }
 
-/// Returns a message that explains why a member has not returned its usage figures (for `top` and `usage`).
+/// Returns the message for a failed request for usage statistics, in the commands `top` and `usage`. Despite the name,
+/// this does not describe an invalid command line.
 pub(crate) fn usage_error_text(error: &Error) -> String {
     match error {
         Error::Other { code: Code::Unimplemented, .. } => {
@@ -148,6 +151,7 @@ mod tests {
 
     #[test]
     fn timeouts_and_invalid_settings_are_shown_with_their_error_text() {
+        // `patience` is the timeout of the call.
         let timed_out = Error::TimedOut { patience: millis(7), cause: None };
         assert_eq!(usage_error_text(&timed_out), "no answer within 7ms");
         assert_eq!(usage_error_text(&Error::Invalid("no port".to_owned())), "no port");

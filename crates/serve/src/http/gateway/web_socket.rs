@@ -1,6 +1,7 @@
 //! The gateway over a WebSocket: received messages are the body of a request, and each line of the response is sent as
 //! a message. Browsers cannot set `Authorization` for a WebSocket, so they send the token in a cookie or in
-//! `Sec-WebSocket-Protocol`.
+//! `Sec-WebSocket-Protocol`. Compat: other clients must do the same, because the header `Authorization` of the upgrade
+//! request is ignored.
 //!
 //! Source: `github.com/tmc/grpc-websocket-proxy`.
 
@@ -118,8 +119,8 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     format!("Bearer {}", cookie.or(protocol_token)?).parse().ok()
 }
 
-/// Runs the single gRPC call of a WebSocket, until the call ends or the client disconnects. Also returns if the client
-/// reads nothing while other responses wait for memory (`budget.rs`).
+/// Runs the single gRPC call of a WebSocket, until the call ends or the client disconnects. Also returns when
+/// `must_close` completes: the client reads nothing, and other responses wait for memory (`budget.rs`).
 ///
 /// `head` is a request without a body. Its only header is `Authorization`, if the client has sent a token.
 async fn serve<S>(
@@ -150,7 +151,8 @@ async fn serve<S>(
         }
         out.close().await
     };
-    // The call ends when the client disconnects.
+    // The first branch that completes ends the call. `read_messages` completes when the client disconnects, but cannot
+    // detect that while it waits for space in the queue.
     tokio::select! {
         () = read_messages => {}
         // An error means that the client has disconnected.
