@@ -93,6 +93,7 @@ impl From<client::concurrency::Error> for Exit {
 /// Returns the message of etcd's Go client for an error.
 pub(crate) fn error_text(error: &Error) -> String {
     match error {
+        // The server has returned an error that etcd defines.
         Error::Refused(error) => error.text().to_owned(),
         Error::TimedOut { .. } => "context deadline exceeded".to_owned(),
         Error::Compacted(_) => client::EtcdError::Compacted.text().to_owned(),
@@ -126,6 +127,7 @@ mod tests {
     #[test]
     fn errors_have_the_text_of_gos_client() {
         let rejected = |code| Error::Other { code, message: "no".to_owned() };
+        // `patience` is the timeout of the call.
         let timed_out =
             Error::TimedOut { patience: Duration::ZERO, cause: Some("connection refused".into()) };
         let compacted = "etcdserver: mvcc: required revision has been compacted";
@@ -151,6 +153,7 @@ mod tests {
     fn lock_errors_are_converted_to_exit_messages() {
         use client::concurrency::Error;
         let canceled = Exit::error("context canceled");
+        // `Error::Gone` means that the caller has stopped waiting for the lock.
         assert_eq!(Exit::from(Error::Gone(CancelReason::Canceled)), canceled);
         let rejected = Error::Store(client::Error::Invalid("no".to_owned()));
         assert_eq!(Exit::from(rejected), Exit::error("no"));

@@ -108,8 +108,9 @@ impl Dialer {
         let mut config = match options.lacks_cert_and_key() {
             true => builder.with_no_client_auth(),
             false => {
-                // The server's certificate and key are read only to report errors in them. The dialer presents the
-                // client's pair, which is the server's pair unless the options name a separate one.
+                // The dialer presents `client_cert_file` and `client_key_file` if they are set, and otherwise
+                // `cert_file` and `key_file`. The latter are the `server_pair`, for this process's own listener. The
+                // first call reads them only to report errors in them.
                 KeyPairFiles::open(options.server_pair()?, Arc::clone(&provider))?;
                 let pair = KeyPairFiles::open(options.client_pair()?, provider)?;
                 builder.with_client_cert_resolver(Arc::new(pair))

@@ -14,8 +14,9 @@ pub enum Error {
     #[error(transparent)]
     Disk(#[from] vfs::Error),
 
-    /// The last record is incomplete, because the power or the process failed during the write. No synced data is lost.
-    /// [`crate::repair`] removes the record.
+    /// The last record is incomplete, because the power or the process failed during the write.
+    /// [`crate::repair`] removes the record. No synced data is lost, with one exception that etcd shares: damage to a
+    /// synced record of the last segment also counts as torn if that record contains a sector of zeros.
     #[error("torn record in {} at {offset}: {found}", path.display())]
     Torn {
         /// The segment.
@@ -93,15 +94,15 @@ pub enum Error {
         found: u64,
     },
 
-    /// The log continues from a later snapshot, which a leader sent. The later snapshot replaced the entries after the
-    /// requested snapshot, so the log is of no use without the file of the later snapshot.
+    /// The log cannot be read from the index `start`, because a leader has since sent a snapshot that replaced the
+    /// entries after `start`. The log is of no use without the file of that snapshot.
     #[error(
         "a snapshot at index {snapshot} has replaced the log, so it cannot be read from index {start}"
     )]
     Superseded {
         /// Index of the snapshot from which to read.
         start: u64,
-        /// Index of the later snapshot.
+        /// Index of the later snapshot, which the leader sent.
         snapshot: u64,
     },
 

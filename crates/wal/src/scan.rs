@@ -15,8 +15,8 @@
 //!   invalid record contains a sector of zeros              torn
 //! anything else                                            corrupt
 //! ```
-//! A record is corrupt instead of torn if its padding is not zero, or if the written part of its header is invalid. A
-//! segment that lacks a part of its first two records is always corrupt.
+//! A record is corrupt instead of torn if its padding is not zero, or if its bytes before the first sector of zeros
+//! cannot be the start of a valid record. A segment that lacks a part of its first two records is always corrupt.
 //!
 //! The scan returns all entries as they were written. `replay` decides which of them replace earlier ones.
 
@@ -90,7 +90,9 @@ impl<'a> Scan<'a> {
         loop {
             let Some((header, data, frame_bytes)) = self.next_frame()? else {
                 if self.records_read < 2 {
-                    return Err(self.corrupt("a crc and a metadata record", "end of segment"));
+                    return Err(
+                        self.corrupt_next_frame("a crc and a metadata record", "end of segment")
+                    );
                 }
                 if self.is_last() {
                     return Ok(None);
@@ -133,7 +135,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns a corruption error at the start of the next frame.
-    fn corrupt(&self, expected: impl Into<String>, found: impl Into<String>) -> Error {
+    fn corrupt_next_frame(&self, expected: impl Into<String>, found: impl Into<String>) -> Error {
         let path = self.source().path.clone();
         let (expected, found) = (expected.into(), found.into());
         Error::Corrupt { path, offset: self.offset, expected, found }
@@ -171,7 +173,7 @@ impl<'a> Scan<'a> {
             return Err(if self.may_be_torn() {
                 self.torn("file ends inside a length field")
             } else {
-                self.corrupt("a length field", "end of file inside it")
+                self.corrupt_next_frame("a length field", "end of file inside it")
             });
         }
         let field = self.buffer.read(file, self.offset, LENGTH_BYTES as u64)?;
@@ -181,7 +183,7 @@ impl<'a> Scan<'a> {
         }
         let Some(size) = FrameSize::decode(field) else {
             let found = format!("length field {field:#018x}");
-            return Err(self.corrupt("padding that matches the length", found));
+            return Err(self.corrupt_next_frame("padding that matches the length", found));
         };
         let padded_bytes = size.record + size.padding;
         let available = padded_bytes.min(remaining - LENGTH_BYTES as u64);
@@ -192,8 +194,10 @@ impl<'a> Scan<'a> {
                 Ok(Some((header, data, LENGTH_BYTES as u64 + padded_bytes)))
             }
             FrameCheck::Incomplete(what) if may_be_torn => Err(self.torn(what)),
-            FrameCheck::Incomplete(what) => Err(self.corrupt("a whole record", what)),
-            FrameCheck::Corrupt { expected, found } => Err(self.corrupt(expected, found)),
+            FrameCheck::Incomplete(what) => Err(self.corrupt_next_frame("a whole record", what)),
+            FrameCheck::Corrupt { expected, found } => {
+                Err(self.corrupt_next_frame(expected, found))
+            }
         }
     }
 
@@ -201,9 +205,10 @@ impl<'a> Scan<'a> {
     /// bytes from there to the end of the file.
     fn check_end_of_records(&mut self, remaining: u64) -> Result<()> {
         if !self.is_last() {
-            return Err(
-                self.corrupt("a record or the end of a finished segment", "a zero length field")
-            );
+            return Err(self.corrupt_next_frame(
+                "a record or the end of a finished segment",
+                "a zero length field",
+            ));
         }
         let file = self.sources[self.current].file;
         let sector = SECTOR_BYTES as u64;
@@ -211,7 +216,7 @@ impl<'a> Scan<'a> {
         let bytes = self.buffer.read(file, self.offset, rest_of_sector)?;
         if bytes.iter().any(|byte| *byte != 0) {
             let found = "non-zero bytes in the same sector";
-            return Err(self.corrupt("nothing after a zero length field", found));
+            return Err(self.corrupt_next_frame("nothing after a zero length field", found));
         }
         Ok(())
     }
@@ -327,7 +332,10 @@ fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u
     };
     // The header is invalid, or the frame is incomplete. A crash can leave sectors of zeros or a short file, but the
     // bytes before the first sector of zeros were written. If no record of this length can start with those bytes, the
-    // cause is corruption and not a crash. A complete frame without a sector of zeros is therefore always corrupt here.
+    // cause is corruption and not a crash.
+    //
+    // For a complete frame, `read_header` never returns `Incomplete`, so the error above was `Bad`. If the frame has no
+    // sector of zeros, the call below returns `Bad` again, and the frame is corrupt.
     let written = &bytes[..zero_sector_at.unwrap_or(bytes.len())];
     match record::read_header(written, size.record) {
         Err(HeaderError::Bad(what)) => corrupt_frame("a record", what),
@@ -335,8 +343,9 @@ fn check_frame(bytes: &[u8], offset: u64, size: FrameSize, running_crc: Option<u
     }
 }
 
-/// Returns the position in `bytes` of the first sector of zeros. `bytes` is a frame without its length field. If it
-/// covers only a part of its first or last disk sector, that part counts as a sector (etcd `decoder.go: isTornEntry`).
+/// Returns the position in `bytes` of the first sector of zeros. `bytes` is a frame without its length field. A frame
+/// can start or end in the middle of a disk sector. Such a sector counts as a sector of zeros if the part that belongs
+/// to `bytes` is zero (etcd `decoder.go: isTornEntry`).
 fn find_zero_sector(bytes: &[u8], frame_offset: u64) -> Option<usize> {
     let offset_in_sector = (frame_offset + LENGTH_BYTES as u64) % SECTOR_BYTES as u64;
     let rest_of_sector =
@@ -384,8 +393,9 @@ impl ReadBuffer {
                 0,
             );
             let read = file.read_at(&mut self.bytes, offset)?;
-            // If the file was truncated since its length was read, the missing bytes read as zeros
-            // and fail the checks.
+            // If the file was truncated since its length was read, the missing bytes read as zeros. The scan treats
+            // them like zeros on disk: as a damaged record, or as a clean end if they start on a record boundary of the
+            // last segment.
             self.bytes[read..].fill(0);
             self.start = offset;
         }

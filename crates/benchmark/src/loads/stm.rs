@@ -1,8 +1,9 @@
 //! `stm` (software transactional memory): transactions of several keys, which are retried after a conflict, or
 //! protected by a lock.
 //!
-//! Unlike the other loads, this one uses the client library instead of `engine.rs`, because the library is what it
-//! measures. The measured CPU time of this program therefore includes the time of the library. `--warmup` is ignored.
+//! The other loads send their requests with the benchmark's own scheduler and connections (`engine.rs`). This load uses
+//! the client library instead, because it measures that library. The measured CPU time of this program therefore
+//! includes the time of the library. `--warmup` is ignored.
 
 use crate::args::{Locker, Stm};
 use crate::bench::Bench;

@@ -74,7 +74,8 @@ impl Discovery {
     ) -> Result<(InitialCluster, Option<String>), String> {
         match self {
             Discovery::Srv(srv) => {
-                let lookup = |service: String| async move { services(&service, &srv.domain).await };
+                // `services` looks up the SRV records for a name such as `etcd-server-ssl`.
+                let lookup = |label: String| async move { services(&label, &srv.domain).await };
                 Ok((srv.cluster(lookup, name, advertised).await?, None))
             }
             Discovery::Service(service) => {
@@ -92,7 +93,7 @@ mod tests {
     /// The error names both SRV services, for https and for http. The domain is too long for DNS, so the lookups fail
     /// without querying a name server.
     #[tokio::test]
-    async fn a_domain_without_members_is_an_error() {
+    async fn a_failed_lookup_of_srv_records_is_an_error() {
         let domain = "a.".repeat(130) + "test";
         let discovery = Discovery::Srv(Srv {
             domain,

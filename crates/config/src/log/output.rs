@@ -29,9 +29,9 @@ enum Style {
     Plain(Format),
     /// The configured format, with control characters escaped for a terminal.
     Terminal(Format),
-    /// Short lines for people, used on a terminal if the format is `Auto`. Only warnings and errors are shown, except
-    /// for warnings about default settings. With `is_verbose`, which means that the user has set a log level, no line
-    /// is omitted.
+    /// Short lines for people, used on a terminal if the format is `Auto`. This style omits debug lines, info lines
+    /// and warnings about default settings. If the user has set a log level (`is_verbose`), it shows every line that
+    /// passes the level filter in `State::write`.
     Readable { is_verbose: bool },
 }
 
@@ -76,8 +76,8 @@ impl OpenOutput {
         })
     }
 
-    /// Writes a notice, with control characters escaped, if this output has [`Style::Readable`]. A notice describes an
-    /// event that other outputs receive as log lines.
+    /// Writes a notice, with control characters escaped, if this output has [`Style::Readable`]. A notice is a short
+    /// message for the user at a terminal, such as "stopping". Other outputs receive the same event as log lines.
     pub(super) fn write_notice(&self, notice: &str) {
         if matches!(self.style, Style::Readable { .. }) {
             self.sink.write((readable::plain(notice) + "\n").as_bytes());

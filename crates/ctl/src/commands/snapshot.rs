@@ -1,6 +1,9 @@
 //! `snapshot save`: saves a member's data to a file. The data is first written to a file with the suffix `.part`, which
 //! is renamed when it is complete. The content of the file is called an image: the database, followed by its SHA-256
-//! hash. If the connection or the download fails, the exit code is 5, which is also the code of `Exit::interrupted`.
+//! hash.
+//!
+//! The exit code is 5 if there are several endpoints, or if connecting, downloading or writing fails. This module
+//! creates such errors with `Exit::interrupted`, even if nothing was interrupted, or converts them with `with_code(5)`.
 //!
 //! `snapshot rotate` ([`rotate`]) saves to a new file in a folder, and deletes old ones.
 

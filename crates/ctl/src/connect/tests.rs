@@ -13,11 +13,11 @@ fn secrets_are_not_part_of_the_printed_settings() {
     let mut test_server = TestServer::start();
     test_server.server.require_login("root", "secret");
     test_server.env.push(("ETCDCTL_PASSWORD".to_owned(), "secret".to_owned()));
-    let ended = test_server.run(&["get", "a", "--debug", "--user", "root"], "");
-    assert_eq!((ended.code, &*ended.output), (0, ""));
-    assert!(ended.errors.contains("\nETCDCTL_PASSWORD=***\n"), "{}", ended.errors);
-    assert!(ended.errors.contains("\nETCDCTL_USER=***\n"), "{}", ended.errors);
-    assert!(!ended.errors.contains("secret"), "{}", ended.errors);
+    let result = test_server.run(&["get", "a", "--debug", "--user", "root"], "");
+    assert_eq!((result.code, &*result.output), (0, ""));
+    assert!(result.errors.contains("\nETCDCTL_PASSWORD=***\n"), "{}", result.errors);
+    assert!(result.errors.contains("\nETCDCTL_USER=***\n"), "{}", result.errors);
+    assert!(!result.errors.contains("secret"), "{}", result.errors);
 }
 
 #[test]
@@ -40,6 +40,8 @@ fn a_password_can_contain_colons() {
     assert_eq!((&*sent[0].name, &*sent[0].password), ("ann", "c:d"));
 }
 
+/// Some flags are alternatives to each other, such as `--endpoints` and `--discovery-srv`. If one is on the command
+/// line, the environment variable of the other is ignored.
 #[test]
 fn a_flag_overrides_the_variable_of_an_alternative_flag() {
     let mut test_server = TestServer::start();
@@ -81,10 +83,10 @@ fn variables_without_effect_are_reported() {
         ("OTHER", "1"),
     ];
     test_server.env = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    let ended = test_server.run(&["get", "a"], "");
+    let result = test_server.run(&["get", "a"], "");
     let notes = "Note: the variable ETCDCTL_DIAL_TIMEOUT is ignored: time: invalid duration \"soon\"\n\
                  Note: the variable ETCDCTL_COLOUR has no effect\n";
-    assert_eq!((ended.code, &*ended.errors), (0, notes));
+    assert_eq!((result.code, &*result.errors), (0, notes));
 }
 
 #[tokio::test]
@@ -135,9 +137,9 @@ async fn certificates_are_read_from_the_files_in_flags() {
 fn a_failed_srv_lookup_is_an_error() {
     let test_server = TestServer::start();
     let domain = "a.".repeat(130) + "test";
-    let ended = test_server.run(&["get", "a", "--discovery-srv", &domain], "");
-    assert_eq!(ended.code, 128);
+    let result = test_server.run(&["get", "a", "--discovery-srv", &domain], "");
+    assert_eq!(result.code, 128);
     let error = "Error: dns lookup errors: lookup _etcd-client-ssl._tcp.a.a.";
-    assert!(ended.errors.starts_with(error), "{}", ended.errors);
-    assert!(ended.errors.ends_with(".test: no such host\n"), "{}", ended.errors);
+    assert!(result.errors.starts_with(error), "{}", result.errors);
+    assert!(result.errors.ends_with(".test: no such host\n"), "{}", result.errors);
 }

@@ -51,8 +51,8 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
         let generated = net::self_signed(&folder, &hosts, years).map_err(failed)?;
         (options.cert_file, options.key_file) = (generated.cert_file, generated.key_file);
     }
-    // Without a certificate and a key, the proxy would serve all clients without TLS, although `--trusted-ca-file`
-    // requests that their certificates are verified.
+    // If neither a certificate nor a key is set, the proxy would serve all clients without TLS, although
+    // `--trusted-ca-file` requests that their certificates are verified.
     if options.lacks_cert_and_key() && options.trusted_ca_file.is_some() {
         return Err(Exit::error(
             "--trusted-ca-file needs a certificate of the proxy: add --cert-file and --key-file, or --auto-tls",
@@ -67,6 +67,7 @@ pub(super) fn client_security(call: &Call) -> Result<Security, Exit> {
             "setting has no effect"
         );
     }
+    // A certificate or a key selects TLS. `Acceptor::new` returns an error if only one of the two is set.
     if !options.lacks_cert_and_key() {
         let acceptor = Acceptor::new(&options, PortKind::Client).map_err(failed)?;
         return Ok(Security::Tls(Arc::new(acceptor)));

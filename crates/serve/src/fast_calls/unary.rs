@@ -49,9 +49,11 @@ pub(super) fn range(call: Call<'_>, request: RangeRequest, responder: Responder<
     });
 }
 
-/// Responds to a call. A small response, which has no share of the memory budget for responses, is wrapped with `small`
-/// and encoded later by the connection's task. A large response is encoded here with `encode`. It then releases the
-/// part of its share that covered the unencoded response, and keeps the rest until it is sent.
+/// Responds to a call. A small response is wrapped with `small`, and encoded later by the connection's task. A large
+/// response is encoded here with `encode`, so that the connection's task need not spend time on that.
+///
+/// Only a large response has a `share`, which is its reservation in the memory budget for responses. The encoded bytes
+/// keep that reservation until they are sent.
 fn finish<T>(
     responder: Responder<CallResponse>,
     result: Result<BudgetedResponse<T>, Status>,
@@ -62,6 +64,7 @@ fn finish<T>(
         Ok(BudgetedResponse { response, share: None }) => responder.send_last(small(response)),
         Ok(BudgetedResponse { response, share: Some(share) }) => {
             let bytes = encode(response);
+            // The unencoded response is now dropped, so release the part of the reservation that covered it.
             share.release_records();
             responder.send_last(CallResponse::Encoded(share.attach_to(bytes)));
         }

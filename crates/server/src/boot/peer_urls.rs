@@ -8,7 +8,8 @@ use net::{Address, Endpoint};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs as _};
 
-/// A comparer of lists of peer URLs. It looks up each host name at most once, and only if schemes and ports match.
+/// A comparer of lists of peer URLs. It looks up the hosts of two URLs only if both URLs have the same scheme and port.
+/// It looks up each host name at most once.
 pub(crate) struct PeerUrlMatcher {
     lookup: fn(&str) -> Vec<IpAddr>,
     /// The results of earlier lookups, by host name.
@@ -75,7 +76,7 @@ impl PeerUrlMatcher {
     }
 }
 
-/// Returns true if both lists have the same URLs in any order.
+/// Returns true if both lists have exactly the same strings in any order. Does not parse URLs or look up host names.
 pub(crate) fn is_same_text(left: &[String], right: &[String]) -> bool {
     let sorted = |urls: &[String]| {
         let mut urls = urls.to_vec();

@@ -1,7 +1,7 @@
 //! Tests of the size of segments, of damaged logs, and of the memory limit for entries that are read at a start.
 //!
-//! "Remains" are bytes other than zeros after the last valid record. A sector has 512 bytes. `fs.fail_nth(n)` makes the
-//! `n`-th of the following file operations fail once; it counts syncs and changes, but not reads.
+//! A sector has 512 bytes. `fs.fail_nth(n)` makes the `n`-th of the following file operations fail once; it counts
+//! syncs and changes, but not reads. `Wal::cut` starts a new segment, whereas `Repair::Cut` reports a truncation.
 
 use super::*;
 use crate::replay::{REPLAYED_BYTES_MAX, REPLAYED_SMALL_BYTES};
@@ -71,8 +71,8 @@ fn a_save_that_fills_the_segment_starts_the_next_one() {
 #[test]
 fn a_failed_preparation_of_a_segment_is_repeated_later() {
     let _limit = SEGMENT_RETRY_PARTS.set(4);
-    // The preparation fails at offset 832. It is repeated after a quarter of the segment, so beyond 832 + 400 = 1232.
-    // The log is filled to `offset + 24`, which is 1232 and 1240.
+    // The preparation fails at offset 832. It is repeated after the segment size divided by `SEGMENT_RETRY_PARTS`, so
+    // beyond 832 + 1600 / 4 = 1232. The log is filled to `offset + 24`, which is 1232 and 1240.
     for (offset, wants) in [(1208, false), (1216, true)] {
         let fs = Arc::new(MemFs::new());
         let mut wal = create(&fs, Options { segment_bytes: 1600, sync: true });
@@ -101,15 +101,16 @@ fn a_full_segment_is_synced_if_the_next_one_cannot_be_created() {
     }
 }
 
-/// Opening the log erases remains. If they are within `LOG_REMAINS_BYTES` of the end of the log, it first logs a
-/// warning, and keeps a copy of the segment as a `.broken` file.
+/// Opening the log erases any data after the last valid record. If that data is within `LOG_REMAINS_BYTES` of the end
+/// of the log, a warning is logged first, and a copy of the segment is kept as a `.broken` file.
 #[test]
-fn a_segment_with_remains_near_the_end_of_the_log_is_copied_before_they_are_erased() {
+fn a_segment_is_copied_before_trailing_data_near_the_end_of_the_log_is_erased() {
     let _limit = LOG_REMAINS_BYTES.set(600);
     for (distance, is_kept) in [(599, true), (600, false)] {
         let fs = Arc::new(MemFs::new());
         let mut wal = create(&fs, SMALL);
-        // The log ends at 1024. After it, the disk has lost the first sector of a write.
+        // The log ends at 1024. The test adds one byte `distance` bytes further on. This simulates a write whose first
+        // sector was lost, but whose second sector reached the disk.
         fill_to(&mut wal, 1024);
         let path = wal.position().0;
         drop(wal);
@@ -136,7 +137,8 @@ fn each_start_that_truncates_a_segment_keeps_its_own_copy() {
     let mut wal = create(&fs, SMALL);
     let path = wal.position().0;
     let mut copies = Vec::new();
-    // The first two kinds of damage need `repair`. The third one is handled when the log is opened.
+    // The first two rounds shorten the file, which needs `repair`. The third round overwrites a sector with zeros,
+    // which is handled when the log is opened.
     for needs_repair in [true, true, false] {
         let end = (wal.position().1 + 40).next_multiple_of(512);
         fill_to(&mut wal, end);
@@ -332,6 +334,9 @@ fn replay_drops_the_data_of_applied_entries_above_the_memory_limit() {
     let _limits = (REPLAYED_BYTES_MAX.set(100), REPLAYED_SMALL_BYTES.set(5));
     // Each row has the data sizes of the entries 1 to 5, the applied index, the index up to which data can be missing,
     // and the data sizes after the start. Entries of up to 5 bytes, and entries that are not applied, keep their data.
+    //
+    // The index advances until the entries after it have at most 100 bytes. In the first row, the entries 2 to 5 have
+    // exactly 100 bytes. In the second row they have 101, so the index includes entry 2, which keeps its 5 bytes.
     for (sizes, applied, data_missing_to, kept) in [
         ([30, 5, 6, 40, 49], 5, 1, [0, 5, 6, 40, 49]),
         ([30, 5, 6, 40, 50], 5, 2, [0, 5, 6, 40, 50]),

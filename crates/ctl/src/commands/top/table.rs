@@ -1,4 +1,7 @@
 //! The output of `top` in all formats.
+//!
+//! `FIGURES` lists the columns with rates, such as reads per second. `NAMES` lists the columns with the client, the
+//! user and the prefix. A `Snapshot` is one measurement of the load, not a snapshot of the database or of raft.
 
 use super::figures::{FIGURES, LOAD, NAMES, Rates, SortColumn};
 use super::rows::{Row, Snapshot};
@@ -10,9 +13,9 @@ use api::quoratepb::activity_request::Group;
 const NAMES_WIDTH: usize = 40;
 
 /// The width of a column with a rate, including the space before the next one.
-const FIGURE_WIDTH: usize = 9;
+const RATE_WIDTH: usize = 9;
 
-/// The rows of one measurement of the load (`Snapshot`), with the options for printing them.
+/// The rows of one measurement of the load, with the options for printing them.
 #[derive(Debug)]
 pub(super) struct Table<'a> {
     pub(super) snapshot: &'a Snapshot,
@@ -43,32 +46,32 @@ impl Table<'_> {
 
     /// Returns the positions in `FIGURES` of the rates to show. The load and the sort column are always included. Other
     /// columns are omitted if their total is zero, and are dropped from the right if the terminal is narrow.
-    fn shown_figures(&self) -> Vec<usize> {
+    fn shown_rate_columns(&self) -> Vec<usize> {
         let total = &self.snapshot.total;
         let needed = |at: &usize| *at == LOAD || *at == self.sort.0 || total[*at] > 0.0;
-        let mut figures: Vec<usize> = (0..FIGURES.len()).filter(needed).collect();
+        let mut columns: Vec<usize> = (0..FIGURES.len()).filter(needed).collect();
         let space = self.width.unwrap_or(usize::MAX).saturating_sub(NAMES_WIDTH);
-        while figures.len() > 1 && figures.len() * FIGURE_WIDTH > space {
-            let Some(last) = figures.iter().rposition(|at| *at != LOAD && *at != self.sort.0)
+        while columns.len() > 1 && columns.len() * RATE_WIDTH > space {
+            let Some(last) = columns.iter().rposition(|at| *at != LOAD && *at != self.sort.0)
             else {
                 break;
             };
-            figures.remove(last);
+            columns.remove(last);
         }
-        figures
+        columns
     }
 
     /// Returns the headings and the rows as lines of text.
     pub(super) fn lines(&self) -> Vec<String> {
-        let figures = self.shown_figures();
+        let columns = self.shown_rate_columns();
         let has_users =
             self.group == Group::User || self.snapshot.rows.iter().any(|row| !row.user.is_empty());
         let shown_names = |all: [String; 3]| {
             let [client, user, prefix] = all;
             [Some(client), has_users.then_some(user), Some(prefix)].into_iter().flatten()
         };
-        let figure_names = figures.iter().map(|at| FIGURES[*at].name.to_uppercase());
-        let head = figure_names.chain(shown_names(NAMES.map(str::to_uppercase))).collect();
+        let rate_headings = columns.iter().map(|at| FIGURES[*at].name.to_uppercase());
+        let head = rate_headings.chain(shown_names(NAMES.map(str::to_uppercase))).collect();
         let total = self.snapshot.total[LOAD];
         let row = |row: &Row| {
             let cell = |at: &usize| match *at {
@@ -79,12 +82,12 @@ impl Table<'_> {
                 ),
                 at => FIGURES[at].text(row.rates[at]),
             };
-            figures.iter().map(cell).chain(shown_names(self.name_cells(row))).collect()
+            columns.iter().map(cell).chain(shown_names(self.name_cells(row))).collect()
         };
         let rows: Vec<Vec<String>> =
             std::iter::once(head).chain(self.limited_rows().iter().map(row)).collect();
         // The columns with rates are aligned to the right.
-        align(&rows, figures.len())
+        align(&rows, columns.len())
     }
 
     /// Returns the texts for the client, the user and the prefix of a row.
@@ -93,7 +96,7 @@ impl Table<'_> {
             b"" => placeholder.to_owned(),
             name => key_text(name),
         };
-        // The row without a client has the load that the members have not listed because of their row limit.
+        // Each member reports a limited number of rows. The sum of all omitted rows is the row without a client.
         let is_rest = self.group == Group::Client && row.client.is_empty();
         let client = text(row.client.as_bytes(), if is_rest { "(other)" } else { "-" });
         // With `--by prefix`, the empty prefix is the parent of all others. In other groupings, it means that no single
@@ -148,8 +151,8 @@ impl Printable for Table<'_> {
 
     fn rows(&self) -> Option<Rows> {
         let row = |row: &Row| {
-            let figures = FIGURES.iter().zip(row.rates).map(|(figure, rate)| figure.text(rate));
-            figures.chain(self.name_cells(row)).collect()
+            let rates = FIGURES.iter().zip(row.rates).map(|(figure, rate)| figure.text(rate));
+            rates.chain(self.name_cells(row)).collect()
         };
         Some(Rows { head: &HEAD, rows: self.limited_rows().iter().map(row).collect() })
     }

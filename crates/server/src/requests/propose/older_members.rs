@@ -31,8 +31,9 @@ use net::boxed;
 const SAME_DECISIONS: Version = Version { major: 3, minor: 7, patch: 0 };
 
 impl Server {
-    /// Submits a request for which `older_members_may_differ` is true. Adds checks to a transaction, and checks the
-    /// permissions first. If the check fails, `waiter` receives the error, and the request never enters the log.
+    /// Submits a request for which `older_members_may_differ` is true. First adds the operations of `add_checks` if the
+    /// request is a transaction, and then checks the permissions. If that check fails, `waiter` receives the error, and
+    /// the request never enters the log.
     pub(super) fn submit_with_older_members(
         &self,
         mut request: InternalRaftRequest,
@@ -52,6 +53,8 @@ impl Server {
             match server.check_permissions(&request).await {
                 Ok(()) => drop(server.shared.submit(request, waiter)),
                 Err(error) => {
+                    // The request has no log entry. The waiter still needs the encoded request, for example for the
+                    // audit log.
                     let data = apply::encode_request(&request);
                     waiter(Outcome { data, ..Outcome::at_once(Err(error)) });
                 }
@@ -68,6 +71,8 @@ impl Server {
                 || request.delete_range.is_some()
                 || request.lease_revoke.is_some()
                 || apply::needs_admin(request));
+        // Despite its name, `Server::is_single_voter_leader` is true only if the cluster has no other member, not even
+        // a learner. There is then no older member that could decide differently.
         can_differ
             && !self.is_single_voter_leader()
             && self.cluster().version().is_none_or(|version| version < SAME_DECISIONS)
@@ -90,9 +95,11 @@ impl Server {
             auth::check_permission(grant)?;
         }
         Permissions::without_lease_checks(&auth, user).check(request)?;
-        // To revoke a lease or attach a key to it, the user needs write permission for all keys of the lease. Root is
-        // exempt only in a transaction: for a revocation, members of 3.5.1 require a current auth revision even from
-        // root, and `check_write` checks that revision.
+        // To revoke a lease or attach a key to it, the user needs write permission for all keys of the lease. Root has
+        // that permission, so the leases in a transaction of root are skipped. A revocation by root is still checked:
+        // `check_write` also rejects an outdated auth revision, as members of 3.5.1 do.
+        //
+        // This check does not cover a key that is attached to the lease later, before the entry is applied.
         let mut leases = Vec::new();
         if let Some(revoke) = &request.lease_revoke {
             leases.push(revoke.id);
@@ -117,7 +124,8 @@ impl Server {
 /// be outdated by then.
 fn add_checks(txn: &mut TxnRequest, waiter: Waiter) -> Waiter {
     add_auth_revision_check(txn);
-    // The deletion that the call above can add is never executed, so it has no result to remove.
+    // `add_auth_revision_check` may have appended a deletion to `failure`. That branch is then never executed, so the
+    // deletion has no result to remove.
     let (success_len, failure_len) = (txn.success.len(), txn.failure.len());
     add_revision_checks(&mut txn.success);
     add_revision_checks(&mut txn.failure);
