@@ -1,6 +1,10 @@
 //! The [`Reader`], which reads single records, or many at once. `mvcc` uses it with the locations in its index.
 //!
-//! A record is in a file, or still in the overlay: the committed frames in memory that are not yet written to a file.
+//! A *frame* contains the records of one commit of the store. It stays in memory, in the *overlay*, until it is written
+//! to a file. So a record is either in the overlay or in a file.
+//!
+//! A *segment* is a numbered sequence of frames. A file contains one segment, or several after a rewrite. The type
+//! `Segment` represents a whole open file in both cases.
 //!
 //! A reader locks the state in [`Shared`] only to find the file of a record, so it never waits for a sync, for another
 //! reader, or for a rewrite (the compactor copying the live records of a file to a new one). If a rewrite replaces the
@@ -131,8 +135,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Locates records without reading them. The caller can then read a few of them at a time, even after a compaction
-    /// has removed them. Each record must be a put, because [`Records::value_len`] is only correct for puts.
+    /// Returns a handle that keeps the records at `locations` readable, without reading them. The caller can then read
+    /// a few of them at a time, even after a compaction has removed them. Each record must be a put, because
+    /// [`Records::value_len`] is only correct for puts.
     ///
     /// # Errors
     /// [`crate::Error::Compacted`] if a compaction has removed a record.
@@ -159,6 +164,8 @@ impl Reader {
 
     /// Counts the records at these locations as unused. The [`Compactor`](crate::Compactor) uses the counts to select
     /// the files that it rewrites. The caller must first ensure that no new read needs the records.
+    ///
+    /// This method changes only these counts. The records stay in their files until a rewrite.
     pub fn mark_unused(&self, locations: impl IntoIterator<Item = Location>) {
         self.shared.add_unused(locations);
     }
@@ -188,8 +195,7 @@ impl Reader {
 struct Plan {
     /// Records in the overlay: the frame, the byte offset in the frame, and the index in `locations`.
     in_memory: Vec<(Arc<UnwrittenFrame>, usize, usize)>,
-    /// The open files with the records in `in_files`, by [`Item::file`]. After a rewrite, a file can contain several
-    /// segments.
+    /// The open files with the records in `in_files`, by [`Item::file`].
     files: BTreeMap<u32, Arc<Segment>>,
     in_files: Vec<Item>,
 }
@@ -197,7 +203,7 @@ struct Plan {
 /// A record in a file.
 #[derive(Clone, Copy, Debug)]
 struct Item {
-    /// Number of the first segment in the file.
+    /// The id of the file: the first number in its name (`Name::first`).
     file: u32,
     offset: u32,
     len: u32,

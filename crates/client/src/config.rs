@@ -33,7 +33,9 @@ pub struct Config {
     pub(crate) connect_timeout: Duration,
     pub(crate) pings: PingSettings,
     pub(crate) requires_leader: bool,
+    /// The maximum length of a request, in bytes.
     pub(crate) request_max: usize,
+    /// The maximum length of a response, in bytes.
     pub(crate) response_max: usize,
     /// The interval at which the endpoints are updated from the member list. `None` means never.
     pub(crate) sync_interval: Option<Duration>,
@@ -117,7 +119,10 @@ impl Config {
 
     /// Sets how the client detects an unresponsive member: while calls are active, it sends a ping every `interval`,
     /// and closes the connection if neither a reply nor other data arrives within `timeout`. The defaults are 10 and 5
-    /// seconds. By default, a server closes the connection if pings repeatedly arrive less than 5 seconds apart.
+    /// seconds.
+    ///
+    /// Use an `interval` of at least 5 seconds. A server with default settings closes the connection if pings
+    /// repeatedly arrive at shorter intervals.
     pub fn keep_alive(mut self, interval: Duration, timeout: Duration) -> Config {
         self.pings = PingSettings { interval, timeout };
         self

@@ -1,8 +1,10 @@
 //! Parses PEM files with certificates, keys or revocation lists, including slightly damaged files.
 //!
 //! The parser accepts input that Go's `encoding/pem` skips or rejects: blocks that are joined without a
-//! line break, missing or escaped line breaks (`\n`), indentation, and any text around the blocks. A DER
-//! file is treated as one block.
+//! line break, missing or escaped line breaks (`\n`), and indentation. A DER file is treated as one block.
+//!
+//! As in Go, text on the lines between blocks is ignored, and text such as `#` before `-----BEGIN` on the same line
+//! disables that block. Unlike in Go, a damaged block is an error and is not skipped.
 //!
 //! Invariant: no error and no debug output contains text of the file other than the types of its blocks, because the
 //! file may be a private key.
@@ -17,8 +19,8 @@ use std::fmt;
 pub struct PemBlock {
     /// Its type, such as `CERTIFICATE`; empty if the file is in DER.
     pub label: String,
-    /// Its content in DER. Empty if it is encrypted, or if the block is not valid base64 and is not a certificate, key
-    /// or CRL.
+    /// Its content in DER. Empty if the block is encrypted or has invalid base64. For an unencrypted certificate, key
+    /// or CRL, `pem_blocks` rejects invalid base64 with an error instead.
     pub der: Vec<u8>,
     /// Whether the content is encrypted with a password.
     pub is_encrypted: bool,
@@ -112,8 +114,11 @@ pub(crate) fn is_pkcs12(der: &[u8]) -> bool {
     element(der).is_some_and(|(inside, _)| inside.starts_with(&[2, 1, 3]))
 }
 
-/// Returns true if a block that follows `before` starts a line, apart from indentation. An escaped line break (`\n`)
-/// also starts a line. `before` excludes the previous block, so a block directly after another one is accepted too.
+/// Returns true if a block starts a line, apart from indentation. An escaped line break (`\n`) also starts a line.
+///
+/// `before` is the text between the previous block, or the start of the file, and this block. It is empty if two blocks
+/// are joined without a line break, so the second block is accepted too.
+///
 /// Compat: Go ignores a block that does not start a line, so that `#` before a certificate disables it.
 fn starts_line(before: &str) -> bool {
     let line = before.rsplit('\n').next().unwrap_or_default();

@@ -114,8 +114,9 @@ macro_rules! with_socket {
     };
 }
 
-// The methods are `#[inline]` so that they are compiled as part of the calling crate. `Cargo.toml` turns off
-// optimization for this crate, even in the release profile.
+// Most code of this crate runs only at startup or for a new connection, so `Cargo.toml` turns off its optimization,
+// even in the release profile. These methods run for every read and write. They are `#[inline]` so that they are
+// compiled and optimized as part of the calling crate.
 impl AsyncRead for Socket {
     #[inline]
     fn poll_read(
@@ -171,7 +172,7 @@ impl AsyncRead for Stream {
         match &mut self.get_mut().kind {
             Kind::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
             // With TLS 1.3, the client only learns in its first read that the server has rejected its certificate. So
-            // errors of reads are converted to Go's texts too.
+            // read errors are converted to Go's error messages, like the handshake errors in `dialer.rs`.
             Kind::Tls(stream) => {
                 let read = ready!(Pin::new(stream.as_mut()).poll_read(cx, buf));
                 Poll::Ready(read.map_err(to_go_error))

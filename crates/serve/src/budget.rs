@@ -24,6 +24,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
+//
+// A *part* of a range response is a group of records that are read from the store and encoded together. A *piece* is a
+// slice of an HTTP body that is already encoded (`BudgetedBody`).
 limits::limit! {
     /// Memory for all large responses together, in KiB. A response that does not fit into the remaining budget waits,
     /// so that many large responses cannot exhaust the memory.
@@ -117,7 +121,7 @@ pub struct Connection {
     /// yet.
     in_preparation: AtomicU64,
     opened_at: Instant,
-    /// The time at which the client last read a part of a response, or at which a large response became ready to be
+    /// The time at which the client last read bytes of a response, or at which a large response became ready to be
     /// sent, in milliseconds since `opened_at`. Only updated while the connection has a share of the budget.
     last_progress: AtomicU64,
     /// The connection is in the list [`Shared::holders`].
@@ -165,8 +169,8 @@ impl Default for Connection {
 }
 
 impl Connection {
-    /// Creates the state of a connection. `remote` is `None` for a unix socket or a client in this
-    /// process.
+    /// Creates the state of a connection from a client at the address `remote`. The address is `None` for a unix socket
+    /// or a client in this process.
     #[must_use]
     pub fn from(remote: Option<SocketAddr>) -> Self {
         let origin = remote.map_or(Origin::Local, Origin::Address);
@@ -204,7 +208,7 @@ impl Connection {
         self.origin
     }
 
-    /// Records that the client has read a part of a response.
+    /// Records that the client has read bytes of a response.
     pub(crate) fn record_progress(&self) {
         if self.large_responses.load(Ordering::Relaxed) > 0 {
             self.last_progress.store(millis(self.opened_at.elapsed()), Ordering::Relaxed);
@@ -239,7 +243,7 @@ pub struct MemoryShare(Arc<ShareState>);
 impl MemoryShare {
     /// Records that the response is ready to be sent. From this time on, its client must read it.
     pub(crate) fn mark_prepared(&self) {
-        self.0.prepared();
+        self.0.mark_prepared();
     }
 
     /// Releases half of the share after the records were encoded, because only the encoded message remains in memory
@@ -283,13 +287,13 @@ struct ShareState {
 impl Drop for ShareState {
     fn drop(&mut self) {
         // A response that is dropped during its preparation must no longer count in `in_preparation`.
-        self.prepared();
+        self.mark_prepared();
         self.connection.large_responses.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl ShareState {
-    fn prepared(&self) {
+    fn mark_prepared(&self) {
         if !self.is_prepared.swap(true, Ordering::Relaxed) {
             // Restart `STALLED_CLIENT_TIMEOUT`, because the client could not read this response before.
             self.connection.record_progress();
@@ -299,7 +303,7 @@ impl ShareState {
 
     /// See [`MemoryShare::release_records`].
     fn release_records(&self) {
-        self.prepared();
+        self.mark_prepared();
         let mut permit = lock(&self.permit);
         let spare = permit.num_permits() - permit.num_permits() / to_usize(COPIES);
         drop(permit.split(spare));
@@ -434,7 +438,7 @@ pub(crate) fn keep_share_until_sent(response: Response, share: Option<MemoryShar
 /// A body that is sent in pieces of limited size, and keeps its share of the budget.
 struct BudgetedBody {
     body: Body,
-    /// The part of the current data frame that was not passed to the transport yet.
+    /// The bytes of the current data frame that were not passed to the transport yet.
     unsent: Bytes,
     share: MemoryShare,
 }

@@ -1,6 +1,7 @@
-//! Threads for long work, such as writing a snapshot or checking a password. Their priority is lower than that of the
-//! threads that serve requests. The stages of a member (`stages/`) are started with [`thread`], which keeps the normal
-//! priority.
+//! Starts named threads:
+//! - `start` and `start_with_priority` lower the thread's priority below that of the threads that serve requests. They
+//!   are for long work, such as writing a snapshot or checking a password.
+//! - [`thread`] keeps the normal priority. It is for permanent threads, such as the stages of a member (`stages/`).
 
 use crate::sync::{Builder, JoinHandle};
 use thread_priority::{
@@ -12,7 +13,7 @@ use tokio::sync::oneshot;
 /// The priority of a thread for long work.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
-    /// The number to add to the thread's nice value, see nice(1).
+    /// The number to add to the thread's nice value, see nice(1). The sum is clamped to the range 0 to 19.
     Nice(i32),
     /// The thread uses idle processor time (`SCHED_IDLE`). It is preempted as soon as another thread needs the
     /// processor. While all processors are busy, it makes almost no progress.

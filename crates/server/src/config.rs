@@ -24,9 +24,11 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// True to create a new cluster, false to join an existing one. Has no effect if the member already has a log.
     pub new_cluster: bool,
-    /// Whether a member with `new_cluster` first checks with the other initial members whether the cluster exists
-    /// (`--initial-cluster-state=auto`). If the cluster exists, the member adds itself and joins. If such a member is
-    /// removed from the cluster, it renames its directories when it stops, so that it can join again without data.
+    /// True for `--initial-cluster-state=auto`. In this mode:
+    /// - If `new_cluster` is true, the member first queries the other initial members. If the cluster already exists,
+    ///   the member adds itself and joins.
+    /// - If the member is removed from the cluster, it renames its directories when it stops, so that it can join again
+    ///   without data.
     pub auto_join: bool,
     /// Whether a member with data continues without the other members of its cluster. It keeps only the entries that it
     /// knows to be committed. For a cluster that has lost its quorum permanently.
@@ -81,7 +83,8 @@ pub struct Config {
     pub compaction_pause: Duration,
     /// The history to keep when the leader compacts automatically; `None` for no automatic compaction.
     pub auto_compaction: Option<AutoCompaction>,
-    /// Whether a restarted member compares its keys with those of the other members before it serves clients.
+    /// Whether a restarted member checks for corruption before it serves clients (etcd's `InitialCorruptCheck`). The
+    /// check compares its keys with those of the other members.
     pub check_at_start: bool,
     /// Time between two comparisons of all members' keys by the leader; `None` for no comparison.
     pub corrupt_check_period: Option<Duration>,
@@ -94,8 +97,8 @@ pub struct Config {
     pub store_sync_period: Duration,
     /// Number of unsynced records at which the store's files are synced before `store_sync_period` has passed.
     pub store_sync_records: u64,
-    /// etcd defragments at startup if that frees at least this number of bytes; `None` for never. Quorate only logs
-    /// that it skips the defragmentation, because its store reclaims space continuously.
+    /// A threshold in bytes, or `None` if it is not set. etcd defragments at startup if that frees at least this much
+    /// space. Quorate only logs that it skips the defragmentation, because its store reclaims space continuously.
     pub defragment_at_start: Option<u64>,
     /// Whether the remaining time of long leases is recorded in the log from time to time. Without it, a new leader
     /// gives them their full time again.
@@ -113,10 +116,9 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// Time between progress notifications for the watchers that requested them.
     pub watch_progress_interval: Duration,
-    /// Expected maximum time for a read, or for applying an entry. If it takes longer, the member logs a warning.
+    /// Duration above which the member logs a warning for a read, or for applying an entry.
     pub warning_apply: Duration,
-    /// Expected maximum time from the arrival of a request to its response. If it takes longer, the member logs a
-    /// warning.
+    /// Duration above which the member logs a warning for a request, measured from its arrival to its response.
     pub warning_request: Duration,
 }
 

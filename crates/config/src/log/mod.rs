@@ -45,8 +45,8 @@ pub struct Settings {
     pub level: Severity,
     /// The format of the lines.
     pub format: Format,
-    /// Whether a terminal with [`Format::Auto`] shows all lines of `level` and above. Otherwise it shows only notices
-    /// ([`notice`]), warnings and errors. True if the user has set a log level.
+    /// True if the user has set a log level. A terminal then shows all lines of `level` and above, and not only notices
+    /// ([`notice`]), warnings and errors. This field has an effect only if `format` is [`Format::Auto`].
     pub is_verbose: bool,
     /// The outputs.
     pub outputs: Vec<Output>,
@@ -185,7 +185,7 @@ pub(crate) fn use_json() {
 /// Applies the settings of the log.
 ///
 /// # Errors
-/// If an output cannot be opened. The text is etcd's.
+/// If an output cannot be opened. The error message is the same as in etcd.
 pub fn configure(settings: &Settings) -> Result<(), String> {
     let outputs = output::open(settings)?;
     let state = State { level: settings.level, outputs };

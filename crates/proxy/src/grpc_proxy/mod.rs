@@ -1,14 +1,16 @@
 //! `grpc-proxy start`: forwards the calls of many clients over one connection to each member.
 //!
 //! `start.rs` reads the flags, `accept.rs` accepts connections, and `route.rs` decides which module handles a call.
+//! `accept.rs` reads the first bytes of a connection to detect its HTTP version, and `rewound.rs` replays these bytes.
 //!
 //! The proxy forwards a call to the next ready member without parsing it, so that every method works, including streams
 //! (`call.rs`). It handles only these calls itself:
 //! - Watches, so that clients can share them (`watch`).
 //! - Requests for the member list, if the proxy advertises an address. The response then lists the proxies
 //!   (`registry.rs`).
-//! - Calls that access keys, if flags select a namespace, a cache or ordered reads (`keys.rs`). A namespace also
-//!   applies to locks and elections (`locks.rs`).
+//! - Calls that access keys, if flags select a namespace, a cache, or reads whose revisions never decrease
+//!   (`--experimental-serializable-ordering`). See `keys.rs`. A namespace also applies to locks and elections
+//!   (`locks.rs`).
 //!
 //! Monitoring pages are in `pages.rs`, HTTP/1 is in `http.rs`.
 //!
@@ -38,4 +40,5 @@ mod tests;
 mod tls;
 mod watch;
 
+// `NO_EFFECT` is the help text of the flags that the proxy accepts and ignores.
 pub(crate) use start::{NO_EFFECT, start};

@@ -23,7 +23,8 @@ use std::task::{Context, Poll};
 use tower_service::Service;
 
 impl GrpcService {
-    /// Responds to a call. `caller` contains the connection of the client, and its credentials.
+    /// Responds to a call. `caller` contains the state of the connection, and the credentials that apply to all its
+    /// calls. The token of a single call is in the headers of `request`.
     pub(crate) async fn handle<B>(&self, request: Request<B>, caller: &Caller) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
@@ -78,6 +79,8 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let service = self.clone();
+        // The connection belongs to the other HTTP server, so the memory budget (`budget.rs`) cannot close it if the
+        // client stops reading.
         async move { Ok(service.handle(request, &Caller::default()).await) }.boxed()
     }
 }

@@ -92,7 +92,8 @@ impl Http {
         Self { console: Some(Arc::new(console)), ..Self::only_metrics(server, metrics) }
     }
 
-    /// Responds to a request without a body from an unknown client. `secure` is true for TLS.
+    /// Responds to a request that has no body. The client's address and certificate are unknown. `secure` is true for
+    /// TLS.
     pub async fn handle_without_body(&self, request: Parts, secure: bool) -> Response {
         let request = Request::from_parts(request, Body::empty());
         self.handle(request, &Caller::default(), secure).await
@@ -192,8 +193,8 @@ mod tests {
     use http_body_util::BodyExt as _;
     use server::Config;
 
-    /// Connections are still served for a moment after the member has stopped. `/health` must then report an error, and
-    /// `/debug/vars` must still respond.
+    /// Connections are still served for a moment after the member has stopped. If the member has peers, `/health` must
+    /// then report an error. `/debug/vars` must still respond.
     #[tokio::test]
     async fn a_stopped_member_is_not_healthy() {
         let config = Config { strict_reconfig_check: false, ..Config::default() };
@@ -209,8 +210,8 @@ mod tests {
         };
         let (status, text) = get("/health").await;
         assert_eq!((status, &*text), (StatusCode::OK, r#"{"health":"true","reason":""}"#));
-        // Without a second voter, the health check could succeed after the stop: a leader that is the only voter needs
-        // none of its threads to serve a read.
+        // Add a second voter, so that the read of the health check needs raft. A leader without peers serves reads
+        // without its threads, so its health check can still succeed after the stop.
         let _port = member.add_silent_voter().await;
         member.server.stop().await;
         let (status, text) = get("/health").await;

@@ -54,8 +54,8 @@ impl ConnectionCounter {
         version
     }
 
-    /// Counts a request by the API version of its client. This is separate from `call_started`, because a request that
-    /// is rejected for lack of a leader can count as a request without counting as a started call.
+    /// Counts a request in `etcd_server_client_requests_total`, by the API version of its client. This is separate from
+    /// `call_started`, because a request that is rejected for lack of a leader can be counted in this metric alone.
     pub(crate) fn count_request(&self, method: Method, version: VersionId) {
         if !self.counts.count_request(method, version) {
             // The connection's counters are only for the version of its first request. Clients with
@@ -64,7 +64,7 @@ impl ConnectionCounter {
         }
     }
 
-    /// Counts a call that starts.
+    /// Counts a call in `grpc_server_started_total`.
     pub(crate) fn call_started(&self, method: Method) -> StartedCall {
         self.counts.call_started(method);
         StartedCall { method, started: self.metrics.measures_duration().then(Instant::now) }
@@ -80,19 +80,19 @@ impl ConnectionCounter {
         self.metrics.span(method, server, parent)
     }
 
-    /// Counts a received message. For a unary call, only the bytes matter: the page shows one received message for each
-    /// started call.
+    /// Counts a received message and its bytes. For a unary method, `/metrics` ignores this message count, and reports
+    /// one received message for each started call.
     pub(crate) fn received(&self, method: Method, bytes: usize) {
         self.counts.received(method, 1, bytes as u64);
     }
 
-    /// Counts the end of a client's stream. Compat: as in etcd, the end counts as a received message.
+    /// Records that the client has closed its side of a stream. Compat: as in etcd, this counts as a received message.
     pub(crate) fn received_all(&self, method: Method) {
         self.counts.received(method, 1, 0);
     }
 
-    /// Counts a sent message. For a unary call, only the bytes matter: the page shows one sent message for each
-    /// completed call.
+    /// Counts a sent message and its bytes. For a unary method, `/metrics` ignores this message count, and reports one
+    /// sent message for each completed call.
     pub(crate) fn sent(&self, method: Method, bytes: usize) {
         self.counts.sent(method, 1, bytes as u64);
     }

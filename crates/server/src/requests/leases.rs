@@ -1,6 +1,7 @@
 //! Lease requests of clients: renewals, remaining times and lists.
 //!
-//! Only the leader measures the time of leases; other members forward requests to it (`forward.rs`).
+//! Only the leader tracks lease expiry (etcd's *primary lessor*). Other members forward renewals and `LeaseTimeToLive`
+//! requests to it (`forward.rs`).
 //!
 //! Before a leader responds to a renewal, it confirms its leadership with a quorum, as for a linearizable read
 //! (`read.rs`). The renewal then remains valid under every later leader, because a new leader gives each lease its full
@@ -67,7 +68,8 @@ impl Server {
     }
 
     /// Renews a lease if that is possible without waiting and without a request to another member. Returns the time to
-    /// live in seconds. After `None`, which includes all errors, the caller must use [`Server::lease_renew`].
+    /// live in seconds. Returns `None` otherwise, and for every error. The caller must then use
+    /// [`Server::lease_renew`].
     #[must_use]
     pub fn try_lease_renew(&self, id: i64) -> Option<i64> {
         if !self.is_single_voter_leader() {
@@ -121,7 +123,7 @@ impl Server {
     }
 
     /// Renews a lease on this member, and returns its time to live in seconds. Returns `None` if this member does not
-    /// measure the time of leases, because it is not the leader, or has only just been elected.
+    /// track lease expiry, because it is not the leader, or has only just been elected.
     async fn renew_here(&self, id: i64) -> Result<Option<i64>, Error> {
         let mut waited = false;
         loop {
@@ -190,11 +192,11 @@ impl Server {
         }
     }
 
-    /// Like `lease_times`, but never forwards the request. It serves the requests that other members forward to the
-    /// leader, and those of the leader's own clients.
+    /// Like `lease_times`, but never forwards the request. The peer API calls it for forwarded requests. Despite its
+    /// name, `lease_times` also calls it for the leader's own clients.
     ///
     /// # Errors
-    /// [`api::Error::TimeoutWaitAppliedIndex`]; an error text if this member does not measure the time of leases,
+    /// [`api::Error::TimeoutWaitAppliedIndex`]; an error text if this member does not track lease expiry,
     /// because it is not the leader, or has only just been elected.
     pub async fn lease_times_for_peer(
         &self,
@@ -248,17 +250,19 @@ impl Server {
 
     /// Returns an error unless it is certain that this member was still the leader when this function was called. If it
     /// loses the leadership, returns at once, and not when the confirmation times out.
+    ///
+    /// This is the async form of `Shared::confirm_lead`, which takes a callback.
     pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
-        let mut lead = self.shared.lead.subscribe();
+        let mut leader_id = self.shared.lead.subscribe();
         let (waiter, confirmation) = waiter();
         self.shared.confirm_lead(waiter);
         tokio::select! {
             biased;
             confirmed = result_of(confirmation) => drop(confirmed.map_err(|_| not_primary())?),
-            // The channel `lead` (the leader's id) only wakes this task. The condition is the flag `leads()`, which
-            // changes first: a new leader can still find the id of its predecessor in `lead`. `wait_for` cannot fail,
-            // because `self.shared` owns the sender.
-            _ = lead.wait_for(|_| !self.shared.leads()) => return Err(not_primary()),
+            // A change of `leader_id` only wakes this task; the flag `leads()` decides. A new leader sets the flag
+            // before it publishes its id, so `leader_id` can still contain the id of its predecessor. `wait_for` cannot
+            // fail, because `self.shared` owns the sender.
+            _ = leader_id.wait_for(|_| !self.shared.leads()) => return Err(not_primary()),
         }
         if self.shared.leads() { Ok(()) } else { Err(not_primary()) }
     }
@@ -297,7 +301,7 @@ impl Shared {
         self.submit_linearizable_read(waiter);
     }
 
-    /// Renews a lease if this member measures the time of leases. Does not confirm the leadership.
+    /// Renews a lease if this member tracks lease expiry. Does not confirm the leadership.
     pub(crate) fn renew(&self, id: i64) -> Result<Renewal, ExpiryError> {
         let now = self.now();
         self.expiry().renew(id, now)
@@ -342,12 +346,12 @@ mod tests {
         let (_dir, server) = start_with_lease().await;
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let shared = &server.shared;
-        // The member still leads, but does not measure the time of leases, as just after its election.
+        // The member still leads, but does not track lease expiry, as just after its election.
         shared.expiry().demote();
         assert_eq!(server.lease_times(7, false).await, Err(api::Error::LeaderChanged.into()));
         assert_eq!(server.lease_times_for_peer(7, false).await, Err(not_primary()));
         assert_eq!(server.lease_renew_for_peer(7).await, Err(not_primary()));
-        // `join!` polls the renewal first, so its first attempt fails before the leader starts to measure the time.
+        // `join!` polls the renewal first, so its first attempt fails before the leader starts to track expiry.
         let promote = async { shared.expiry().promote(Duration::ZERO, shared.now()) };
         let (renewed, ()) = tokio::join!(server.lease_renew(7), promote);
         assert_eq!(renewed, Ok(60));
@@ -434,7 +438,7 @@ mod tests {
     #[tokio::test]
     async fn a_renewal_waits_until_an_expired_lease_is_revoked() {
         let (_dir, server) = start_with_lease().await;
-        // This renewal returns only after the leader has started to measure the time of leases.
+        // This renewal returns only after the leader has started to track lease expiry.
         assert_eq!(server.lease_renew(7).await, Ok(60));
         let now = server.shared.now();
         server.shared.expiry().grant(Lease { id: 7, ttl: 0, remaining_ttl: 0 }, now);
@@ -446,7 +450,7 @@ mod tests {
     #[tokio::test]
     async fn a_time_to_live_request_does_not_find_a_concurrently_revoked_lease() {
         let (_dir, server) = start_with_lease().await;
-        // This renewal returns only after the leader has started to measure the time of leases.
+        // This renewal returns only after the leader has started to track lease expiry.
         assert_eq!(server.lease_renew(7).await, Ok(60));
         // Remove only the deadline of the lease. The apply stage still has the lease and its keys.
         server.shared.expiry().revoke(7);

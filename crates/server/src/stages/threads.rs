@@ -1,5 +1,9 @@
 //! Starts the stages of a member, and reports their failures. The driver, which runs raft, is a task. The stages that
 //! write the log, apply entries and write the store each have a thread.
+//!
+//! Each thread reads several channels (`channels.rs`). While it has no work, it sleeps with its *parker*, and a send on
+//! any of these channels wakes it. The `*_nudges` channels carry no data. A *nudge* only signals background work: the
+//! log can prepare its next file, the apply stage can continue a compaction, or the store has new records to write.
 
 use crate::Fatal;
 use crate::background::thread;
@@ -23,8 +27,8 @@ use tokio::sync::watch;
 /// Starts a thread each for the log, the apply stage and the store. The threads of the log and of the apply stage exit
 /// after the driver. The store's thread exits when all senders of requests to it are dropped.
 ///
-/// The store writes only entries that are durable in the log, so it must exit after the log to contain all applied
-/// entries. For this reason, the log's thread keeps `store_sender` until it has closed the log.
+/// The store writes only entries that are durable in the log. If its thread exited before the log is closed, its files
+/// could lack the last applied entries. So the log's thread keeps `store_sender` until it has closed the log.
 pub(crate) fn start(
     reporter: &FailureReporter,
     stages: Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
@@ -57,15 +61,15 @@ pub(crate) fn start(
 /// Runs the driver until the member stops, and then lets the threads of the stages exit.
 async fn run_driver(
     driver_loop: DriverLoop<impl OutputHandler>,
-    mut ports: DriverPorts,
+    mut channels: DriverPorts,
     stages: Stages<LogStage, ApplyStage<impl EventHandler + Send>>,
     tick_period: Duration,
 ) -> Result<(), Fatal> {
-    let result = driver_loop::run(driver_loop, &mut ports, &stages, tick_period).await;
-    // The threads of the stages exit when the driver's channels (`ports`) close. Drop the stages first, so that the
-    // log's thread is the only owner of the log and can close it.
+    let result = driver_loop::run(driver_loop, &mut channels, &stages, tick_period).await;
+    // The threads of the stages exit when the driver's channels close. Drop the stages first, so that the log's thread
+    // is the only owner of the log and can close it.
     drop(stages);
-    drop(ports);
+    drop(channels);
     result
 }
 
@@ -81,20 +85,20 @@ impl FailureReporter {
         Self { shared, failure: Arc::new(failure) }
     }
 
-    /// Starts the driver on `runtime`, and reports its error. The driver exits when the channel `ports.stop` closes.
+    /// Starts the driver on `runtime`, and reports its error. The driver exits when `channels.stop` closes.
     pub(crate) fn spawn_driver(
         &self,
         runtime: &Handle,
         driver_loop: DriverLoop<impl OutputHandler + Send + 'static>,
-        ports: DriverPorts,
+        channels: DriverPorts,
         stages: &Stages<LogStage, ApplyStage<impl EventHandler + Send + 'static>>,
     ) -> tokio::task::JoinHandle<()> {
         let stages = Stages { log: Arc::clone(&stages.log), apply: Arc::clone(&stages.apply) };
         let period = self.shared.config.heartbeat_interval;
-        let running = runtime.spawn(boxed(run_driver(driver_loop, ports, stages, period)));
+        let running = runtime.spawn(boxed(run_driver(driver_loop, channels, stages, period)));
         let reporter = self.clone();
         runtime.spawn(boxed(async move {
-            // A panic counts as an error, as in `thread`.
+            // If the driver panics, report the error `Fatal::Ended` (an unexpected exit), as `thread` does.
             let result = running.await.unwrap_or(Err(Fatal::Ended { stage: "raft" }));
             reporter.report("raft", result);
         }))

@@ -73,7 +73,7 @@ async fn a_client_reconnects_with_exponential_backoff() {
     let server = FakeServer::default();
     let (client, dials) =
         client_of(std::slice::from_ref(&server), |config| config.timeout(millis(200)));
-    // The second round shows that a successful connection resets the pause.
+    // The second round shows that a successful connection resets the backoff delay.
     for _ in 0..2 {
         dials.lock().expect("the mutex is not poisoned").clear();
         server.stop();
@@ -84,7 +84,7 @@ async fn a_client_reconnects_with_exponential_backoff() {
         assert!(error.starts_with("no answer within 200ms: http://member-0:1: "), "{error}");
         let times = dials.lock().expect("the mutex is not poisoned").clone();
         let times: Vec<u128> = times.iter().map(|time| (*time - start).as_millis()).collect();
-        // The pause doubles from 10 ms, up to the limit of 50 ms.
+        // The backoff delay doubles from 10 ms, up to the limit of 50 ms.
         assert_eq!(times, [0, 10, 30, 70, 120, 170]);
         server.resume();
         client.get("a").await.expect("the member responds again");
@@ -202,8 +202,8 @@ async fn a_slow_connection_stays_open_while_data_arrives() {
     assert!(dials.load(Ordering::Relaxed) > 1);
 }
 
-/// Accepts a call, announces the end of the connection with GOAWAY, and responds to the call after `finish`.
-async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
+/// Accepts a call, sends GOAWAY, and responds to the call when `respond_rx` receives a signal.
+async fn serve_with_goaway(stream: DuplexStream, respond_rx: oneshot::Receiver<()>) {
     let mut connection =
         h2::server::handshake(stream).await.expect("the HTTP/2 handshake succeeds");
     let (_, mut respond) = connection
@@ -213,7 +213,7 @@ async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
         .expect("the request is valid");
     connection.graceful_shutdown();
     let responding = async {
-        finish.await.expect("the test continues");
+        respond_rx.await.expect("the test continues");
         let mut stream =
             respond.send_response(http::Response::new(()), false).expect("the stream is open");
         let part =
@@ -230,16 +230,16 @@ async fn announce_end(stream: DuplexStream, finish: oneshot::Receiver<()>) {
 async fn after_goaway_active_calls_finish_and_new_calls_use_a_new_connection() {
     let server = FakeServer::default();
     let (dials, member) = (Arc::new(AtomicUsize::new(0)), server.clone());
-    let (dial_count, (finish, finished)) = (Arc::clone(&dials), oneshot::channel());
-    // Only the first connection takes this receiver, and leads to `announce_end`. Later ones lead to `server`.
-    let first = Mutex::new(Some(finished));
+    let (dial_count, (respond_tx, respond_rx)) = (Arc::clone(&dials), oneshot::channel());
+    // Only the first connection takes this receiver, and leads to `serve_with_goaway`. Later ones lead to `server`.
+    let first = Mutex::new(Some(respond_rx));
     let config = Config::in_process(move || {
         dial_count.fetch_add(1, Ordering::Relaxed);
-        let Some(finished) = first.lock().expect("the mutex is not poisoned").take() else {
+        let Some(respond_rx) = first.lock().expect("the mutex is not poisoned").take() else {
             return member.open();
         };
         let (near, far) = duplex(1 << 16);
-        tokio::spawn(announce_end(far, finished));
+        tokio::spawn(serve_with_goaway(far, respond_rx));
         near
     });
     let client = config.connect().expect("valid settings");
@@ -249,7 +249,7 @@ async fn after_goaway_active_calls_finish_and_new_calls_use_a_new_connection() {
     server.set_next_outcome("Snapshot", Outcome::message(&part));
     let mut snapshot = client.snapshot().await.expect("another connection is open");
     assert_eq!(snapshot.next().await.expect("the member responds"), Some(part));
-    finish.send(()).expect("the member waits");
+    respond_tx.send(()).expect("the member waits");
     let empty = Some(SnapshotResponse::default());
     assert_eq!(active.next().await.expect("the call continues"), empty);
     assert_eq!(active.next().await.expect("the call finishes"), None);

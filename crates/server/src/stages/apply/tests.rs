@@ -1,6 +1,7 @@
 //! Tests of the apply stage: its limits, compactions, snapshots and errors. The stages of the member run step by step
 //! on the thread of the test: `run` runs one stage, and `settle` runs stages until none has work left. `Stage::Driver`
-//! runs raft, and also applies the committed entries, so a test that runs only the driver leaves a compaction pending.
+//! runs raft and applies the committed entries. It also runs the first steps of a new compaction. The remaining steps
+//! need `Stage::Compaction`, so a test that runs only the driver can leave a compaction pending.
 
 use super::compaction::{COMPACTION_STEPS_MAX, UNUSED_BYTES_MIN};
 use super::*;
@@ -82,8 +83,8 @@ fn a_compaction_pauses_after_a_few_steps() {
         single.run(Stage::Compaction);
         counts.push(pruned(&single));
     }
-    // Each run has three steps, and each step visits the two revisions of one key, and removes the old one. The first
-    // run removes only one revision, because its first steps compute the hash.
+    // Each run has three steps. A step visits the two revisions of one key, and removes the old one. The first run
+    // happens in `Stage::Driver`. It removes only one revision, because its first steps compute the hash.
     assert_eq!(counts, [1, 4, 7, 8]);
 }
 
@@ -181,6 +182,7 @@ fn a_received_snapshot_replaces_the_whole_state_of_the_member() {
     single.settle();
     assert!(single.is_connected_to(removed.id));
     let shared = Arc::clone(single.member.shared());
+    // A simple auth token of the user `ann`, which the snapshot must revoke.
     shared.tokens.assign("letters.1", "ann", shared.now());
     let (reply, mut defragmented) = oneshot::channel();
     single.with_store(|store| store.defragment(reply));
@@ -286,6 +288,7 @@ fn only_requests_rejected_by_the_quota_wait_for_the_nospace_alarm() {
     single.settle();
     assert!(results[0].try_recv().is_err(), "the alarm is not active yet");
     assert!(matches!(results[1].try_recv(), Ok(Ok(Reply::DeleteRange(_)))));
+    // A running member makes this call after it has raised the alarm (`no_space.rs`). The test omits the alarm.
     single.member.shared().rejected_for_space.respond_to_all();
     assert_eq!(results[0].try_recv(), Ok(Err(api::Error::NoSpace.into())));
 }
@@ -299,7 +302,7 @@ fn files_after_compaction(extra_bytes: i64) -> usize {
     }
     let view = single.member.view();
     let revision = view.revision();
-    // The three replaced values. The first put has the revision 2, and 9 is a limit that is not reached.
+    // Find the three replaced values, which have the revisions 2 to `revision - 1`. The limit of 9 is not reached.
     let past = view
         .history(KeyRange::From(b""), 2, revision - 1, 9)
         .expect("the history is not compacted");
@@ -360,9 +363,9 @@ fn a_compaction_that_is_requested_during_another_one_is_completed() {
     });
 }
 
-/// A checkpoint records the remaining time of a lease, and a renewal removes the checkpoint. A lost log can have
-/// contained such a removal, so the lease would expire too early. If the term increases by more than 1000, the log was
-/// lost (`boot/recover.rs`), and `previous: 0` invalidates the checkpoints.
+/// A checkpoint records the remaining time of a lease, and a renewal removes the checkpoint. If that removal is lost
+/// with the log, the lease would expire too early. A member that continues without its log skips 1000 terms
+/// (`boot/recover.rs`). So an increase of more than 1000 shows the loss, and `previous: 0` invalidates the checkpoints.
 #[test]
 fn checkpoints_of_leases_are_not_valid_after_the_loss_of_a_log() {
     assert_eq!(lease_terms(7, 1007), lease::Terms { current: 1007, previous: 7 });

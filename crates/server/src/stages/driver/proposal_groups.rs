@@ -62,8 +62,8 @@ impl ProposalGroups {
         self.delay = None;
     }
 
-    /// Starts, continues or ends the delay, and returns true if the proposals must still wait. `waiting` is their
-    /// number. `is_committed` is true if all earlier entries are committed.
+    /// Updates the delay: starts, continues or ends it. Returns true if the proposals must still wait. `waiting` is
+    /// their number. `is_committed` is true if all earlier entries are committed.
     pub(super) fn delays(&mut self, waiting: usize, is_committed: bool, now: Duration) -> bool {
         let since = self.delay.map_or(now, |(since, _)| since);
         let due = if !(1..=DELAYED_PROPOSALS_MAX.get()).contains(&waiting) {
@@ -79,10 +79,11 @@ impl ProposalGroups {
 
     /// Returns the time at which the next group starts, if earlier entries are committed.
     fn next_start(&self, waiting: usize, now: Duration) -> Duration {
+        // `EXPECTED_PROPOSALS_MIN` is the threshold of a high rate, in proposals per interval.
         let is_rate_high = self.previous.proposals
             >= EXPECTED_PROPOSALS_MIN.get().saturating_mul(WINDOW_INTERVALS);
-        // Clients usually wait for a response before they send their next proposal. So if as many proposals wait as the
-        // largest group of the previous window had, probably every client has sent one, and a delay would add none.
+        // Clients usually wait for a response before they send their next proposal. So the size of the largest recent
+        // group is an estimate of the number of clients. If `waiting` reaches it, a delay would add no proposals.
         let has_all_clients = waiting >= self.previous.largest_group as usize;
         if is_rate_high && !has_all_clients { self.last_start + GROUP_INTERVAL.get() } else { now }
     }
