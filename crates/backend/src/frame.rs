@@ -3,15 +3,19 @@
 //! last frame exists too.
 //!
 //! ```text
-//!  0        4        5      8          12        16          20           24
-//! +--------+--------+------+----------+---------+-----------+------------+---------+---------+
-//! | "QFRM" | kind u8| 0 x3 | body len | records | durable   | head crc   | records | trailer |
-//! |        |        |      |   u32    |   u32   |   u32     |    u32     |  (body) |         |
-//! +--------+--------+------+----------+---------+-----------+------------+---------+---------+
+//!  0        4      5       8          12        16        20         24
+//! +--------+------+-------+----------+---------+---------+----------+------+---------+
+//! | "QFRM" | kind | three | body len | records | durable | head crc | body | trailer |
+//! |        |  u8  | zeros |   u32    |   u32   |   u32   |   u32    |      |         |
+//! +--------+------+-------+----------+---------+---------+----------+------+---------+
 //!  trailer: consistent index u64, its term u64, crc u32
 //! ```
-//! In the head, `records` is the number of records. The consistent index is the raft index up to which the store
-//! contains the applied entries.
+//! The body contains the records, and `records` is their number. The consistent index is the raft index up to which the
+//! store contains the applied entries.
+//!
+//! Each new segment is a file of its own. A *rewrite* reclaims space: it copies the records that are still in use from
+//! one or more files to a new file, which can therefore contain several segments. In this module, a segment's number is
+//! always that of the first segment in the file, and the offset of a frame counts from the start of the file.
 //!
 //! The head's CRC covers the 20 bytes before it. Its initial value is derived from the segment's number and the frame's
 //! offset. This prevents two mistakes: reading a frame that was written at another position, and reading bytes of a
@@ -62,11 +66,10 @@ limits::limit! {
 pub(crate) enum FrameKind {
     /// A commit.
     Commit = 0,
-    /// A copy of the small buckets, which are all buckets except the one with the revisions. It is the first frame of a
-    /// segment, until a rewrite removes it.
+    /// A copy of the small buckets, which are all buckets except the one with the revisions. It is the first frame of
+    /// each new segment. A rewrite does not copy it.
     Checkpoint = 1,
-    /// Revisions that a rewrite has copied. A rewrite reclaims space: it copies the records that are still in use from
-    /// one or more files to a new file.
+    /// Revisions that a rewrite has copied.
     Copied = 2,
     /// A part of a commit that continues in the next segment.
     Part = 3,
@@ -91,8 +94,7 @@ struct Head {
 }
 
 impl Head {
-    /// Encodes the head of the frame at `offset` of a file. `segment` is the number of the file's first segment: after
-    /// a rewrite, a file can contain several segments.
+    /// Encodes the head of the frame at `offset` of the file whose first segment is `segment`.
     fn encode(&self, segment: u32, offset: u64) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         bytes[..KIND].copy_from_slice(MAGIC);
@@ -271,7 +273,7 @@ impl<'a> FrameRef<'a> {
         })
     }
 
-    /// Returns the revisions with their locations in `segment`.
+    /// Returns the revisions with their locations. `segment` is the number of the first segment in the frame's file.
     pub(crate) fn revisions(
         &self,
         segment: u32,
@@ -297,8 +299,8 @@ pub(crate) enum ScanResult<'a> {
     Damage(&'static str),
 }
 
-/// Reads the frames of a file in order, for [`crate::open()`], for rewrites, and for pins (which read a fixed state of
-/// the store for an image or a hash).
+/// Reads the frames of a file in order, for [`crate::open()`], for rewrites, and for pins. A pin reads the store as it
+/// was at one moment, for example for a backup or a hash.
 #[derive(Debug)]
 pub(crate) struct FrameScan<'a> {
     file: &'a dyn File,
@@ -366,8 +368,8 @@ impl<'a> FrameScan<'a> {
         Ok(ScanResult::Frame(FrameRef { kind, position, durable, offset: at, body }))
     }
 
-    /// Like [`FrameScan::next`], for a range in which all frames were completely written. So damage, or a footer before
-    /// the end of the range, is an error. Returns `None` at the end of the range.
+    /// Like [`FrameScan::next`], but returns an error for damage, and for a footer before the end of the range. Use it
+    /// for a range in which all frames were completely written. Returns `None` at the end of the range.
     ///
     /// # Errors
     /// [`crate::Error::Corrupt`] if the frame is damaged or missing, and disk errors.

@@ -90,8 +90,8 @@ impl ValueCache {
         Lookup::Miss
     }
 
-    /// Stores a value in the next way of its set, and evicts the value in that way, which is the oldest of the set. If
-    /// the new value would exceed the limit of the total size, it is not stored, and the way stays empty.
+    /// Tries to insert a value into the cache. First evicts the value in the next way of its set, which is the oldest
+    /// one. If the new value would exceed the limit of the total size, it is not inserted, and the way stays empty.
     pub(crate) fn keep(&self, location: Location, value: &Bytes) {
         let tag = tag(location);
         let set = self.select_set(tag);

@@ -7,8 +7,9 @@ use kind::Kind;
 use old_flags::{OLD_FLAGS, Successor};
 use table::Effect;
 
-/// Flags with `Effect::Applied`. They take effect, except for `--socket-reuse-address`, `--discovery-fallback` and
-/// `--v2-deprecation`: the server behaves the same with each of their valid values.
+/// Flags with `Effect::Applied`. All but three take effect: `--socket-reuse-address`, `--discovery-fallback` and
+/// `--v2-deprecation` change nothing. These three are not in `IGNORED`, because only their obsolete values, such as
+/// `--discovery-fallback=proxy`, cause a note.
 const APPLIED: &str = "\
     name data-dir wal-dir snapshot-count heartbeat-interval election-timeout \
     initial-election-tick-advance listen-peer-urls listen-client-urls listen-client-http-urls \
@@ -126,7 +127,8 @@ fn settings_without_effect_are_logged() {
     let earlier = ["--discovery-fallback=proxy", "--logger=capnslog", "--v2-deprecation=not-yet"];
     let notes = run(&earlier).expect("earlier defaults are accepted").notes().to_vec();
     assert!(notes.iter().map(|note| &*note.setting).eq(earlier), "{notes:?}");
-    // An ignored flag needs no note if its value describes what the server does anyway: it always checks every 5 s.
+    // An ignored flag needs no note if its value describes what the server does anyway. For example, the leader always
+    // checks the status of a downgrade every 5 s.
     assert_eq!(run(&["--downgrade-check-time=5s"]).expect("the flags are accepted").notes(), []);
     // These two gates have no effect, and their values here are not the defaults.
     let gates = "--feature-gates=StopGRPCServiceOnDefrag=true,FastLeaseKeepAlive=false";
@@ -179,7 +181,8 @@ fn flags_of_earlier_versions_are_read_as_their_successors() {
     assert!(
         error.to_string().ends_with("-experimental-watch-progress-notify-interval: parse error")
     );
-    // The variable of a renamed flag is read too. That of a removed flag (`--enable-v2`) is no error.
+    // The environment variable of a renamed flag is read too. The variable of an ignored flag (`--enable-v2`) is
+    // accepted.
     let env = [("ETCD_EXPERIMENTAL_MAX_LEARNERS", "4"), ("ETCD_ENABLE_V2", "true")];
     match parse([""; 0], env) {
         Ok(Action::Run(raw)) => assert_eq!(raw.get(Flag::MaxLearners), "4"),

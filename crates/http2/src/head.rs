@@ -67,15 +67,16 @@ impl<'a> Head<'a> {
         self.timeout
     }
 
-    /// Returns true if the client may compress its messages, and expects compressed responses.
+    /// Returns true if the request has `grpc-encoding: gzip`. The client then expects compressed responses. Each of its
+    /// own messages has a flag that shows whether that message is compressed.
     #[must_use]
     pub fn is_compressed(&self) -> bool {
         // `check_grpc` rejects all compressions other than gzip.
         self.fields.value(Name::GRPC_ENCODING) == Some(gzip::NAME.as_bytes())
     }
 
-    /// Returns the first value of the header field whose name is at position `index` of
-    /// [`crate::Options::names`]. Unlike `get`, this needs no search.
+    /// Returns the first value of a header field whose name was registered in [`crate::Options::names`]. `index` is the
+    /// position of the name in that list. Unlike `get`, this needs no search.
     #[must_use]
     pub fn named(&self, index: usize) -> Option<&'a [u8]> {
         self.fields.value(Name::listed(index))
@@ -128,8 +129,8 @@ pub(crate) fn malformed_request(fields: &Fields) -> Option<&'static str> {
     None
 }
 
-/// Checks the header fields of a gRPC request as grpc-go does, in the same order. Does not check whether the service
-/// and the method exist. Returns the timeout of the call.
+/// Checks the header fields of a gRPC request as grpc-go does, in the same order. The caller has already checked the
+/// content type. Does not check whether the service and the method exist. Returns the timeout of the call.
 pub(crate) fn check_grpc(fields: &Fields) -> Result<Option<Duration>, Rejection> {
     let reject =
         |http, code, text: String| Err(Rejection { http, status: Status::new(code, text) });
@@ -164,7 +165,7 @@ pub(crate) fn check_grpc(fields: &Fields) -> Result<Option<Duration>, Rejection>
         return reject(200, Code::Unimplemented, text);
     }
     let encoding = fields.value(Name::GRPC_ENCODING).unwrap_or_default();
-    // `is_announced` fails for an unsupported encoding. Whether the request uses gzip does not matter here.
+    // Reject all encodings except `gzip` and `identity`. `is_announced` returns the status for that as its error.
     if let Err(status) = gzip::is_announced(encoding) {
         return Err(Rejection { http: 200, status });
     }

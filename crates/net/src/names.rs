@@ -40,8 +40,8 @@ pub(crate) async fn addresses_of(name: String) -> io::Result<Vec<IpAddr>> {
     Ok(found.map(|found| found.ip().to_canonical()).collect())
 }
 
-/// Checks whether a client connects from an address that its certificate permits. As in etcd, one of these is
-/// sufficient:
+/// Checks whether a client's certificate permits `address`, the IP address from which the client connects. As in etcd,
+/// one of these is sufficient:
 ///
 /// - The certificate has neither IP addresses nor DNS names.
 /// - The certificate contains the address.

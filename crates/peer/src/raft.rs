@@ -23,8 +23,7 @@ pub enum SnapshotOutcome {
     Failed,
 }
 
-/// An event in the communication with a peer, for metrics. In the variants for snapshots, `good` is true if the
-/// transfer succeeded.
+/// An event in the communication with a peer, for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Traffic {
@@ -36,18 +35,18 @@ pub enum Traffic {
     SendFailed { messages: u64 },
     /// A received message was dropped because too many messages were waiting for raft.
     ReceiveFailed,
-    /// The peer has changed from active to inactive, because a stream from it failed, or a request with a message or a
-    /// snapshot.
+    /// Contact with the peer was lost: it has changed from active to inactive. Either a stream from the peer has
+    /// failed, or a request that sends it a message or a snapshot has failed.
     Lost,
     /// The peer responded to a probe, a periodic request that measures the round-trip time.
     RoundTrip { took: Duration },
     /// This member starts to send a snapshot.
     SnapshotSending,
-    /// Sending a snapshot has finished or failed.
+    /// Sending a snapshot has ended. `good` is true if it succeeded.
     SnapshotSent { took: Duration, good: bool },
     /// This member starts to receive a snapshot.
     SnapshotReceiving,
-    /// Receiving a snapshot has finished or failed.
+    /// Receiving a snapshot has ended. `good` is true if it succeeded.
     SnapshotReceived { took: Duration, good: bool },
 }
 
@@ -59,8 +58,8 @@ pub struct ProcessError {
     pub reason: String,
 }
 
-/// The local member, as the transport sees it. The methods that report an event must not block, because the transport
-/// calls them while it sends messages.
+/// The local member, as the transport sees it. The methods that report an event must not block or call the
+/// transport, because the transport can hold its lock while it calls them.
 pub trait Raft: Send + Sync + 'static {
     /// Processes a message from a peer. An implementation may wait while the member is busy. If the message is a
     /// proposal, it may also wait while there is no leader.
@@ -77,8 +76,8 @@ pub trait Raft: Send + Sync + 'static {
     /// Reports that a message to `id` was dropped or could not be sent.
     fn report_unreachable(&self, id: u64);
 
-    /// Reports that connections to `id` are refused, or closed before any response, so its process has probably
-    /// stopped. The report is repeated as long as this continues.
+    /// Reports that the process of the member `id` has probably stopped: connections to it are refused, or closed
+    /// before any response. The report is repeated as long as this continues.
     fn report_gone(&self, id: u64) {
         let _ = id;
     }
@@ -86,10 +85,10 @@ pub trait Raft: Send + Sync + 'static {
     /// Reports the result of sending a snapshot to `id`.
     fn report_snapshot(&self, id: u64, outcome: SnapshotOutcome);
 
-    /// Reports that, according to a peer, this member was removed from the cluster.
+    /// Notifies this member that, according to a peer, it was removed from the cluster.
     fn removed(&self);
 
-    /// Reports an event in the communication with `peer`. Only for metrics.
+    /// Records an event in the communication with `peer` in the metrics. The transport does not depend on its effect.
     fn note(&self, peer: u64, traffic: Traffic) {
         let _ = (peer, traffic);
     }

@@ -4,8 +4,9 @@
 //! there are streams in both directions (long-lived HTTP responses), a pipeline (separate POST requests) and a prober
 //! (which measures the round-trip time). `peer_state.rs` defines when a peer is active.
 //!
-//! A remote is a member that is not a peer, or not yet, and to which the local member must nevertheless respond. It has
-//! only a pipeline, until `add_peer` makes it a peer.
+//! A *peer* is another member that the local member knows to be in the cluster. A *remote* is a member that the local
+//! member must respond to without knowing that, for example because it has not yet applied the entry that adds this
+//! member. A remote has only a pipeline, until `add_peer` makes it a peer.
 
 use crate::local::Local;
 use crate::lock::lock;
@@ -95,9 +96,9 @@ impl Transport {
         Transport { shared: Arc::new(shared) }
     }
 
-    /// Queues messages for their receivers. Messages to id 0, to one of raft's local storage threads, or to an unknown
-    /// member are dropped. Messages that do not fit into a queue are dropped, and raft is notified that their receiver
-    /// is unreachable.
+    /// Queues messages for their receivers. If the receiver is neither a peer nor a remote, the message is dropped
+    /// without a report to raft. Messages that do not fit into a queue are dropped, and raft is notified that their
+    /// receiver is unreachable.
     pub fn send(&self, messages: Vec<Message>) {
         let connections = lock(&self.shared.connections);
         for message in messages {
@@ -235,8 +236,9 @@ impl Transport {
         })
     }
 
-    /// Stops all tasks and waits for them. Afterwards, the transport sends nothing and has no streams. `handle` still
-    /// passes posted messages and snapshots to raft, so the caller must also stop serving the peer port.
+    /// Stops all tasks and waits for them. Afterwards, the transport sends nothing and has no streams. The caller must
+    /// also stop serving the peer port, because the HTTP handler (`Transport::handle` in `handler.rs`) still passes
+    /// posted messages and snapshots to raft.
     pub async fn stop(&self) {
         lock(&self.shared.connections).stopped = true;
         self.remove_all_peers();

@@ -3,7 +3,8 @@
 //!
 //! Invariant: the entries are contiguous, and the first one follows `compacted_index`.
 //!
-//! `planted::is` enables a deliberate bug that the simulator must find. In ordinary builds, it returns false.
+//! `planted::is(bug)` returns true if a test has enabled that deliberate bug, which the simulator must then find. In
+//! ordinary builds, it returns false.
 
 use crate::log::limit_size;
 use crate::planted::{self, Bug};
@@ -33,9 +34,11 @@ impl MemoryStorage {
         self.hard_state = hard_state;
     }
 
-    /// Sets the initial configuration, in place of the snapshot's. This is for an application whose state is newer than
-    /// the snapshot: `conf_state` is the configuration of that state. The application must not reapply the changes that
-    /// `conf_state` already includes.
+    /// Sets the initial configuration. This overwrites the configuration in the metadata of the stored snapshot, but
+    /// keeps the snapshot's index and term.
+    ///
+    /// It is for an application whose state is newer than the snapshot: `conf_state` is the configuration of that
+    /// state. The application must not reapply the changes that `conf_state` already includes.
     pub fn set_conf_state(&mut self, conf_state: ConfState) {
         self.snapshot.metadata.get_or_insert_default().conf_state = Some(conf_state);
     }
@@ -121,9 +124,12 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Returns the lowest index up to which the log must be compacted so that the remaining entries take at most
-    /// `bytes` of memory. Entries after the index `last` do not count. If all entries fit, returns the index of the
-    /// last compacted entry.
+    /// Returns the index up to which to compact the log, so that the remaining entries up to the index `last` take at
+    /// most `bytes` of memory.
+    ///
+    /// `last` is the highest index that the caller may compact, such as that of a snapshot; later entries are ignored.
+    /// Going backwards from `last`, entries are kept while they fit, and the result is the first index that does not
+    /// fit. If all entries fit, the result is the index of the last compacted entry.
     pub fn compact_index_for_bytes(&self, last: u64, bytes: u64) -> u64 {
         let end = self.position(last.max(self.compacted_index) + 1).min(self.entries.len());
         let mut left = bytes;

@@ -39,7 +39,9 @@ pub(crate) struct Running {
     pub tasks: JoinSet<()>,
     /// Dropping this sender stops the driver, which runs raft, and then the stages that get their work from the driver.
     pub stop: oneshot::Sender<()>,
-    /// Dropping this sender stops the thread that runs the transport's tasks. [`Transport::stop`] stops only the tasks.
+    /// Dropping this sender stops the raft thread, which runs both the driver and the transport's tasks. It does not
+    /// stop the driver: the thread first waits until the driver has exited. [`Transport::stop`] stops only the
+    /// transport's tasks, and not the thread.
     pub stop_raft_thread: oneshot::Sender<()>,
     /// The store's thread exits when all senders of its requests are dropped. This is one of them.
     pub store: WakingSender<StoreRequest>,
@@ -58,15 +60,16 @@ impl Server {
         Server { running: Arc::default(), ..self.clone() }
     }
 
-    /// Waits until the member fails, and returns the error. After a regular stop, the error is [`Fatal::Ended`].
+    /// Waits until the member fails or has stopped. Returns the error that caused the failure, or [`Fatal::Ended`]
+    /// after a regular stop.
     pub async fn failure(&self) -> Arc<Fatal> {
         let mut failure = self.failure.clone();
         loop {
             if let Some(fatal) = failure.borrow_and_update().clone() {
                 return fatal;
             }
-            // All threads have exited, and none has reported an error. The text of the returned error is "every thread
-            // has ended".
+            // The channel closes when all threads have exited without an error. `Fatal::Ended` is displayed as
+            // "<stage> has ended", so `stage` names all threads here instead of a single stage.
             if failure.changed().await.is_err() {
                 return Arc::new(Fatal::Ended { stage: "every thread" });
             }
@@ -79,13 +82,16 @@ impl Server {
         self.failure().await
     }
 
-    /// Returns true if the member has failed.
+    /// Returns true if the member has failed. A regular stop is not a failure.
     pub(crate) fn has_failed(&self) -> bool {
         self.failure.borrow().is_some()
     }
 
     /// Stops the member: transfers the leadership to another member, rejects new requests, and writes all applied
-    /// entries to the store. Further calls have no effect, and do not wait until the first call has finished.
+    /// entries to the store.
+    ///
+    /// Only one call waits for the member's threads. Further calls do not wait for that call, and cannot complete its
+    /// work if its future was dropped. A concurrent call can stop the member before the leadership is transferred.
     pub async fn stop(&self) {
         self.stop_boxed().await;
     }
@@ -113,13 +119,13 @@ impl Server {
                     tracing::error!("a thread of the member panicked");
                 }
             }
-            // `leaving` is true if the member was removed from the cluster. Its data is then renamed, so that the next
-            // start finds no data, and can join as a new member.
+            // If the member was removed from the cluster (`leaving`), rename its data directories (`set_aside`). The
+            // next start then finds no data, and can join as a new member.
             if shared.config.auto_join && *shared.leaving.borrow() {
                 removed_data::set_aside(&*shared.dirs.fs, &shared.config);
             }
         });
-        // The only possible error is that the runtime is shutting down.
+        // An error means that the runtime is shutting down, or that the closure has panicked. Both are ignored.
         let _ = joined.await;
     }
 }

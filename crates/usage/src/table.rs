@@ -1,9 +1,12 @@
-//! [`Table`], a map with limited memory from names to figures (request counters). There is one table for key prefixes,
-//! one for users, and one for the addresses of closed connections.
+//! [`Table`], a map with limited memory from names to request counters. There is one table for key prefixes, one for
+//! users, and one for the addresses of closed connections.
+//!
+//! The counters of a row (reads, writes, bytes and so on) are its *figures*, of the type `Figures`. Its *load* is a
+//! weighted sum of these counters, which estimates the cost of the requests: a put of a small value has the load 1.
 //!
 //! If a shard of the table is full, its rows with the least load are merged into their parents: `/a/b/` into `/a/`. The
 //! parent of a user or an address is the row without a name. So the sum of all rows stays exact, but a row that is
-//! created again lacks its earlier load. Each shard keeps an upper bound for this missing load, its `error`.
+//! created again lacks its earlier load. Each shard keeps an upper bound for this missing load, `error_bound`.
 //!
 //! Invariants:
 //! - The row without a name is never removed.
@@ -30,6 +33,7 @@ pub(crate) struct Table<const SHARDS: usize> {
 /// The maximum size of a shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShardLimits {
+    /// Number of rows. Must be at least 2, so that a full shard can keep half of its rows.
     pub rows: usize,
     /// Bytes of all names.
     pub name_bytes: usize,
@@ -44,7 +48,7 @@ struct Shard {
     rows: HashMap<u64, Row, BuildHasherDefault<IdentityHasher>>,
     name_bytes: usize,
     /// The maximum load that a row can lack, because the row was merged into its parent and then created again.
-    error: Loads,
+    error_bound: Loads,
 }
 
 /// The figures of one name.
@@ -55,7 +59,9 @@ pub(crate) struct Row {
     pub recent: Figures,
     /// The figures of all earlier periods.
     pub older: Figures,
-    /// The baseline of [`Usage::most_written_prefixes`]: the written bytes above this number count as growth.
+    /// The part of the row's written bytes (`recent` plus `older`) that [`Usage::most_written_prefixes`] no longer
+    /// treats as new. That function uses the remaining bytes to find the prefixes that are now written most, and each
+    /// of its calls adds half of them to this field. The field starts at 0, and does not depend on the periods.
     ///
     /// [`Usage::most_written_prefixes`]: crate::Usage::most_written_prefixes
     pub earlier_written_bytes: u64,
@@ -100,7 +106,11 @@ impl<const SHARDS: usize> Table<SHARDS> {
         Self { shards, limits, parent, hasher, merging: Mutex::default() }
     }
 
-    /// Counts work in the row of a prefix, whose hash is `hash`.
+    /// Adds `work`, a list of `N` counters with their increments, to the row `prefix`, whose hash is `hash`. Creates
+    /// the row if necessary. `ids` identifies the client and the user of the request. The row uses them to find the
+    /// client and the user that send most of its requests.
+    ///
+    /// Inlining lets the compiler see which counters are in `work`, so that it can remove the loops over them.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count_in_prefix<const N: usize>(
@@ -162,21 +172,21 @@ impl<const SHARDS: usize> Table<SHARDS> {
             for row in shard.rows.values_mut() {
                 row.older.merge(&std::mem::take(&mut row.recent));
             }
-            shard.error.older += std::mem::take(&mut shard.error.recent);
+            shard.error_bound.older += std::mem::take(&mut shard.error_bound.recent);
         }
     }
 
     /// Passes each row to `visit`, with the hash of its name. Returns the maximum load that a row can lack.
     pub(crate) fn visit(&self, mut visit: impl FnMut(u64, &mut Row)) -> Loads {
         let _merging = self.lock_merging();
-        let mut error = Loads::default();
+        let mut error_bound = Loads::default();
         for shard in &self.shards {
             let mut shard = shard.lock();
             shard.rows.iter_mut().for_each(|(hash, row)| visit(*hash, row));
-            error.recent = error.recent.max(shard.error.recent);
-            error.older = error.older.max(shard.error.older);
+            error_bound.recent = error_bound.recent.max(shard.error_bound.recent);
+            error_bound.older = error_bound.older.max(shard.error_bound.older);
         }
-        error
+        error_bound
     }
 
     /// Returns the size of the table in memory.
@@ -216,6 +226,7 @@ impl<const SHARDS: usize> Table<SHARDS> {
     #[inline]
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
         // The map of a shard uses the lowest and the highest bits of the hash, so the middle bits select the shard.
+        // `id` only truncates the number to 32 bits here.
         self.shards[id(hash >> 32) as usize % SHARDS].lock()
     }
 
@@ -224,7 +235,8 @@ impl<const SHARDS: usize> Table<SHARDS> {
     }
 }
 
-/// Returns the hash of a name. Its lower half is the id of the name in [`Ids`].
+/// Returns the hash of a name: a key prefix, a user name or a client's address. The lower 32 bits of the hash stand for
+/// that name in [`Ids`].
 #[inline]
 pub(crate) fn hash_name(hasher: &RandomState, name: &[u8]) -> u64 {
     let mut hasher = hasher.build_hasher();
@@ -277,8 +289,8 @@ impl Shard {
             older: a.older.max(b.older),
         });
         // A row can be created again and removed by each call, so the errors of all calls add up.
-        self.error.recent += largest.recent;
-        self.error.older += largest.older;
+        self.error_bound.recent += largest.recent;
+        self.error_bound.older += largest.older;
         removed
     }
 }

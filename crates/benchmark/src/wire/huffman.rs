@@ -16,8 +16,9 @@ const SHORTEST: usize = 5;
 const LONGEST: usize = 30;
 
 struct Code {
-    /// Indexed by a length in bits: the first code word of that length, and the position of its symbol in `symbols`.
-    /// The last element only provides the end position for the symbols of length [`LONGEST`].
+    /// `first[bits]` is the pair `(first_code, start)`: the lowest code word with a length of `bits`, and the position
+    /// of its symbol in `symbols`. The symbols of that length end at the `start` of the next element, so the array has
+    /// one more element after that for [`LONGEST`].
     first: [(u32, usize); LONGEST + 2],
     /// The symbols in the order of their code words.
     symbols: Vec<u8>,

@@ -1,6 +1,8 @@
 //! Read-write locks. Each reader creates a key with the prefix `<name>/read/`, and each writer a key with the prefix
 //! `<name>/write/`. A reader waits until the older keys of writers are deleted, and a writer until all older keys are
 //! deleted. Programs with etcd's recipe `RWMutex` can use the same locks.
+//!
+//! The keys of a lock `a/b` also have the prefix `a/`, so a writer of the lock `a` waits for them too.
 
 use super::lock::wait_or_leave;
 use super::queue::{CancelReason, QueueEntry, enter, prefix};
@@ -26,6 +28,7 @@ pub(super) async fn lock_as<S: Store>(
     } else {
         (&read_prefix[..], &write_prefix[..])
     };
+    // `enter` creates the key. If the wait fails or is canceled, `wait_or_leave` deletes it.
     let entry = enter(store, own_prefix, lease, Bytes::new()).await?.entry;
     let (entry, _) = wait_or_leave(store, conflicting_prefix, entry, canceled).await?;
     Ok(entry)
@@ -39,7 +42,7 @@ impl Session {
     /// # Errors
     /// The errors of [`lock`](Session::lock).
     pub async fn read_lock(&self, name: impl AsRef<[u8]>) -> Result<Lock> {
-        self.read_or_write(name.as_ref(), false).await
+        self.acquire_read_write_lock(name.as_ref(), false).await
     }
 
     /// Waits for exclusive access to the read-write lock with this name. A read lock cannot be upgraded: if the same
@@ -48,10 +51,10 @@ impl Session {
     /// # Errors
     /// The errors of [`lock`](Session::lock).
     pub async fn write_lock(&self, name: impl AsRef<[u8]>) -> Result<Lock> {
-        self.read_or_write(name.as_ref(), true).await
+        self.acquire_read_write_lock(name.as_ref(), true).await
     }
 
-    async fn read_or_write(&self, name: &[u8], is_writer: bool) -> Result<Lock> {
+    async fn acquire_read_write_lock(&self, name: &[u8], is_writer: bool) -> Result<Lock> {
         let name = name.to_vec();
         // `run` spawns a task. If the caller drops this future, `canceled` completes, and the task deletes the key.
         let waiting = self.run(move |session, canceled| async move {

@@ -29,7 +29,7 @@ use std::pin::Pin;
 #[derive(Debug, Clone)]
 #[must_use = "the request is not sent until it is awaited"]
 pub struct Txn<K = ()> {
-    store: K,
+    client: K,
     request: TxnRequest,
 }
 
@@ -48,8 +48,9 @@ impl Default for Txn {
 }
 
 impl<K> Txn<K> {
-    pub(super) fn of(store: K) -> Txn<K> {
-        Txn { store, request: TxnRequest::default() }
+    /// Creates an empty transaction that `client` sends when the transaction is awaited.
+    pub(super) fn of(client: K) -> Txn<K> {
+        Txn { client, request: TxnRequest::default() }
     }
 
     /// Adds a condition.
@@ -83,7 +84,7 @@ impl<K: Kv> IntoFuture for Txn<K> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.store.txn_request(self.request).await })
+        Box::pin(async move { self.client.txn_request(self.request).await })
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) fn discovery(raw: &RawSettings) -> Result<Option<Discovery>, ConfigEr
         return Ok(Some(Discovery::Srv(Srv {
             domain,
             suffix: text(Flag::DiscoverySrvName),
+            // With `auto`, a host that cannot be resolved may have the data of an existing cluster. So this member must
+            // wait for that host before it creates a new cluster.
             includes_unresolved_hosts: state.eq_ignore_ascii_case("auto"),
         })));
     }
@@ -51,6 +53,7 @@ pub(super) fn discovery(raw: &RawSettings) -> Result<Option<Discovery>, ConfigEr
         tls_files: [Flag::DiscoveryCert, Flag::DiscoveryKey, Flag::DiscoveryCacert].map(text),
         insecure_transport: raw.is_on(Flag::DiscoveryInsecureTransport),
         insecure_skip_verify: raw.is_on(Flag::DiscoveryInsecureSkipTlsVerify),
+        // The user's name and password.
         user: (text(Flag::DiscoveryUser), text(Flag::DiscoveryPassword)),
     }))))
 }

@@ -1,10 +1,13 @@
 //! Compares the latest changes on all members, which etcd does not do.
 //!
-//! The leader hashes the changes since its last comparison, or only the newest ones if there are many, and requests the
-//! same hash from the other members. So it detects within a minute that members have applied the log differently. This
-//! costs up to 10,000 reads per minute, which do not delay the apply stage. In contrast, etcd's corruption checks (also
-//! in `corruption/`) hash all keys, which requires a scan of the whole store, and are disabled by default. A difference
-//! that this module finds is logged and counted, but never raises an alarm.
+//! Once a minute, the leader hashes the changes since its last comparison, and requests the same hash from the other
+//! members. A different hash shows that members have applied the log differently. Such a difference is logged and
+//! counted, but never raises an alarm.
+//!
+//! A comparison costs about 10,000 reads at most, which do not delay the apply stage. It considers only the newest
+//! 10,000 revisions. If these contain more than 10,000 changes, the hash covers only the oldest ones, and the next
+//! comparison continues after them, unless the remaining revisions are then too old. In contrast, etcd's corruption
+//! checks (also in `corruption/`) hash all keys, which requires a scan of the whole store, and are disabled by default.
 //!
 //! Members that run etcd do not support this request, and are skipped. A member that has not yet applied the revisions,
 //! or has already compacted them, is skipped too. These revisions are not compared again later.
@@ -18,6 +21,7 @@ use peer::identity::format_id;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+// `random_min` is the lowest value that tests with random limits choose.
 limits::limit! {
     /// Time between two comparisons of the members' latest changes. Each costs up to 10,000 reads on every member.
     const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(60), random_min Duration::from_millis(1);
@@ -33,10 +37,10 @@ limits::limit! {
 
 /// Compares the latest changes when this member becomes the leader, and then periodically.
 pub(crate) async fn compare_history(server: Server) {
-    let (mut leader_id, mut history) = (server.shared.lead.subscribe(), History::default());
+    let (mut leader_id, mut progress) = (server.shared.lead.subscribe(), Progress::default());
     loop {
         if server.leads() && server.cluster().members().len() > 1 {
-            compare_latest(&server, &mut history).await;
+            compare_latest(&server, &mut progress).await;
         }
         tokio::select! {
             _ = leader_id.changed() => {}
@@ -45,16 +49,17 @@ pub(crate) async fn compare_history(server: Server) {
     }
 }
 
-async fn compare_latest(server: &Server, history: &mut History) {
+async fn compare_latest(server: &Server, progress: &mut Progress) {
     let to = server.revision();
     sleep(HISTORY_CHECK_DELAY.get()).await;
-    let Some(from) = history.next_from(to, server.view().compact_revision()) else { return };
+    let Some(from) = progress.next_from(to, server.view().compact_revision()) else { return };
     // Errors of the store are ignored here. Clients that read the same data receive them.
     let Some(Ok(own)) = server.hash_history(from, to).await else { return };
     // `own.to` can be lower than `to`, because the hash stops after about `HISTORY_CHANGES_MAX` changes.
-    history.compared_to = own.to;
+    progress.compared_to = own.to;
     let cluster = server.cluster();
     let others = cluster.members().map(|member| member.id).filter(|id| *id != server.id());
+    // Send the requests concurrently. `join_few` works like `join_all`, but compiles to less code.
     let replies = join_few(others.map(|id| request_hash(server, id, from, to))).await;
     for (id, theirs) in replies.into_iter().flatten().filter(|(_, theirs)| *theirs != own) {
         server.shared.metrics.histories_differ.inc();
@@ -87,19 +92,19 @@ async fn request_hash(server: &Server, id: u64, from: i64, to: i64) -> Option<(u
 
 /// The progress of the comparisons.
 #[derive(Debug, Default)]
-struct History {
+struct Progress {
     /// The last compared revision.
     compared_to: i64,
 }
 
-impl History {
+impl Progress {
     /// Returns the first revision of the next comparison, or `None` if there are no new changes. `to` is the last
     /// revision to compare, and `compacted` the compact revision, or -1 if there was no compaction.
     fn next_from(&self, to: i64, compacted: i64) -> Option<i64> {
         // Each revision has at least one change, so no more than `HISTORY_CHANGES_MAX` revisions can be compared.
-        let excess_to = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
+        let last_too_old = to.saturating_sub_unsigned(HISTORY_CHANGES_MAX.get() as u64);
         // Revision 1 is the empty store, and is skipped too.
-        let last_skipped = self.compared_to.max(compacted).max(excess_to).max(1);
+        let last_skipped = self.compared_to.max(compacted).max(last_too_old).max(1);
         (last_skipped < to).then_some(last_skipped + 1)
     }
 }
@@ -128,22 +133,22 @@ mod tests {
 
     #[test]
     fn a_comparison_skips_compared_compacted_and_excess_revisions() {
-        let mut history = History::default();
-        assert_eq!(history.next_from(1, -1), None);
-        assert_eq!(history.next_from(9, -1), Some(2));
-        history.compared_to = 9;
-        assert_eq!(history.next_from(9, -1), None);
-        assert_eq!(history.next_from(12, -1), Some(10));
+        let mut progress = Progress::default();
+        assert_eq!(progress.next_from(1, -1), None);
+        assert_eq!(progress.next_from(9, -1), Some(2));
+        progress.compared_to = 9;
+        assert_eq!(progress.next_from(9, -1), None);
+        assert_eq!(progress.next_from(12, -1), Some(10));
         assert_eq!(
-            history.next_from(12, 11),
+            progress.next_from(12, 11),
             Some(12),
             "compacted changes can differ between members"
         );
-        assert_eq!(history.next_from(12, 12), None);
+        assert_eq!(progress.next_from(12, 12), None);
         let _limit = HISTORY_CHANGES_MAX.set(3);
-        assert_eq!(history.next_from(12, -1), Some(10), "the new changes are within the limit");
-        assert_eq!(history.next_from(13, -1), Some(11), "only the latest changes are compared");
-        assert_eq!(history.next_from(i64::MAX, -1), Some(i64::MAX - 2));
+        assert_eq!(progress.next_from(12, -1), Some(10), "the new changes are within the limit");
+        assert_eq!(progress.next_from(13, -1), Some(11), "only the latest changes are compared");
+        assert_eq!(progress.next_from(i64::MAX, -1), Some(i64::MAX - 2));
     }
 
     #[tokio::test]
@@ -155,7 +160,7 @@ mod tests {
         tokio::time::pause();
         // `assert_waits` checks the duration of a task's first wait.
         assert_waits(period, compare_history(server.clone())).await;
-        assert_waits(delay, compare_latest(&server, &mut History::default())).await;
+        assert_waits(delay, compare_latest(&server, &mut Progress::default())).await;
         tokio::time::resume();
         server.stop().await;
     }

@@ -18,11 +18,12 @@ pub struct WatchMetrics {
     pub behind: Gauge,
     /// Events that were queued for their client.
     queued: Counter,
-    /// Events that were sent to their client.
+    /// Number of events that were sent to their client: the sum of `StreamEvents::sent` over all streams.
     pub events: Counter,
     /// Events that were discarded because their client disconnected.
     discarded: Counter,
-    /// Time to create and queue a response with events. The first bucket of each histogram here ends at 1 ms.
+    /// Time to create and queue a response with events. This and the next three histograms are etcd's durations of the
+    /// "send loop", but exclude the write to the connection. The first bucket of each ends at 1 ms.
     pub event_sends: Histogram,
     /// Time to create and queue a response with events, divided by the number of events.
     pub event_sends_each: Histogram,
@@ -98,7 +99,7 @@ impl StreamEvents {
         &self.metrics.watches
     }
 
-    /// Counts events that were queued.
+    /// Adds `events` to the number of queued events.
     pub fn queued(&self, events: usize) {
         if events > 0 {
             self.queued.add(events as u64);
@@ -106,7 +107,7 @@ impl StreamEvents {
         }
     }
 
-    /// Counts events that were sent to the client.
+    /// Adds `events` to the number of events that were sent to the client.
     pub fn sent(&self, events: usize) {
         if events > 0 {
             self.sent.add(events as u64);

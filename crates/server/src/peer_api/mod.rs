@@ -21,19 +21,20 @@ pub(crate) use responses::WithFallback;
 
 use std::fmt;
 
-/// The path for renewals of many leases at once. Only leaders that run Quorate support it.
+/// The path for renewals of many leases at once. Only members that run Quorate support it. The request goes to
+/// the leader.
 pub const RENEWALS_PATH: &str = "/quorate/leases";
 
 /// The prefix of the path for the hash of the changes in a range of revisions. The first and the last revision follow,
 /// as in `/quorate/history/2-9`. Only members that run Quorate support it.
 pub const HISTORY_PATH: &str = "/quorate/history/";
 
-/// The path on which a member without data requests to join the cluster (`--initial-cluster-state auto`). Only leaders
-/// that run Quorate support it.
+/// The path on which a member without data requests to join the cluster (`--initial-cluster-state auto`). Only members
+/// that run Quorate support it, and only the leader accepts the request.
 const JOIN_PATH: &str = "/quorate/join";
 
-/// The path on which a member without data reports the id of the cluster that it would create. Only members that run
-/// Quorate and have no data yet support it.
+/// The path that a member serves while it has no data. The response is the id of the cluster that this member would
+/// create. Only members that run Quorate support it.
 const NEW_CLUSTER_PATH: &str = "/quorate/new-cluster";
 
 const PROMOTE_PREFIX: &str = "/members/promote/";

@@ -37,11 +37,13 @@ pub(super) fn disk(page: &mut Page, metrics: &Metrics) {
             "The latency distribution of backend snapshots.",
             &metrics.images,
         ),
+        // Hashes of the keys at a revision.
         (
             "etcd_mvcc_hash_rev_duration_seconds",
             "The latency distribution of storage hash by revision operation.",
             &metrics.hashes,
         ),
+        // Hashes of the whole store, which also cover leases, users and the other buckets.
         (
             "etcd_mvcc_hash_duration_seconds",
             "The latency distribution of storage hash operation.",
@@ -95,7 +97,8 @@ pub(super) fn snapshots(page: &mut Page, metrics: &Metrics) {
 
 /// Writes the numbers of operations on keys.
 pub(super) fn operations(page: &mut Page, metrics: &Metrics) {
-    // `applied` counts the operations in entries of the log, and `read` those in reads, which do not enter the log.
+    // `applied` counts the operations in entries of the log. `read` counts the operations in read-only requests, which
+    // do not enter the log.
     let both = |applied: &Counter, read: &Counter| applied.get() + read.get();
     let (applied, read) = (&metrics.applied, &metrics.read);
     let counters = [
