@@ -4,8 +4,8 @@
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
-        /// The changes of an entry and its index are two separate commits (frames) of the store, so a crash can keep
-        /// only the changes.
+        /// The store commits the changes of a batch in one frame, and the new consistent index in a second frame. So a
+        /// crash can keep the changes without the index.
         IndexInSeparateFrame,
         /// A received database replaces the store before it is completely synced.
         ImportNotSynced,
@@ -17,7 +17,8 @@ failpoint::planted_bugs! {
         ImageWithoutMembers,
         /// A new key is not attached to its lease.
         NewKeyNotAttached,
-        /// The revision of a range in a transaction is only checked during execution (etcd issue 18667).
+        /// The check before a transaction accepts a range at a compacted revision. The error is only detected while the
+        /// transaction is executed (etcd issue 18667).
         RevisionInTxnUnchecked,
         /// A running member keeps its old users when it installs the leader's snapshot (etcd issue 14571).
         UsersKeptAfterSnapshot,

@@ -77,7 +77,7 @@ pub struct Layout {
     /// The id of the root page of the list of buckets.
     root: u64,
     /// The number of page slots in the file, including the meta pages (bbolt's high-water mark).
-    mark: u64,
+    page_count: u64,
     items: u64,
     /// CRC-32C of all bucket names, keys and values. It detects that the source has changed, and is not written.
     digest: u32,
@@ -87,7 +87,7 @@ impl Layout {
     /// Returns the length of the file in bytes.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
-        self.mark * u64::from(self.page_bytes.0)
+        self.page_count * u64::from(self.page_bytes.0)
     }
 
     /// Returns the number of items in all buckets.
@@ -122,12 +122,12 @@ pub fn write_measured(
         let meta = Meta {
             page_bytes: layout.page_bytes.0,
             root: layout.root,
-            mark: layout.mark,
+            mark: layout.page_count,
             txid: id,
         };
         out.write_all(&meta.encode(id)).map_err(Error::Write)?;
     }
-    let remaining_bytes = (layout.mark - FIRST_ID) * u64::from(layout.page_bytes.0);
+    let remaining_bytes = (layout.page_count - FIRST_ID) * u64::from(layout.page_bytes.0);
     let written =
         pack(source, layout.page_bytes, Some(&mut BoundedSink { out: &mut out, remaining_bytes }))?;
     if written != *layout {
@@ -207,7 +207,7 @@ fn pack(
         bucket_list.push(&mut pages, &name, ValueKind::Bucket, &value)?;
     }
     let root = bucket_list.finish_root(&mut pages)?;
-    Ok(Layout { page_bytes, root, mark: pages.mark(), items, digest })
+    Ok(Layout { page_bytes, root, page_count: pages.mark(), items, digest })
 }
 
 /// Checks the length of `key`, and that it is greater than `last`, the previous key in its bucket. `bucket` is only for

@@ -9,13 +9,14 @@ use super::normalize;
 /// The type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Any text. Surrounding spaces and one pair of quotes are removed, except in a configuration file.
+    /// Any text. `parse` removes surrounding spaces and one pair of quotes. A text in a configuration file stays
+    /// unchanged, because `file.rs` does not call `parse` for it.
     Text,
     /// Any text, unchanged: secrets, and names that must be identical on all members.
     Exact,
     /// The path of a file or a directory.
     Path,
-    /// A boolean.
+    /// A boolean (Go's `bool`), which switches a setting on or off.
     Switch,
     /// An unsigned integer with 64 bits (Go's `uint`).
     Uint,

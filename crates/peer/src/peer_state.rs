@@ -1,9 +1,9 @@
 //! The state of a peer that all its tasks share: its URLs, whether it is active, and the number of dropped messages.
 //!
-//! A peer starts *inactive*. It becomes *active* when it accepts a request of this member: for a stream, with a raft
-//! message, or with a snapshot. It becomes inactive again when such a request or stream fails. The state is not changed
-//! by the timeout of a request with a raft message, by streams that the peer has requested, or by probes (the periodic
-//! requests that measure the round-trip time).
+//! A peer starts *inactive*. It becomes *active* when it accepts a request of this member that opens a stream, sends a
+//! raft message, or sends a snapshot. It becomes inactive again when such a request or stream fails. The state is not
+//! changed by the timeout of a request with a raft message, by streams that the peer has requested, or by probes (the
+//! periodic requests that measure the round-trip time).
 
 use crate::local::Local;
 use crate::lock::lock;
@@ -17,14 +17,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime};
 use tracing::{info, warn};
 
-/// The state of a peer, or of a remote (a member that is not known to be in the cluster). Locks are only held for a few
-/// instructions, and never across an await.
+/// The state of a peer, or of a remote (a member that is not known to be in the cluster). Locks are only held briefly,
+/// and never across an await.
 pub(crate) struct PeerState {
     /// The id of the peer.
     pub(crate) id: u64,
     /// The identity of the local member.
     pub(crate) local: Arc<Local>,
-    /// The local member, which receives the reports about the peer.
+    /// The callbacks through which the transport passes messages and reports about the peer to the local member.
     pub(crate) raft: Arc<dyn Raft>,
     pub(crate) settings: Settings,
     /// Connections for short requests.
@@ -121,8 +121,9 @@ impl PeerState {
         self.report_lost_messages(1, message.r#type() == MessageType::MsgSnap);
     }
 
-    /// Same as [`Self::drop_message`], for several messages. `count` is 0 if it is unknown whether messages were lost.
-    /// `with_snapshot` is true if one of them was a snapshot.
+    /// Same as [`Self::drop_message`], for several messages. `count` is the number of messages that are known to be
+    /// lost, and is only used for statistics. The peer is reported as unreachable even if `count` is 0, because a
+    /// broken connection may have lost further messages. `with_snapshot` is true if a lost message was a snapshot.
     pub(crate) fn report_lost_messages(&self, count: u64, with_snapshot: bool) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
         if count > 0 {

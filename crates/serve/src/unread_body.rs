@@ -1,4 +1,4 @@
-//! Receives and discards the unread rest of an HTTP/1 request before its response is sent.
+//! Drains (receives and discards) the unread rest of an HTTP/1 request before its response is sent.
 //!
 //! Otherwise, hyper closes the connection after the response. A client that is still sending then
 //! receives a reset, often before it has read the response. Go's web server also receives the rest
@@ -37,11 +37,12 @@ pub(crate) struct RequestBody {
     unread_body: UnreadBody,
 }
 
-/// The unread rest of a body, available after the body has been dropped.
+/// A shared slot for the unread rest of a body. It is empty until the `RequestBody` is dropped before its end.
 #[derive(Clone, Default)]
-pub(crate) struct UnreadBody(Arc<Mutex<Option<RemainingBody>>>);
+pub(crate) struct UnreadBody(Arc<Mutex<Option<DroppedBody>>>);
 
-struct RemainingBody {
+/// The content of an `UnreadBody`: the fields of the dropped `RequestBody`.
+struct DroppedBody {
     incoming: Incoming,
     was_polled: bool,
 }
@@ -59,19 +60,19 @@ impl UnreadBody {
         (request, unread_body)
     }
 
-    /// Receives and discards the rest of the request, within the `UNREAD_BODY_*` limits. `expects_continue` is true if
-    /// the client waits for "100 Continue" before it sends the body. If that client is still waiting, this function
-    /// receives nothing, and adds `Connection: close` to `response`.
+    /// Drains the request: receives and discards its rest, within the `UNREAD_BODY_*` limits. `expects_continue` is
+    /// true if the client waits for "100 Continue" before it sends the body. If that client is still waiting, this
+    /// function receives nothing, and adds `Connection: close` to `response`.
     pub(crate) async fn receive(&self, expects_continue: bool, response: &mut Response) {
         let remaining = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(RemainingBody { mut incoming, was_polled }) = remaining else { return };
+        let Some(DroppedBody { mut incoming, was_polled }) = remaining else { return };
         if expects_continue && !was_polled {
             // The client has not received "100 Continue", so it may or may not send its body after this response. The
             // server could not tell where the next request starts, and must close the connection.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             return;
         }
-        let receive = async {
+        let drain = async {
             let mut dropped_bytes = 0;
             while dropped_bytes < UNREAD_BODY_BYTES_MAX.get()
                 && let Ok(Some(Ok(frame))) =
@@ -81,7 +82,7 @@ impl UnreadBody {
             }
         };
         // The response is sent in any case, even if the client is too slow to send the rest of its request.
-        let _ = timeout(UNREAD_BODY_TIMEOUT.get(), receive).await;
+        let _ = timeout(UNREAD_BODY_TIMEOUT.get(), drain).await;
     }
 }
 
@@ -102,7 +103,7 @@ impl Body for RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(incoming) = self.incoming.take().filter(|incoming| !incoming.is_end_stream()) {
-            let remaining = RemainingBody { incoming, was_polled: self.was_polled };
+            let remaining = DroppedBody { incoming, was_polled: self.was_polled };
             *self.unread_body.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(remaining);
         }
     }

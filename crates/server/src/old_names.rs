@@ -94,7 +94,10 @@ mod tests {
         }
         assert!(server.asks_who());
         let watches = &server.metrics().watches;
-        watches.made(Duration::from_secs(1), 0, true);
+        // `made` is the old name of `WatchMetrics::record_response` (`metrics/old_names.rs`). This call records one
+        // progress notification, which has no events.
+        let (took, events, is_progress) = (Duration::from_secs(1), 0, true);
+        watches.made(took, events, is_progress);
         assert_eq!(watches.progress_sends.read().count, 1);
         server.stop().await;
     }

@@ -1,4 +1,5 @@
-//! [`Figures`], the counted work of a prefix, a client or a user, and `Figures::load`, the estimate of its cost.
+//! Usage statistics. [`Figures`] counts the work of one key prefix, client or user. `Figures::load` estimates the cost
+//! of that work.
 
 use api::quoratepb::Activity;
 
@@ -30,7 +31,7 @@ const COUNTERS: usize = Counter::SlowRequests as usize + 1;
 /// A read of many keys takes 500 instructions for each key (`ReadKeys`). A watch event takes 390, but that number
 /// excludes the sending of the event, so `Events` has a higher weight.
 ///
-/// Copies in the kernel and writes to the disk take time without instructions of the member. So the weights of bytes
+/// These numbers of instructions exclude the time for copies in the kernel and for disk writes. So the weights of bytes
 /// are ratios of processor time (`docs/benchmarks.md`): a read of 20 KB takes as long as a put. A written byte weighs
 /// four times as much as a read one, because it is copied to the log, to the store and to two other members.
 const LOADS: [f64; COUNTERS] = [
@@ -154,7 +155,8 @@ impl Figures {
         Self { counters, client: vote(ids.client), prefix: vote(ids.prefix), user: vote(ids.user) }
     }
 
-    /// Adds the work of a request to the figures of its prefix. These need no vote for the prefix.
+    /// Adds the work of a request to the figures of its prefix. Does not vote for the prefix, because all requests in
+    /// these figures have the same one.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count_in_prefix<const N: usize>(&mut self, work: Work<N>, ids: Ids) {
@@ -164,8 +166,8 @@ impl Figures {
         self.user.merge(Vote { id: ids.user, votes });
     }
 
-    /// Adds the work of a request to figures that only have requests of one client and user. The votes for both are
-    /// missing until the caller calls [`Figures::set_sender`].
+    /// Adds the work of a request to the figures of its sender, which is the pair of its client and its user. Votes
+    /// only for the prefix. The caller sets the client and the user later, with [`Figures::set_sender`].
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "the counters must be constants of the caller")]
     pub(crate) fn count_for_sender<const N: usize>(&mut self, work: Work<N>, prefix: u32) {

@@ -1,8 +1,9 @@
 //! Removes the torn end of a log, which is the incomplete write that a crash leaves, so that the log can be opened for
 //! appending.
 //!
-//! A member calls [`repair`] once, after [`Error::Torn`]. The removed bytes were never synced, so no write in them was
-//! acknowledged. Nevertheless, a copy of the whole segment is kept as `<name>.broken`, unless the disk is full.
+//! A member calls [`repair`] once, after [`Error::Torn`]. A torn write was never synced, so it was never
+//! acknowledged. But damage to synced data can look like a torn write. So a copy of the whole segment is kept as
+//! `<name>.broken`, unless the disk is full.
 
 use crate::planted::{self, Bug};
 use crate::scan::{Scan, Source};
@@ -58,13 +59,14 @@ pub fn repair(fs: &dyn Fs, dir: &Path) -> Result<Repair> {
 }
 
 /// Copies the whole segment at `path` to `<name>.broken`, before the caller truncates it. If the disk is full, only
-/// logs a warning, so that the member starts without a copy. Any other error is returned and prevents the start: the
-/// bytes to be removed should be worthless, but if they are not, this segment could be their only copy.
+/// logs a warning, so that the member starts without a copy. Any other error is returned and prevents the start. The
+/// reason is that the bytes to be removed could be damaged entries that were acknowledged and exist nowhere else.
 pub(crate) fn keep_copy(fs: &dyn Fs, dir: &Path, path: &Path, file: &dyn File) -> Result<()> {
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");
     // Do not overwrite the copies of earlier repairs.
     let broken = unused_name(fs, Path::new(&broken))?;
+    // `copy_remains` copies a file from an offset to its end, so the offset 0 copies the whole segment.
     let from_offset = 0;
     match copy_remains(fs, file, from_offset, &broken).and_then(|_| fs.sync_dir(dir)) {
         Ok(()) => {

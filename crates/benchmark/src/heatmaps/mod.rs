@@ -33,8 +33,9 @@ pub(crate) fn run(common: &Common, flags: &RwHeatmaps) -> Result<()> {
     } else {
         flags.files.iter().map(|path| read_table(path)).collect::<Result<_>>()?
     };
-    for (kind, operation) in [("read", 0), ("write", 1)] {
-        let path = with_suffix(path_prefix, &format!("_{kind}.svg"));
+    // `operation` is the position of the operation in each pair of measured rates.
+    for (operation_name, operation) in [("read", 0), ("write", 1)] {
+        let path = with_suffix(path_prefix, &format!("_{operation_name}.svg"));
         let image = draw::draw(&tables, &flags.title, operation, flags.zero_centered)?;
         std::fs::write(&path, image).with_context(|| path.display().to_string())?;
         println!("{}", path.display());

@@ -1,8 +1,9 @@
 //! Formats the responses of the commands `member`, `endpoint` and `alarm`. The `endpoint` commands list one response
 //! for each contacted member. [`Preformatted`] also serves other commands, such as `move-leader` and `user list`.
 //!
-//! [`Printable`] has a method for each format of `--write-out`; `rows` is for the format `table`. `fields` returns true
-//! if that format is supported. `Rows::simple` writes a table as comma-separated lines without headings.
+//! [`Printable`] has a method for each format of `--write-out`. The method `rows` is for the format `table`. The method
+//! `fields` returns true if the response supports the format `fields`. `Rows::simple` writes a table as comma-separated
+//! lines without headings.
 
 use super::json::Value;
 use super::{Json, Printable, Rows, TextOutput};
@@ -24,6 +25,7 @@ pub(crate) struct Preformatted<M> {
 
 impl<M: Message + Value> Printable for Preformatted<M> {
     fn simple(&self, out: &mut TextOutput) {
+        // Unlike `line`, `part` appends no newline.
         out.part(format_args!("{}", self.text));
     }
 

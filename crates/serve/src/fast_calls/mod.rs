@@ -1,6 +1,6 @@
-//! The frequent calls of the client port: keys and values, watches, and lease renewals. They are
-//! fast calls of the `http2` crate ([`http2::Handler`]): they need no task for each call, and
-//! stored records are sent without decoding them. All other calls are handled by
+//! Handles the most frequent calls of the client port: keys and values, watches, and lease renewals. The code calls
+//! them *fast calls* or *frequent calls*; both terms mean the same methods. They use [`http2::Handler`], so they need
+//! no task for each call, and stored records are sent without decoding them. All other calls are handled by
 //! `grpc/transport.rs`.
 //!
 //! `connection.rs` creates one [`Calls`] for each HTTP/2 connection. The `http2` crate calls it in
@@ -14,7 +14,7 @@ mod unary;
 mod watch;
 
 use crate::caller::{Caller, LEADER_FIELD, TOKEN_FIELDS};
-use crate::grpc::call;
+use crate::grpc::call::Call as AdmittedCall;
 use crate::grpc::encode::CallResponse;
 use crate::grpc::handler::malformed;
 use crate::grpc::resources::Resources;
@@ -35,9 +35,9 @@ use watch::Watch;
 /// their positions in this list.
 pub(crate) const HEADER_FIELDS: &[&str] =
     &[LEADER_FIELD, "client-api-version", TOKEN_FIELDS[0], TOKEN_FIELDS[1]];
-const HAS_LEADER: usize = 0;
-const CLIENT_API_VERSION: usize = 1;
-const TOKENS: [usize; 2] = [2, 3];
+const LEADER_FIELD_INDEX: usize = 0;
+const VERSION_FIELD_INDEX: usize = 1;
+const TOKEN_FIELD_INDEXES: [usize; 2] = [2, 3];
 
 /// Handles the frequent calls of one connection, and counts them.
 pub(crate) struct Calls {
@@ -82,7 +82,7 @@ impl Calls {
         if !self.resources.server().is_auth_enabled() {
             return None;
         }
-        let Some(token) = TOKENS.iter().find_map(|index| head.named(*index)) else {
+        let Some(token) = TOKEN_FIELD_INDEXES.iter().find_map(|index| head.named(*index)) else {
             let is_behind_gateway = self.caller.is_behind_gateway(header_names(head));
             return is_behind_gateway.then(|| Arc::new(self.caller.without_certificate()));
         };
@@ -99,7 +99,7 @@ impl Calls {
     /// Returns the caller of a stream. Unlike `caller_of`, this also reads the token while authentication is disabled,
     /// because it can be enabled while the stream is open.
     fn caller_of_stream(&self, head: &Head<'_>, needs_leader: bool) -> Caller {
-        let caller = match TOKENS.iter().find_map(|index| head.named(*index)) {
+        let caller = match TOKEN_FIELD_INDEXES.iter().find_map(|index| head.named(*index)) {
             Some(token) => self.caller.with_token(token),
             None if self.caller.is_behind_gateway(header_names(head)) => {
                 self.caller.without_certificate()
@@ -117,13 +117,13 @@ impl Calls {
         &'a self,
         call: &'a mut Call,
         serializable: bool,
-    ) -> Result<call::Call<'a>, Status> {
+    ) -> Result<AdmittedCall<'a>, Status> {
         if !self.resources.server().is_learner() || call.method.is_served_by_learner(serializable) {
             self.counts.count_request(call.method, call.version);
             call.started = Some(self.counts.call_started(call.method));
         }
         let caller = call.caller.as_deref().unwrap_or(&self.caller);
-        call::Call::admit_frequent(&self.resources, caller, call.method, serializable)
+        AdmittedCall::admit_frequent(&self.resources, caller, call.method, serializable)
     }
 
     /// Starts a unary call: decodes its request, calls `admit`, and passes the admitted call and the request to
@@ -134,7 +134,7 @@ impl Calls {
         message: Bytes,
         responder: Responder<CallResponse>,
         serializable: impl FnOnce(&T) -> bool,
-        execute: impl FnOnce(call::Call<'_>, T, Responder<CallResponse>),
+        execute: impl FnOnce(AdmittedCall<'_>, T, Responder<CallResponse>),
     ) {
         let Ok(request) = T::decode(message) else {
             return responder.finish(malformed());
@@ -154,8 +154,8 @@ fn header_names<'a>(head: &Head<'a>) -> impl Iterator<Item = &'a [u8]> {
     head.iter().map(|(name, _)| name)
 }
 
-/// Returns false, for all requests other than ranges. Here, `serializable` only decides whether a learner serves the
-/// request, and learners serve no puts, deletions or transactions.
+/// Always returns false. This is the argument `serializable` of `Calls::start` for puts, deletions and transactions.
+/// That argument only decides whether a learner serves the request, and learners serve none of these.
 fn never_serializable<T>(_: &T) -> bool {
     false
 }
@@ -170,17 +170,18 @@ impl Handler for Calls {
         if !method.is_unary() && server.is_learner() {
             return Route::Reject(api::Error::NotSupportedForLearner.into());
         }
-        let needs_leader = head.named(HAS_LEADER) == Some(b"true");
+        let needs_leader = head.named(LEADER_FIELD_INDEX) == Some(b"true");
         let lacks_leader = needs_leader && !server.has_leader();
-        let version = self.counts.version(head.named(CLIENT_API_VERSION));
+        let version = self.counts.version(head.named(VERSION_FIELD_INDEX));
         if lacks_leader {
             // Compat: this counts as a client request, but not as a started call.
             self.counts.count_request(method, version);
             return Route::Reject(api::Error::NoLeader.into());
         }
         if method.is_unary() && head.is_compressed() {
-            // Compressing a large response takes long. Here, this would delay the other calls of the
-            // connection, so the service handles the call in its own task.
+            // A client that announces compression for its request also receives a compressed response. Compressing a
+            // large response here would delay the other calls of the connection, so the service handles the call in its
+            // own task.
             return Route::Service;
         }
         let local_address = self.caller.connection.local_address();

@@ -1,5 +1,8 @@
 //! Range requests: the permission check, the memory budget (`budget.rs`), the read, metrics and logs. `kv.rs` creates a
 //! [`PendingRange`], and `read.rs` calls its two steps: `prepare`, which may wait, and `execute`.
+//!
+//! `prepare` can run twice for one request. `read.rs` first polls it once. If it has to wait, `read.rs` drops the
+//! future, and calls `prepare` again in a task.
 
 use crate::budget::{Connection, MemoryNeed, MemoryShare, SMALL_RESPONSE_BYTES};
 use crate::caller::Caller;
@@ -34,8 +37,9 @@ pub(super) struct PendingRange {
     in_parts: bool,
     /// The user who sent the request. `prepare` sets this field.
     identity: Identity,
-    /// The memory that a large response needs; `None` before it was computed. Its `bytes_if_read_in_parts` is `Some`
-    /// only if the response is sent in parts. It covers the locations of the records, and twice the largest record.
+    /// The memory that a large response needs; `None` before it was computed. `bytes_if_read_in_parts` is `Some`
+    /// only if the response is sent in parts. That number is the size of the locations of all records, plus twice the
+    /// size of the largest record, because reading a record needs a copy of it.
     memory: Option<RangeMemory>,
     timer: ReadTimer,
     slow_log: SlowRequestLog,
@@ -45,8 +49,8 @@ pub(super) struct PendingRange {
 pub(super) enum PreparedRange {
     /// A small response, or an error.
     Result(mvcc::Result<RangeResult>),
-    /// A share of the memory budget for a large response. If the response is sent in parts, there is also a turn, which
-    /// is held while the records are located. A turn is a permit of the semaphore that limits concurrent large reads.
+    /// A share of the memory budget for a large response. If the response is sent in parts, there is also a `Turn`: a
+    /// permit of the semaphore that limits concurrent work on such responses. It is held while the records are located.
     Memory(MemoryShare, Option<Turn>),
 }
 
@@ -76,8 +80,8 @@ impl Read for PendingRange {
             resources.server.auth().check_read(self.identity.info(), key, range_end)?;
         }
         let memory = match self.memory {
-            // `Resources::read` has dropped an earlier call of `prepare`, which had to wait for memory or a turn. That
-            // call has already computed the size.
+            // This is the second call of `prepare`. The first call has computed the size, and its future was dropped
+            // because it had to wait for memory or a turn.
             Some(memory) => memory,
             None => {
                 let query = apply::range_query(&self.request);
@@ -90,15 +94,16 @@ impl Read for PendingRange {
                 }
             }
         };
-        let index_bytes = memory.bytes_if_read_in_parts.filter(|_| self.in_parts);
-        self.memory = Some(RangeMemory { bytes_if_read_in_parts: index_bytes, ..memory });
-        let need = match index_bytes {
+        let bytes_if_read_in_parts = memory.bytes_if_read_in_parts.filter(|_| self.in_parts);
+        self.memory = Some(RangeMemory { bytes_if_read_in_parts, ..memory });
+        let need = match bytes_if_read_in_parts {
+            // The "index" of `index_bytes` is the list of the locations of the records.
             Some(index_bytes) => MemoryNeed::Parts { bytes: memory.complete_bytes, index_bytes },
             None => MemoryNeed::Whole(memory.complete_bytes),
         };
         let share = resources.reserve_memory(need, &caller.connection).await?;
-        // Wait for a turn, because many large reads at the same time would delay small calls.
-        let turn = match index_bytes {
+        // Many large reads at the same time would delay small calls. `next` waits for a permit of the semaphore.
+        let turn = match bytes_if_read_in_parts {
             Some(_) => Some(resources.turns.clone().next().await),
             None => None,
         };
@@ -224,8 +229,9 @@ impl PendingRange {
         let (sender, prefix) = (sender(connection, &self.identity), range_prefix(&self.request));
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
-            // The last two arguments: the request was slow, and has deleted no keys.
-            resources.usage.completed(sender, prefix, true, 0);
+            // `completed` counts only slow requests and deleted keys, so a fast range does not need the call.
+            let (is_slow, deleted_keys) = (true, 0);
+            resources.usage.completed(sender, prefix, is_slow, deleted_keys);
         }
         // Record the durations in the metrics, whether or not the request was slow.
         slow_requests::range(server, elapsed, result.is_ok());

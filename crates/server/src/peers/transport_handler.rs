@@ -24,8 +24,8 @@ impl RaftHandler {
     fn report(&self, input: Input) {
         if let Some(shared) = self.shared.upgrade() {
             // If the queue is full, the report of an unreachable peer is lost, and the next failure causes another
-            // report. The result of a snapshot transfer is reported only once, so the queue accepts it even when it is
-            // full.
+            // report. The result of a snapshot transfer is reported only once, so `Inbox::try_send` exempts
+            // `Input::SnapshotSent` from the limit of the queue.
             let _ = shared.inbox.try_send(input);
         }
     }
@@ -130,6 +130,7 @@ impl peer::Raft for RaftHandler {
         self.report(Input::Unreachable(id));
     }
 
+    /// Reports that the process of the peer has probably exited. The peer is still a member of the cluster.
     fn report_gone(&self, id: u64) {
         if let Some(shared) = self.shared.upgrade() {
             shared.report_exited(id);
@@ -144,12 +145,14 @@ impl peer::Raft for RaftHandler {
         self.report(Input::SnapshotSent { to: id, status });
     }
 
+    /// Stops the local member, because a peer has reported that this member was removed from the cluster.
     fn removed(&self) {
         if let Some(shared) = self.shared.upgrade() {
             shared.stop_removed();
         }
     }
 
+    /// Records traffic with a peer in the metrics.
     fn note(&self, peer: u64, traffic: Traffic) {
         if let Some(shared) = self.shared.upgrade() {
             shared.metrics.peers.record(peer, traffic);

@@ -62,6 +62,7 @@ fn only_complete_backups_are_saved() {
             "only the previous backup remains"
         );
     }
+    // With `LoseRequest`, the server closes the connection without a response.
     test_server.server.set_next_outcome("Snapshot", Outcome::LoseRequest);
     assert_eq!(save().code, INTERRUPTED);
     assert_eq!(fs::read_dir(&folder).expect("the folder is readable").count(), 1);
@@ -174,6 +175,7 @@ fn a_server_that_sends_no_data_is_reported_after_the_command_timeout() {
     let test_server = TestServer::start();
     let folder = tempfile::tempdir().expect("the temporary folder is created");
     let file = folder.path().join("backup.db").display().to_string();
+    // With `Ignore`, the server keeps the connection open, and never responds.
     test_server.server.set_next_outcome("Snapshot", Outcome::Ignore);
     let result = test_server.run(&["snapshot", "save", &file, "--command-timeout", "50ms"], "");
     assert!(
@@ -214,7 +216,8 @@ async fn by_default_a_backup_has_no_time_limit() {
     let file = folder.path().join("backup.db").display().to_string();
     let (mut call, _) = call(&format!("snapshot save {file} --endpoints {address}"));
     let disconnecting = async {
-        // While this loop keeps the runtime busy, tokio does not advance the paused clock to the next timer.
+        // Wait until the server has received the request. The loop yields instead of sleeping, because an idle runtime
+        // would advance the paused clock, and a timeout could expire before the request arrives.
         while server.requests::<SnapshotRequest>("Snapshot").is_empty() {
             yield_now().await;
         }

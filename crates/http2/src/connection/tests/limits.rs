@@ -34,8 +34,9 @@ fn half_closed_streams_are_limited() {
     assert_eq!(peer.sent(), []);
 }
 
-/// The server can reset more streams than `CLOSING_STREAMS_MAX` lets it remember, even if the client cancels nothing.
-/// Frames that were already in transit on the forgotten streams must not end the connection.
+/// `CLOSING_STREAMS_MAX` also limits a second list: the ids of the streams that the server has reset. The server's own
+/// errors can overflow this list, without any fault of the client. So frames that were already in transit must not end
+/// the connection, even if their stream is no longer in the list.
 #[test]
 fn late_frames_of_any_reset_stream_are_ignored() {
     let _limit = CLOSING_STREAMS_MAX.set(2);
@@ -153,7 +154,8 @@ fn responses_are_queued_when_the_output_is_full() {
 
 #[test]
 fn queued_responses_fill_the_output_to_its_limit() {
-    // With an output limit of 1 byte, all DATA is queued first. `fill_output` moves it until the output has 100 bytes.
+    // The tested limit is `OUTPUT_FILL_BYTES`: `fill_output` moves queued DATA to the output until the output has 100
+    // bytes. `OUTPUT_BYTES_MAX` is 1 only to make `send_bytes` queue all DATA. It does not apply to `fill_output`.
     let _limits = [OUTPUT_BYTES_MAX.set(1), OUTPUT_FILL_BYTES.set(100)];
     // The HEADERS frame has 10 bytes, and the first DATA frame 9 + `first`. So 81 bytes reach the limit of 100.
     for (first, queued) in [(80, 0), (81, 1)] {

@@ -7,8 +7,9 @@ use mvcc::Progress;
 use std::sync::Mutex;
 use testkit::Rng;
 
-/// The number of clients. Client `n` has the stream with id `10 + n`, because `Watching::start` already opens stream 1.
-const STREAMS: u64 = 3;
+/// The number of clients. Client `n` has one stream, with the id `10 + n`. The offset 10 is arbitrary: it only avoids
+/// the id 1, which `Watching::start` already uses.
+const CLIENTS: u64 = 3;
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// A client that reads now and then.
@@ -18,11 +19,11 @@ struct Client {
     /// The watchers that the client has requested and for which it has read no response yet, oldest first. `None` for a
     /// request that must be rejected.
     requested: VecDeque<Option<WatchOptions>>,
-    watchers: BTreeMap<i64, Expected>,
+    watchers: BTreeMap<i64, ModelWatcher>,
 }
 
 /// A watcher as its client tracks it: which events it must receive, and how many it has received.
-struct Expected {
+struct ModelWatcher {
     options: WatchOptions,
     /// The first revision that the watcher watches.
     from: i64,
@@ -59,7 +60,7 @@ impl WatchOutbox for Outbox {
 /// The state of the test for one seed.
 struct Run {
     random: Rng,
-    /// The store and the watch stage.
+    /// The test fixture of `hub/tests.rs`, which contains the store and the watch stage.
     watching: Watching,
     clients: Vec<Client>,
     /// The model: all events so far, including compacted ones.
@@ -73,7 +74,7 @@ struct Run {
 impl Run {
     fn new(seed: u64) -> Self {
         let (mut random, mut watching) = (Rng::new(seed), Watching::start());
-        let clients = (0..STREAMS).map(|id| {
+        let clients = (0..CLIENTS).map(|id| {
             let items = Arc::<Mutex<VecDeque<WatchItem>>>::default();
             let items_max = 1 + random.below(4);
             let outbox = Outbox { items: Arc::clone(&items), items_max };
@@ -94,12 +95,12 @@ impl Run {
             41..=43 => self.compact(),
             44..=46 => self.replace_store(),
             47..=49 => {
-                let id = 10 + self.random.below(STREAMS);
+                let id = 10 + self.random.below(CLIENTS);
                 self.watching.stage.hub.command(id, Command::Progress);
                 self.watching.stage.hub.send_periodic_progress(id);
             }
             50 if self.random.one_in(3) => {
-                self.watching.stage.hub.close(10 + self.random.below(STREAMS));
+                self.watching.stage.hub.close(10 + self.random.below(CLIENTS));
             }
             _ => {
                 self.watching.stage.catch_up();
@@ -234,10 +235,10 @@ impl Run {
             let has_ended = Arc::strong_count(&client.items) == 1;
             assert!(has_ended || client.requested.is_empty(), "a request has no response");
             for (id, watcher) in &client.watchers {
-                let expected = watcher.events(&self.history).len();
+                let total = watcher.events(&self.history).len();
                 assert!(
-                    has_ended || watcher.is_canceled || watcher.received == expected,
-                    "watcher {id} has received {} of {expected} events",
+                    has_ended || watcher.is_canceled || watcher.received == total,
+                    "watcher {id} has received {} of {total} events",
                     watcher.received
                 );
             }
@@ -256,7 +257,7 @@ impl Client {
                 let from = if start == 0 { revision + 1 } else { start };
                 let complete_to = from - 1;
                 let watcher =
-                    Expected { options, from, received: 0, complete_to, is_canceled: false };
+                    ModelWatcher { options, from, received: 0, complete_to, is_canceled: false };
                 self.watchers.insert(watch_id, watcher);
             }
             WatchItem::Events { watch_id, events: sent, .. } => {
@@ -316,7 +317,7 @@ impl Client {
     }
 }
 
-impl Expected {
+impl ModelWatcher {
     /// Returns all events that the watcher must receive, in order.
     fn events(&self, history: &[Event]) -> Vec<Event> {
         let WatchOptions { key, range_end, no_put, no_delete, .. } = &self.options;
