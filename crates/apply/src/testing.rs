@@ -33,6 +33,7 @@ impl StateMachine {
     /// Applies and commits one request, and returns the result that a client waiting on this member would receive.
     pub(crate) fn apply_request(&mut self, request: &InternalRaftRequest) -> AppliedRequest {
         let entry = self.next_entry(request.encode_to_vec());
+        // `|_| true`: a client of this member waits for the request, whatever its id.
         let applied = self.apply(&entry, |_| true).expect("the entry is valid");
         self.commit(entry.index(), entry.term());
         applied.expect("the entry contains a request")

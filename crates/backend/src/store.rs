@@ -3,20 +3,21 @@
 //! A commit turns the changes since the previous commit into a frame, which also contains the commit's raft index. Only
 //! a very large commit has several frames. After a crash, a frame is either complete or absent. No function here
 //! accesses the disk: frames stay in memory (the overlay), where readers see them, until the
-//! [`Flusher`](crate::Flusher) has written them.
+//! [`Flusher`](crate::Flusher) has written them. `Store` assigns the segment and the offset of each record itself, so
+//! `put` can return the record's location before the record is written.
 //!
-//! The location of a record is known when it is appended. A segment ends when it has reached
-//! [`Options::segment_bytes`](crate::Options::segment_bytes), or earlier if [`Store::end_segment`] finds that enough of
-//! its records are unused, so that the [`Compactor`](crate::Compactor) can remove them. The first frame of the next
-//! segment is a checkpoint, a copy of the *small buckets*, which are all buckets except the one with the revisions. A
-//! segment with a large checkpoint is longer ([`full_bytes`]).
+//! A segment ends when it has reached [`Options::segment_bytes`](crate::Options::segment_bytes), or earlier if
+//! [`Store::end_segment`] finds that enough of its records are unused, so that the [`Compactor`](crate::Compactor) can
+//! remove them. The first frame of the next segment is a checkpoint, a copy of the *small buckets*, which are all
+//! buckets except the one with the revisions. A segment with a large checkpoint is longer ([`full_bytes`]).
 //!
 //! A commit has no maximum size, because a single request can delete all keys. If it is larger than
 //! [`Options::commit_part_bytes`](crate::Options::commit_part_bytes), it continues in the next segment. Its frames
 //! before the last one are called *parts*. They have the raft position of the previous commit, because only the last
-//! frame completes the commit. If the last frame is missing at the next start, [`crate::open()`] removes the parts.
+//! frame completes the commit. If the last frame is missing at the next start, [`crate::open()`] removes the parts. It
+//! also removes the segments that start within the commit, because their checkpoints can contain uncommitted changes.
 
-use crate::frame::{FrameBuilder, FrameKind, HEAD_BYTES, RaftPosition, location, usize_of};
+use crate::frame::{self, FrameBuilder, FrameKind, RaftPosition, location, usize_of};
 use crate::record::{self, Kind};
 use crate::segment;
 use crate::shared::{Shared, UnwrittenFrame};
@@ -142,16 +143,16 @@ impl Store {
     }
 
     /// Ends the current segment if its unused records have at least `unused_min` bytes and are at least `percent`
-    /// percent of it. A rewrite can then remove them. Otherwise, they would take up space until the segment is full,
-    /// because only segments that have ended are rewritten. Returns true if the segment ends. The next commit then
-    /// starts a new one.
+    /// percent of it. The `Compactor` can then remove them. Otherwise, they would take up space until the segment is
+    /// full, because the `Compactor` only processes segments that have ended. Returns true if the segment ends. The
+    /// next commit then starts a new one.
     ///
     /// Call this between a commit and the next change. While there are uncommitted changes, the call has no effect.
     pub fn end_segment(&mut self, unused_min: u64, percent: u64) -> bool {
         let unused = self.shared.unused_in(self.segment);
         let is_enough =
             unused >= unused_min.max(1) && unused * 100 >= u64::from(self.offset) * percent;
-        self.ended |= is_enough && self.frame.len() == HEAD_BYTES;
+        self.ended |= is_enough && self.frame.len() == frame::HEAD_BYTES;
         self.ended
     }
 
@@ -187,7 +188,7 @@ impl Store {
     /// Starts a new segment with a checkpoint, if the current segment is full, has ended, or has no frames yet. Does
     /// nothing if the frame already has records, because a frame is in a single segment.
     fn begin_segment_if_needed(&mut self) {
-        let is_frame_empty = self.frame.len() == HEAD_BYTES;
+        let is_frame_empty = self.frame.len() == frame::HEAD_BYTES;
         let has_space = self.offset > 0 && self.offset < self.full_bytes && !self.ended;
         if !is_frame_empty || has_space {
             return;
@@ -203,6 +204,7 @@ impl Store {
             frame.push(Kind::Set(bucket), key, value);
         }
         let records = frame.records();
+        // The checkpoint is the first frame of its segment, so there are no synced frames before it.
         let synced_bytes = 0;
         let start = self.frame_start();
         let bytes = frame.finish(FrameKind::Checkpoint, start, synced_bytes, self.position);
@@ -213,6 +215,8 @@ impl Store {
     /// Finishes the frame and makes it visible to readers.
     fn finish_frame(&mut self, kind: FrameKind) {
         let records = self.frame.records();
+        // The frame records the synced length of its segment. With it, `open` distinguishes damage to synced data from
+        // a write that a power failure has interrupted.
         let synced_bytes = self.shared.durable_in(self.segment);
         let bytes = self.frame.finish(kind, self.frame_start(), synced_bytes, self.position);
         self.push(kind, records, bytes);

@@ -18,8 +18,8 @@ pub struct Flag {
     pub default: &'static str,
     /// A description in one line.
     pub about: &'static str,
-    /// For a flag of a group (a command with subcommands): whether all subcommands accept the flag too. An environment
-    /// variable can set such a flag.
+    /// Applies to a flag of a group (a command with subcommands), and has two effects: all subcommands accept the flag
+    /// too, and an environment variable can set it for them.
     pub is_shared: bool,
     /// The values that shell completion suggests. The parser accepts other values too, so the command must validate the
     /// value itself.
@@ -170,7 +170,7 @@ fn split_list(text: &str) -> Result<Vec<String>, String> {
         |column: usize, what: &str| Err(format!("parse error on line 1, column {column}: {what}"));
     let mut parts = Vec::new();
     let mut rest = text;
-    // `text` never changes, so this condition only makes an empty text an empty list. `break` ends the loop.
+    // An empty `text` skips the loop, and is an empty list. Otherwise, the loop runs until `break` or an error.
     while !text.is_empty() {
         let Some(mut quoted) = rest.strip_prefix('"') else {
             let (part, after) = rest.split_once(',').map_or((rest, None), |(p, a)| (p, Some(a)));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_split_as_csv_with_gos_errors() {
+    fn lists_are_split_as_csv_with_the_error_texts_of_go() {
         let check = |text, want: &[&str]| assert_eq!(split_list(text).expect(text), want);
         check("", &[]);
         check("a,b", &["a", "b"]);

@@ -1,5 +1,5 @@
-//! The task of a request that is not a fast call (see `lib.rs`), and therefore goes to the
-//! `Service`. `driver/service.rs` starts the task. It waits for the response of the service, and
+//! The task of a request that goes to the `Service`. (The other requests are *fast calls*, which a `Handler` processes
+//! within the connection's task.) `driver/service.rs` starts the task. It waits for the response of the service, and
 //! adds its header fields, body and trailers to the outbox, from which the connection's task sends them.
 //!
 //! - When the stream is closed, the task drops the service's future or the response's body, and
@@ -34,8 +34,8 @@ where
         let (parts, body) = response.into_parts();
         send_response(parts, body, &responder, omit_body).await;
     }
-    // Without `mark_status_handled`, dropping the responder resets the stream. So a panic of the service, which skips
-    // this line, resets the stream.
+    // By default, dropping the responder resets the stream. This call disables the reset, and does not affect the HTTP
+    // status. A panic of the service skips the call, and therefore resets the stream.
     responder.mark_status_handled();
 }
 
@@ -107,6 +107,7 @@ async fn until_closed<M: ResponseMessage, T>(
         if let Poll::Ready(value) = poll(cx) {
             return Poll::Ready(Some(value));
         }
+        // `wake_when_closed` returns true while the stream is open.
         if responder.wake_when_closed(cx.waker()) { Poll::Pending } else { Poll::Ready(None) }
     })
     .await

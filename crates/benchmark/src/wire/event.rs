@@ -1,4 +1,4 @@
-//! The events that reading from a connection produces for its gRPC calls: received messages, and the end of a call.
+//! Events of the gRPC calls on a connection: a received message, or the end of a call. Socket reads produce them.
 
 use api::Code;
 use std::fmt;
@@ -26,7 +26,7 @@ pub(crate) struct Event {
 pub(crate) enum EventKind {
     /// A received message, as its start and end offset in `Events::bytes`. [`Events::message`] returns its content.
     Message(usize, usize),
-    /// The length in bytes of a received message, for calls that discard the content of their messages.
+    /// One received message of a call that discards the content of its messages. The value is its length in bytes.
     Counted(u64),
     /// The end of the call. No further event of this call follows.
     Ended(Result<(), Failure>),

@@ -2,6 +2,9 @@
 //!
 //! Pages have 4096 bytes, unless a test sets another size. Pages 0 and 1 are the meta pages, so the first leaf is page
 //! 2. The arguments of `header` are the page's id, its kind, its number of elements, and its overflow.
+//!
+//! A *slot* is a unit of 4096 bytes in the file. A large page occupies several slots, and its *overflow* is the number
+//! of slots after the first.
 
 use super::*;
 use crate::page::{Header, Page, PageKind, Position, header};
@@ -89,7 +92,7 @@ fn pages_are_filled_to_nine_tenths() {
     assert_eq!(header_of(&file, 4), header(4, PageKind::Branch, 2, 0));
 }
 
-/// Each item alone would occupy two page slots. A leaf receives further items until at most an eighth of its bytes is
+/// Each item alone would occupy two slots. A leaf receives further items until at most an eighth of its bytes is
 /// padding, which is the case with 7 items in 8 slots.
 #[test]
 fn items_that_would_leave_pages_half_empty_share_a_leaf() {
@@ -102,7 +105,7 @@ fn items_that_would_leave_pages_half_empty_share_a_leaf() {
 
 #[test]
 fn a_very_large_item_has_a_leaf_of_its_own() {
-    // `b` needs 17 page slots, and a shared leaf may have only 16. `c` nearly fills its page, so `d` starts a new leaf.
+    // `b` needs 17 slots, and a shared leaf may have only 16. `c` nearly fills its page, so `d` starts a new leaf.
     let file = written(&mut list(&[("a", 5), ("b", 16 * 4096), ("c", 4000), ("d", 5)]));
     assert_eq!(header_of(&file, 2), header(2, PageKind::Leaf, 1, 0));
     assert_eq!(header_of(&file, 3), header(3, PageKind::Leaf, 1, 16));
@@ -111,11 +114,12 @@ fn a_very_large_item_has_a_leaf_of_its_own() {
 }
 
 #[test]
-fn every_branch_has_at_least_two_children_and_their_first_keys() {
+fn every_branch_has_at_least_two_children_and_stores_the_first_key_of_each() {
     let long = |n: usize| format!("{n:04}{}", "k".repeat(1500));
     let longest = |n: usize| format!("{n:04}{}", "k".repeat(30_000));
     for item_count in 1..40 {
-        // A long key can be the last one of a branch with many short keys.
+        // With mixed keys, the first branch is full with two children, because its first key exceeds a slot. The next
+        // branch has short keys, but must not be left with a single child either.
         let mixed = |n: usize| if n.is_multiple_of(7) { longest(n) } else { format!("{n:04}") };
         let short = |n: usize| format!("{n:04}");
         for key in [&long as &dyn Fn(usize) -> String, &longest, &mixed, &short] {

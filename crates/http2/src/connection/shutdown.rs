@@ -76,9 +76,10 @@ impl<T: StreamData> Connection<T> {
         self.put_go_away(self.last_id, Reason::NO_ERROR, b"");
     }
 
-    /// Returns true if the connection can be closed once its output is sent: it has failed, or it has no open streams
-    /// and will receive no further requests. As a side effect, sends the second GOAWAY if the client has acknowledged
-    /// the ping.
+    /// Advances the shutdown, and returns true if the connection can be closed once its output is sent.
+    ///
+    /// First sends the second GOAWAY if the client has acknowledged the ping. The connection can be closed if it has
+    /// failed, or if it has no open streams and will receive no further requests.
     pub(crate) fn is_done(&mut self) -> bool {
         if matches!(self.shutdown.stage, Stage::Acknowledged) {
             self.send_final_goaway();

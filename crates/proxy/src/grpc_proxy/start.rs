@@ -1,5 +1,5 @@
-//! Reads the flags of `grpc-proxy start`, and runs the proxy. A `Call` in this file is the parsed command line, not a
-//! gRPC call.
+//! Reads the flags of `grpc-proxy start`, and runs the proxy. The parameter `cli` is the parsed command line
+//! (`ctl::Call`). In all other names in this file, "call" means a gRPC call.
 
 use super::accept::accept;
 use super::keys::KeyViews;
@@ -29,29 +29,31 @@ const LEASING_SECONDS: i64 = 60;
 pub(crate) const NO_EFFECT: &str = "no effect";
 
 /// Runs the command.
-pub(crate) fn start(call: &mut Call) -> Result<(), Exit> {
-    ctl::block_on(run(call))
+pub(crate) fn start(cli: &mut Call) -> Result<(), Exit> {
+    ctl::block_on(run(cli))
 }
 
 /// Runs the proxy until it is stopped.
-async fn run(call: &mut Call) -> Result<(), Exit> {
-    let registry_flags = registry_flags(call)?;
-    let command_and_parents = &call.path;
+async fn run(cli: &mut Call) -> Result<(), Exit> {
+    let registry_flags = registry_flags(cli)?;
+    let command_and_parents = &cli.path;
     for flag in command_and_parents.iter().flat_map(|command| command.flags) {
         let has_effect = flag.about != NO_EFFECT;
-        if !has_effect && call.is_set(flag.name) {
+        if !has_effect && cli.is_set(flag.name) {
             tracing::info!(setting = flag.name, "setting has no effect");
         }
     }
-    let member_options = tls::member_options(call)?;
+    // TLS for the connections from the proxy to the members.
+    let member_options = tls::member_options(cli)?;
     let is_secure = tls::uses_tls(&member_options);
-    let security = tls::client_security(call)?;
+    // TLS for the connections from clients to the proxy.
+    let security = tls::client_security(cli)?;
     let dialer = Dialer::for_http2(&member_options).map_err(failed)?;
     let http1_dialer = Dialer::new(&member_options).map_err(failed)?;
-    let metrics_address = metrics_address(call, &security)?;
-    let addresses = member_addresses(call, is_secure).await?;
+    let metrics_address = metrics_address(cli, &security)?;
+    let addresses = member_addresses(cli, is_secure).await?;
     let endpoints: Vec<String> = addresses.iter().map(Address::to_string).collect();
-    let members = Members::new(addresses, dialer, http1_dialer, keep_alive(call));
+    let members = Members::new(addresses, dialer, http1_dialer, keep_alive(cli));
     let config = || Config::new(endpoints.iter().cloned());
     let client = connect(config(), &member_options)?;
     let call_client = connect_for_calls(config(), &member_options)?;
@@ -59,7 +61,7 @@ async fn run(call: &mut Call) -> Result<(), Exit> {
     // lags behind. The proxy needs these replies for the watches that it serves. So the registry's watch gets its own
     // `Client`, and thereby its own stream.
     let registry_client = connect(config(), &member_options)?;
-    let keys = key_views(call, client, call_client.clone()).await?;
+    let keys = key_views(cli, client, call_client.clone()).await?;
     let metrics_listener = match metrics_address {
         Some(address) => {
             let security = if address.secure { security.clone() } else { Security::Plain };
@@ -67,25 +69,26 @@ async fn run(call: &mut Call) -> Result<(), Exit> {
         }
         None => None,
     };
-    let address = call.text("listen-addr");
+    let address = cli.text("listen-addr");
     let listener = listen(&Endpoint::Tcp(address.to_owned()), security).await?;
-    let registry = Arc::new(Registry::new(call.text("advertise-client-url")));
+    let registry = Arc::new(Registry::new(cli.text("advertise-client-url")));
     // The ports are open, so clients that find the proxy in the registry can connect.
     if let Some((prefix, seconds)) = registry_flags {
         let registry_keys = RegistryKeys { namespace: keys.namespace.clone(), prefix };
         let registration =
             Arc::clone(&registry).register(keys.client.clone(), registry_keys.clone(), seconds);
         tokio::spawn(boxed(registration));
-        let following = Arc::clone(&registry).follow(registry_client.clone(), registry_keys);
-        tokio::spawn(boxed(following));
+        let registry_watch = Arc::clone(&registry).follow(registry_client.clone(), registry_keys);
+        tokio::spawn(boxed(registry_watch));
     }
     let (counters, watches) = (Arc::default(), Mutex::default());
     let proxy = Arc::new(Proxy { members, keys, registry, counters, watches });
-    let sync_interval = call.duration("endpoints-auto-sync-interval");
+    let sync_interval = cli.duration("endpoints-auto-sync-interval");
     if !sync_interval.is_zero() {
         let other_clients = vec![call_client, registry_client];
-        let following = follow_members(Arc::clone(&proxy), other_clients, sync_interval, is_secure);
-        tokio::spawn(boxed(following));
+        let endpoint_sync =
+            follow_members(Arc::clone(&proxy), other_clients, sync_interval, is_secure);
+        tokio::spawn(boxed(endpoint_sync));
     }
     if let Some(listener) = metrics_listener {
         tokio::spawn(boxed(accept(listener, Arc::clone(&proxy), Port::Metrics)));
@@ -105,8 +108,8 @@ async fn listen(endpoint: &Endpoint, security: Security) -> Result<Listener, Exi
 
 /// Returns the key prefix of the registry, and the time to live of this proxy's entry in seconds. The registry is the
 /// list of all proxies, stored as keys in the cluster (`registry.rs`). Returns `None` if this proxy does not register.
-fn registry_flags(call: &Call) -> Result<Option<(String, i64)>, Exit> {
-    let (prefix, seconds) = (call.text("resolver-prefix"), call.number("resolver-ttl"));
+fn registry_flags(cli: &Call) -> Result<Option<(String, i64)>, Exit> {
+    let (prefix, seconds) = (cli.text("resolver-prefix"), cli.number("resolver-ttl"));
     if prefix.is_empty() {
         return match seconds {
             ..=0 => Ok(None),
@@ -116,15 +119,15 @@ fn registry_flags(call: &Call) -> Result<Option<(String, i64)>, Exit> {
     if seconds < 1 {
         return Err(Exit::error(format!("invalid resolver-ttl {seconds}")));
     }
-    if call.text("advertise-client-url").is_empty() {
+    if cli.text("advertise-client-url").is_empty() {
         return Err(Exit::error("invalid advertise-client-url \"\""));
     }
     Ok(Some((prefix.to_owned(), seconds)))
 }
 
 /// Returns the address of the additional port for monitoring pages, if there is one.
-fn metrics_address(call: &Call, security: &Security) -> Result<Option<Address>, Exit> {
-    let address = match call.text("metrics-addr") {
+fn metrics_address(cli: &Call, security: &Security) -> Result<Option<Address>, Exit> {
+    let address = match cli.text("metrics-addr") {
         "" => return Ok(None),
         url => listen_url("metrics-addr", url)?,
     };
@@ -138,23 +141,26 @@ fn metrics_address(call: &Call, security: &Security) -> Result<Option<Address>, 
 
 /// Returns the addresses of the members, from the flags or from DNS. `is_secure` selects TLS for endpoints without a
 /// scheme.
-async fn member_addresses(call: &Call, is_secure: bool) -> Result<Vec<Address>, Exit> {
-    let endpoints = match call.text("discovery-srv") {
-        "" => without_empty(call.list("endpoints")),
+async fn member_addresses(cli: &Call, is_secure: bool) -> Result<Vec<Address>, Exit> {
+    let endpoints = match cli.text("discovery-srv") {
+        "" => without_empty(cli.list("endpoints")),
         domain => {
             let (suffix, allow_insecure) =
-                (call.text("discovery-srv-name"), call.switch("insecure-discovery"));
+                (cli.text("discovery-srv-name"), cli.switch("insecure-discovery"));
             ctl::discover(domain, suffix, allow_insecure).await?
         }
     };
     endpoints.iter().map(|text| parse_endpoint(text, is_secure)).collect()
 }
 
-/// Returns the views through which clients access keys. Flags select each of them: a namespace, a cache (leasing), and
-/// serializable reads that never return older data than earlier responses (ordering).
-async fn key_views(call: &Call, client: Client, call_client: Client) -> Result<KeyViews, Exit> {
-    let namespace = call.text("namespace").to_owned();
-    let leasing = match call.text("experimental-leasing-prefix") {
+/// Returns the views through which the proxy's clients access keys. A *view* is a wrapper around a `Client`. Each view
+/// has a flag that enables it:
+/// - The namespace view adds a prefix to all keys.
+/// - The leasing view caches keys.
+/// - The ordering view ensures that serializable reads never return older data than earlier responses.
+async fn key_views(cli: &Call, client: Client, call_client: Client) -> Result<KeyViews, Exit> {
+    let namespace = cli.text("namespace").to_owned();
+    let leasing = match cli.text("experimental-leasing-prefix") {
         "" => None,
         prefix => {
             // A write through the leasing view continues after the caller has disconnected. So the view uses `client`,
@@ -163,7 +169,7 @@ async fn key_views(call: &Call, client: Client, call_client: Client) -> Result<K
             Some(leasing.await.map_err(|error| Exit::error(error.to_string()))?)
         }
     };
-    let is_ordered = call.switch("experimental-serializable-ordering");
+    let is_ordered = cli.switch("experimental-serializable-ordering");
     let ordered = is_ordered.then(|| Ordered::new(call_client.clone()));
     Ok(KeyViews { client, call_client, namespace, ordered, leasing })
 }
@@ -172,15 +178,14 @@ async fn key_views(call: &Call, client: Client, call_client: Client) -> Result<K
 /// proxy still sends them while calls are active, to detect a member whose machine has failed.
 ///
 /// Compat: as in Go's clients, the minimum interval is ten seconds.
-fn keep_alive(call: &Call) -> KeepAlive {
+fn keep_alive(cli: &Call) -> KeepAlive {
     // Compat: a timeout of 0 selects the default of Go's clients, which is 20 seconds.
-    let timeout =
-        Some(call.duration("dial-keepalive-timeout")).filter(|timeout| !timeout.is_zero());
+    let timeout = Some(cli.duration("dial-keepalive-timeout")).filter(|timeout| !timeout.is_zero());
     KeepAlive {
-        interval: call.duration("dial-keepalive-time").max(PROXY_PING_INTERVAL.get()),
+        interval: cli.duration("dial-keepalive-time").max(PROXY_PING_INTERVAL.get()),
         timeout: timeout.unwrap_or(Duration::from_secs(20)),
-        without_calls: call.switch("permit-without-stream")
-            && !call.duration("dial-keepalive-time").is_zero(),
+        without_calls: cli.switch("permit-without-stream")
+            && !cli.duration("dial-keepalive-time").is_zero(),
     }
 }
 

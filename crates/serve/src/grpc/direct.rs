@@ -85,7 +85,7 @@ impl LeaseStore for InProcessStore {
         let method = Method::LeaseGrant;
         let encoded = request.encode_to_vec().into();
         let audit = self.caller.audit_requester().map(|requester| requester.call(method, &encoded));
-        // Fails if changes are rejected because the audit log cannot be written.
+        // The grant fails here if the member rejects write requests because it cannot write the audit log.
         let audit = audit.transpose().map_err(client_error)?.flatten();
         // `false`: the request is not a serializable range.
         let granted = match Call::admit(&self.resources, &self.caller, method, false).await {
@@ -140,7 +140,7 @@ mod tests {
         let requests = stream::iter([Ok(request.into())]).boxed();
         let client = Caller::default();
         let reply = member.grpc.call(Method::Leader, &HeaderMap::new(), &client, requests).await;
-        assert!(reply.is_err(), "there is no leader");
+        assert!(reply.is_err(), "the election has no leader");
         let mut lines = logs.take(Level::WARN);
         lines.retain(|line| line.starts_with("request stats"));
         assert_eq!(lines.len(), 1, "{lines:?}");
@@ -163,7 +163,7 @@ mod tests {
         let lost = tokio::time::timeout(Duration::from_secs(20), member.server.leader_lost());
         lost.await.expect("the leader steps down without a quorum");
         let rejected = store.lease_grant(LeaseGrantRequest { id: 7, ttl: 60 }).await;
-        let rejected = rejected.expect_err("there is no leader").to_string();
+        let rejected = rejected.expect_err("raft has no leader").to_string();
         assert_eq!(rejected, api::Error::NoLeader.text());
         let line = r#""LeaseGrant","request":{"ttl":60},"result":"rejected","error":"etcdserver: no leader"}"#;
         assert_eq!(log.lines(), [line]);

@@ -44,9 +44,10 @@ pub struct JwtOptions {
 
 /// Creates and verifies signed tokens. Clones share the same keys and cache.
 #[derive(Clone)]
-pub struct Jwt(Arc<Signer>);
+pub struct Jwt(Arc<JwtState>);
 
-struct Signer {
+/// The keys and the cache that all clones of a `Jwt` share. Without a private key, tokens can only be verified.
+struct JwtState {
     keys: Keys,
     options: JwtOptions,
     /// `{"alg":..,"typ":"JWT"}`, encoded as in a token.
@@ -92,13 +93,13 @@ impl Jwt {
         let method = &options.sign_method;
         let keys = Keys::load(method, public.as_deref(), private.as_deref())?;
         let header = BASE64.encode(format!(r#"{{"alg":"{method}","typ":"JWT"}}"#));
-        Ok(Self(Arc::new(Signer { keys, options, header, verified_tokens: Shards::default() })))
+        Ok(Self(Arc::new(JwtState { keys, options, header, verified_tokens: Shards::default() })))
     }
 
     /// Returns a token for a user at an auth revision, or `None` without a private key.
     #[must_use]
     pub fn sign(&self, username: &str, revision: u64) -> Option<String> {
-        let Signer { keys, options, header, .. } = &*self.0;
+        let JwtState { keys, options, header, .. } = &*self.0;
         if !keys.can_sign() {
             return None;
         }
@@ -137,7 +138,7 @@ impl Jwt {
     }
 }
 
-impl Signer {
+impl JwtState {
     /// Returns the claims of a token, if its signature is valid. Does not check its validity period.
     fn verify(&self, token: &str) -> Result<Claims, &'static str> {
         let parts = token.rsplit_once('.').and_then(|(signed, signature)| {
@@ -172,7 +173,7 @@ impl Claims {
             #[allow(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
-                reason = "the cast returns the nearest possible number"
+                reason = "the cast drops the fraction, and saturates at the limits of `u64`"
             )]
             revision: revision as u64,
             not_before: time_claim(claims, "nbf", i64::MIN)?,
@@ -192,12 +193,12 @@ impl Claims {
 /// Returns the claim `name` in Unix seconds, or `default` if the claim is missing or 0.
 fn time_claim(claims: &Value, name: &str, default: i64) -> Result<i64, &'static str> {
     let Some(time) = claims.get(name) else { return Ok(default) };
-    // Compat: 0 means that there is no time, and fractions of a second are ignored.
+    // Compat: a claim with the value 0 counts as absent, and fractions of a second are ignored.
     match time.as_f64().ok_or("the claim exp or nbf is not a number")? {
         0.0 => Ok(default),
         #[allow(
             clippy::cast_possible_truncation,
-            reason = "the cast returns the nearest possible number"
+            reason = "the cast saturates at the limits of `i64`"
         )]
         time => Ok(time.floor() as i64),
     }

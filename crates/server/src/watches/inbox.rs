@@ -11,13 +11,15 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 limits::limit! {
     /// Maximum number of requests and changes that wait for the watch thread. If the queue is full, a sender blocks its
-    /// thread, but only for a short time: the watch thread never waits for a client. The watch thread also processes up
-    /// to this number of inputs in a row before it sends past events to watchers that lag.
+    /// thread, but only for a short time: the watch thread never waits for a client.
+    ///
+    /// This is also the batch size of the watch thread. Between two batches of inputs, the thread sends past events to
+    /// watchers that lag, so a steady flow of inputs cannot starve these watchers.
     pub(crate) const WATCH_INPUTS_MAX: usize = 4096, random_min 1;
 }
 
-/// Creates the queue. Returns its two senders, its receiver, and the number of streams that they share. The senders
-/// wake the watch thread through `parker`.
+/// Creates the queue. Returns its two senders, its receiver, and the shared counter of open streams. The senders wake
+/// the watch thread through `parker`.
 pub(super) fn channel(parker: &Parker) -> (Watches, ChangesSender, Receiver<Input>, OpenStreams) {
     let (sender, receiver) = bounded(WATCH_INPUTS_MAX.get());
     let inputs = WakingSender::new(sender, parker);
@@ -58,10 +60,10 @@ impl OpenStreams {
 
 /// An input of the watch thread. `id` identifies a stream.
 pub(crate) enum Input {
-    /// Entries have changed keys. `compacted` is the compact revision. `view` is the state after the changes, from
-    /// which the thread reads previous values. The thread cannot use the latest state instead: `changes` refers to
-    /// previous values by their locations in the store's files. These locations are invalid once a snapshot has
-    /// replaced the store.
+    /// The changes of keys from a batch of applied raft entries. `compacted` is the compact revision. `view` is the
+    /// state after the changes, from which the thread reads previous values. The thread cannot use the latest state
+    /// instead: `changes` refers to previous values by their locations in the store's files. These locations are
+    /// invalid once a snapshot has replaced the store.
     Changed {
         changes: Vec<Arc<Changes>>,
         compacted: i64,
@@ -91,7 +93,7 @@ pub(crate) enum Input {
     Stop,
 }
 
-/// Opens watch streams, and stops the watch thread.
+/// A handle to the watch thread, with which the server opens watch streams and stops the thread.
 #[derive(Clone)]
 pub(crate) struct Watches {
     pub(super) inputs: WakingSender<Input>,

@@ -23,10 +23,10 @@ async fn window() -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn servers_can_send_as_much_as_the_windows_permit() {
-    let _stream = CLIENT_STREAM_WINDOW_BYTES.set(1000);
-    let _connection = CLIENT_CONNECTION_WINDOW_BYTES.set(100_000);
+    let _stream_limit = CLIENT_STREAM_WINDOW_BYTES.set(1000);
+    let _connection_limit = CLIENT_CONNECTION_WINDOW_BYTES.set(100_000);
     assert_eq!(window().await, 1000);
-    let _stream = CLIENT_STREAM_WINDOW_BYTES.set(150_000);
+    let _stream_limit = CLIENT_STREAM_WINDOW_BYTES.set(150_000);
     assert_eq!(window().await, 100_000);
 }
 

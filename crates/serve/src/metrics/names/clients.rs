@@ -1,4 +1,6 @@
 //! Writes the metrics of watches and leases to the Prometheus page, under etcd's names.
+//!
+//! Samples are `f64` values: `float` converts a `u64` to a sample, and `signed` converts an `i64`.
 
 use super::{float, signed};
 use crate::metrics::text::Page;
@@ -41,6 +43,7 @@ pub(super) fn watches(page: &mut Page, metrics: &Metrics) {
         (
             "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
             "The average duration in seconds of running through the send loop watch stream response, per event.",
+            // The duration of a send, divided by its number of events.
             &watches.event_sends_each,
         ),
         (

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! POST /quorate/join {"id":0,"peerURLs":[...],"clientURLs":[...]}
-//!   200  all members, one of which has these peer URLs and has never been active
+//!   200  all members, one of which has at least one of these peer URLs and has never been active
 //!   421  the receiver is not the leader: the id of the leader, or an empty body if it knows none
 //! ```
 
@@ -33,7 +33,8 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(40);
 /// The reason why this member was not admitted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// No request has failed, but none has reached a leader that could admit this member.
+    /// No leader was reached, and there was no error. Each receiver replied that it does not lead, or it runs etcd and
+    /// was skipped because of `never_started`.
     NoLeader,
     /// The error of the last failed request.
     Other(String),
@@ -73,8 +74,8 @@ pub(super) async fn request(
                 let leader = members.filter(|member| Some(member.id) == leader_id);
                 leader.flat_map(|leader| &leader.peer_urls).for_each(|url| urls.push_front(url));
             }
-            // An initial member that has never started needs no admission. If the result remains `NoLeader`, the caller
-            // starts this member with the initial configuration.
+            // An initial member that has never started needs no admission, so skip this receiver. For such a member,
+            // the caller does not treat `NoLeader` as a failure: it starts the member with the initial configuration.
             Ok(Reply::Unsupported) if never_started => {}
             Ok(Reply::Unsupported) => match client_api::admission(search, clusters).await {
                 Ok(members) => {
@@ -185,8 +186,13 @@ impl Server {
         cluster: &Cluster,
         new: &Member,
     ) -> Result<bool, Error> {
-        // If `new` has client URLs, an earlier start would have published them in `old`, so `was_active` needs no other
-        // sign. Otherwise, it also needs the cluster's version, which shows whether all initial members have started.
+        // `was_active` has two checks for an earlier start:
+        // - `old` has client URLs, which a member publishes at its first start.
+        // - `old` has a name, and the cluster's version has risen, which happens only after all initial members have
+        //   started. Passing `None` as the version disables this check.
+        //
+        // The second check can be wrong after a restore from a backup (see `Search::was_active`). So it is used only if
+        // `new` has no client URLs, because the first check cannot detect the start of such a member.
         let version = cluster.version().filter(|_| new.client_urls.is_empty());
         if was_active(old, version) {
             return Ok(true);

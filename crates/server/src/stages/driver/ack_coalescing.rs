@@ -5,7 +5,7 @@
 //! and each wakes the leader. So each of them waits for the next tick, and is dropped if the follower sends a newer
 //! acknowledgement first.
 //!
-//! Rejections, and acknowledgements of appends with entries, are still sent at once. The leader needs a repeated
+//! Rejections, and the first acknowledgement of an index, are still sent at once. The leader needs a repeated
 //! acknowledgement only if it does not know which entries the follower has (raft's state `Probe`). In that case, the
 //! leader waits for at most one more tick.
 
@@ -16,8 +16,8 @@ use raftpb::{Message, MessageType};
 pub(super) struct AckCoalescing {
     /// Leader, term and index of the last acknowledgement that was sent at once.
     last_ack: Option<(u64, u64, u64)>,
-    /// If the last received append had no entries and only raised the commit index: the index that its acknowledgement
-    /// will contain. Only an acknowledgement of this index may be delayed.
+    /// The only index whose acknowledgement may be delayed: the `index` of the last received append. `None` unless that
+    /// append had no entries and raised the commit index.
     delayable_index: Option<u64>,
     /// The acknowledgement that waits for the next tick.
     delayed: Option<Message>,

@@ -2,8 +2,8 @@
 //!
 //! Raft streams entries to a follower without waiting for each acknowledgement. A connection can fail without an error,
 //! or in one direction only. The sent entries would then stay in memory, and arrive all at once when the connection
-//! recovers. So the driver reports a follower that has been silent for an election timeout to raft as unreachable. The
-//! follower then receives one append at a time until it responds, and the leadership is not transferred to it.
+//! recovers. So if a follower has been silent for an election timeout, the driver reports it to raft as unreachable.
+//! The follower then receives one append at a time until it responds, and the leadership is not transferred to it.
 
 use rustc_hash::FxHashMap;
 
