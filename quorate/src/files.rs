@@ -35,8 +35,9 @@ const SHELLS: [(&str, &str); 3] = [
     ("fish", "share/fish/vendor_completions.d/NAME.fish"),
 ];
 
-/// Writes all files, and prints their location. If the configuration file exists, it is kept and the function fails,
-/// after it has written the other files.
+/// Writes all files, and prints their location. Existing manual pages and completions are overwritten, including those
+/// of `etcdctl` and `etcdutl`. If the configuration file exists, it is kept and the function fails, after it has
+/// written the other files.
 fn write_all(folder: &Path, data_dir: &str) -> Result<()> {
     let write = |path_in_folder: &str, text: &str| {
         let path = folder.join(path_in_folder);
@@ -118,10 +119,10 @@ fn server_page() -> String {
 .SH FILES
 .TP
 .I /etc/quorate/quorate.yml
-Settings, if the package starts the server.
+The configuration file of the systemd service.
 .TP
 .I /var/lib/quorate
-Data, if the package starts the server.
+The data directory of the systemd service.
 .SH SEE ALSO
 .BR quoratectl (1),
 .BR quorateutl (1)

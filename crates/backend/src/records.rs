@@ -8,8 +8,8 @@
 //! - Until a record is read, it needs memory only for its location.
 //! - A frame (the data of one commit) is in the overlay, which is in memory, until the flusher writes it. A record from
 //!   the overlay is read from its file if the frame has been written by then, and from the overlay otherwise. So
-//!   [`Records`] need not keep the frame in memory. The exception is a frame whose segment has no file yet. This is
-//!   rare, because the flusher creates the file with the first write.
+//!   [`Records`] need not keep the frame in memory. It keeps a frame only if the frame's segment had no file when the
+//!   record was located. This is rare, because the flusher creates the file with the first write.
 
 use crate::frame::usize_of;
 use crate::read_group::first_group;
@@ -32,14 +32,15 @@ pub const LOCATED_RECORD_BYTES: usize = size_of::<Location>();
 pub struct Records {
     shared: Arc<Shared>,
     sources: Vec<Source>,
-    /// The position of each record. These are not locations in the store: `segment` is an index in `sources`, and
-    /// `offset` is relative to the start of that source.
+    /// The position of each record in its source. This reuses the type `Location`, but is not a location in the store:
+    /// `segment` is an index in `sources`, and `offset` is relative to the start of that source.
     locations: Vec<Location>,
 }
 
 /// The file or frame that contains a record.
 #[derive(Debug)]
 enum Source {
+    /// An open file. Despite the name of its type, it can contain several segments after a rewrite.
     File(Arc<Segment>),
     Frame(Arc<UnwrittenFrame>),
 }
@@ -130,17 +131,17 @@ impl Records {
     }
 
     /// Fills `out` with the bytes from the record `first` on. Returns the number of bytes read, which is lower than the
-    /// length of `out` if the source ends earlier.
+    /// length of `out` if the source ends earlier. `first` is a position in a source, as in `locations`.
     fn fill(&self, first: Location, out: &mut [u8]) -> Result<usize> {
         let (offset, end) = (first.offset, u64::from(first.offset) + out.len() as u64);
         match &self.sources[first.segment as usize] {
             Source::Frame(frame) => copy(frame, usize_of(u64::from(offset)), out),
             Source::File(segment) => {
                 if end > segment.frames_end() {
-                    // The frame is not yet completely written. So its segment was not rewritten
-                    // either, and the record still has its original location.
-                    let location = Location { segment: segment.name.first, ..first };
-                    if let Ok(RecordSource::Overlay(frame, from)) = self.shared.find(location) {
+                    // The frame is not yet completely written. Only completely written files are rewritten, so this
+                    // file has a single segment, and the offset in the file equals the offset in that segment.
+                    let in_store = Location { segment: segment.name.first, ..first };
+                    if let Ok(RecordSource::Overlay(frame, from)) = self.shared.find(in_store) {
                         return copy(&frame, from, out);
                     }
                     // The frame was written after `frames_end` was read, so it is in its file.
@@ -195,8 +196,8 @@ fn copy(frame: &UnwrittenFrame, from: usize, out: &mut [u8]) -> Result<usize> {
 #[derive(Default)]
 struct Sources {
     list: Vec<Source>,
-    /// The index in `list` of each source. The key of a frame is its segment and its offset. The key of a file is its
-    /// first segment and [`IS_FILE`].
+    /// The index in `list` of each source. The key of a frame is its segment and its offset. The key of a file is the
+    /// number of the first of the segments that it contains, and [`IS_FILE`].
     source_indexes: BTreeMap<(u32, u32), u32>,
 }
 
@@ -235,6 +236,7 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum number of bytes of memory that a thread keeps between two reads of records. The limit applies to each
     /// reading thread, so the total grows with their number.
@@ -283,8 +285,8 @@ mod tests {
                 store.flush();
             }
             let mut read = Vec::new();
-            // A record is 29 bytes longer than its value. `TestStore::put` takes the size of the record, and fills the
-            // user's value, which starts at byte 5, with the revision.
+            // `value` is an encoded `KeyValue`, which is 29 bytes shorter than its record. `TestStore::put` takes the
+            // size of the record. It fills the field `KeyValue::value`, which starts at byte 5, with the revision.
             records.read(0..4, |value| read.push((value.len() + 29, value[5]))).unwrap();
             assert_eq!(read, [(100, 1), (110, 2), (120, 3), (130, 4)], "{is_flushed}");
         }

@@ -48,7 +48,8 @@ impl Bench {
         Recorder::new(name, self.style)
     }
 
-    /// Returns the run length from the flags: a time, or until all requests are complete.
+    /// Returns the warmup time and the `length` of the measurement after it, from the flags. The measurement lasts for
+    /// `--seconds`. Without that flag, it lasts until each group has completed its `total` (`Length::Totals`).
     pub(crate) fn run_length(&self) -> RunLength {
         let length = self.common.seconds.map_or(Length::Totals, Length::Time);
         RunLength { warmup: self.common.warmup, length }
@@ -77,16 +78,17 @@ impl Bench {
         self.run_and_divide_cost(groups, run_length, recorders, count)
     }
 
-    /// Runs the groups. The resource costs are divided by the number of successful operations of `recorders[recorder]`.
+    /// Runs the groups, and computes the resource costs per successful operation of a single recorder, which is
+    /// `recorders[recorder_index]`.
     pub(crate) fn run_with_cost_per(
         &mut self,
         groups: &mut [Group<'_>],
         run_length: RunLength,
         recorders: &mut [Recorder],
-        recorder: usize,
+        recorder_index: usize,
     ) -> Result<Outcome> {
         self.run_and_divide_cost(groups, run_length, recorders, |recorders| {
-            recorders[recorder].count()
+            recorders[recorder_index].count()
         })
     }
 
@@ -146,6 +148,8 @@ impl Bench {
     pub(crate) fn show_cost(&mut self, outcome: &Outcome) -> Result<()> {
         print_cost(&outcome.cost);
         self.json.insert("seconds".into(), outcome.seconds.into());
+        // The window is the time of the measurement. An operation is "in time" if it succeeds within that window. If
+        // the server is too slow for a fixed rate of requests, `in_time_per_second` is lower than that rate.
         let per_second = outcome.succeeded_in_window as f64 / outcome.seconds;
         self.json.insert("in_time_per_second".into(), per_second.into());
         self.json.insert("cost".into(), serde_json::to_value(&outcome.cost)?);

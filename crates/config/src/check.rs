@@ -1,7 +1,7 @@
 //! Converts the text of the settings to typed values, except for the logging settings (`logging.rs`). The checks run in
 //! the same order as in etcd. If etcd has the same error, the message is etcd's too.
 //!
-//! Source: etcd `server/embed/config.go` (`Validate`), `config_logging.go`.
+//! Source: etcd `server/embed/config.go` (`Validate`).
 
 mod discovery;
 mod member_config;

@@ -11,7 +11,9 @@
 //! Other modules: `kind.rs` has the types of values, `tls.rs` the TLS settings, `auth_token.rs` the options of
 //! `--auth-token`, `gates.rs` the feature gates, `old_flags.rs` the flags of earlier versions, `help.rs` the text of
 //! `--help`, `hint.rs` suggestions for errors, and `sample.rs` a sample configuration file. `normalize.rs`
-//! removes quotes and spaces around values, and `secrets.rs` keeps passwords out of the log.
+//! removes quotes and spaces around values, and `secrets.rs` keeps passwords out of the log. `note.rs` has `Note`, a
+//! log message about a setting that may not have the expected effect. `similar.rs` has `nearest`, which finds the name
+//! that is most similar to a misspelled one.
 //!
 //! If etcd has the same error, the message is etcd's. All other messages name the flag and the expected value.
 //!

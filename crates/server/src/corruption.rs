@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! InitialCheck          a restarted member compares itself with all others, and does not start if it differs
-//! compare_unchecked     a member whose store Quorate's first version wrote does the same before it serves clients
+//! compare_unchecked     a member with data from Quorate's first version compares itself before it serves clients
 //! monitor_current_keys  the leader compares all members at its current revision, and marks at most one as corrupt
 //! monitor_compactions   the leader compares the hashes that all members computed during each compaction
 //! compare_history       the leader compares the latest changes on members that run Quorate, and marks none
@@ -13,7 +13,8 @@
 //! hashes, and this file compares them and logs the result.
 //!
 //! A member is marked as corrupt with the alarm CORRUPT. Invariants: hashes are compared only if both members have the
-//! same compact revision, and a missing hash is never a reason to mark a member.
+//! same compact revision, and a member is never marked because its hash is missing. However, a missing hash does not
+//! count toward a quorum. If the hashes of a compaction differ and none has a quorum, the whole cluster is marked.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
@@ -170,7 +171,8 @@ pub(crate) struct CompactionHashes {
 }
 
 impl CompactionHashes {
-    /// Returns the `hashes` that are not compared yet, newest first.
+    /// Returns the `hashes` of the compactions after `checked_revision`, which still need a comparison, newest first.
+    /// This is unrelated to the module `unchecked`, which compares stores of Quorate's first version.
     pub(crate) fn unchecked(&self, mut hashes: Vec<KeyHash>) -> Vec<KeyHash> {
         hashes.retain(|hash| hash.hash_revision > self.checked_revision);
         hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.hash_revision));

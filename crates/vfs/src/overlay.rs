@@ -234,8 +234,8 @@ struct Content {
 struct State {
     /// Length of the file in the view, in bytes.
     len: u64,
-    /// Length of the part of the base's file that has not been truncated in the view. The bytes after this part are
-    /// zeros, unless they are in `pages`.
+    /// Length of the prefix of the base's file that is visible in the view. A truncation shortens it. The bytes after
+    /// this prefix are zeros, unless they are in `pages`.
     base_len: u64,
     /// The content of the pages that were written, by their number.
     pages: BTreeMap<u64, Vec<u8>>,
@@ -249,7 +249,7 @@ impl Content {
     /// Fills `buffer` from the base at `offset`, and with zeros from `base_len` on. Ignores the written pages.
     fn read_base(&self, base_len: u64, buffer: &mut [u8], offset: u64) -> Result<()> {
         buffer.fill(0);
-        let count = clamp(base_len.saturating_sub(offset), buffer.len());
+        let count = to_usize(base_len.saturating_sub(offset), buffer.len());
         if let Some(base) = self.base.as_ref().filter(|_| count > 0) {
             base.read_at(&mut buffer[..count], offset)?;
         }
@@ -258,7 +258,7 @@ impl Content {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let state = self.state();
-        let count = clamp(state.len.saturating_sub(offset), buffer.len());
+        let count = to_usize(state.len.saturating_sub(offset), buffer.len());
         let buffer = &mut buffer[..count];
         self.read_base(state.base_len, buffer, offset)?;
         let end = offset + count as u64;
@@ -267,7 +267,7 @@ impl Content {
             let (from, to) = (offset.max(page_start), end.min(page_start + PAGE_BYTES));
             // Converts the file offsets `from..to` to indexes in a slice that starts at the file offset `begin`.
             let slice_range =
-                |begin: u64| clamp(from - begin, usize::MAX)..clamp(to - begin, usize::MAX);
+                |begin: u64| to_usize(from - begin, usize::MAX)..to_usize(to - begin, usize::MAX);
             buffer[slice_range(offset)].copy_from_slice(&page[slice_range(page_start)]);
         }
         Ok(count)
@@ -285,14 +285,14 @@ impl Content {
             let page = match state.pages.entry(number) {
                 Entry::Occupied(page) => page.into_mut(),
                 Entry::Vacant(entry) => {
-                    let mut page = vec![0; clamp(PAGE_BYTES, usize::MAX)];
+                    let mut page = vec![0; to_usize(PAGE_BYTES, usize::MAX)];
                     self.read_base(base_len, &mut page, page_start)?;
                     entry.insert(page)
                 }
             };
             let (from, to) = (offset.max(page_start), end.min(page_start + PAGE_BYTES));
             let slice_range =
-                |begin: u64| clamp(from - begin, usize::MAX)..clamp(to - begin, usize::MAX);
+                |begin: u64| to_usize(from - begin, usize::MAX)..to_usize(to - begin, usize::MAX);
             page[slice_range(page_start)].copy_from_slice(&bytes[slice_range(offset)]);
         }
         state.len = state.len.max(end);
@@ -304,13 +304,13 @@ impl Content {
         (state.len, state.base_len) = (len, state.base_len.min(len));
         state.pages.retain(|number, _| *number < len.div_ceil(PAGE_BYTES));
         if let Some(page) = state.pages.get_mut(&(len / PAGE_BYTES)) {
-            page[clamp(len % PAGE_BYTES, usize::MAX)..].fill(0);
+            page[to_usize(len % PAGE_BYTES, usize::MAX)..].fill(0);
         }
     }
 }
 
-/// Converts `count` to a `usize` of at most `max`.
-fn clamp(count: u64, max: usize) -> usize {
+/// Converts `count` to a `usize`. Returns `max` if `count` is larger.
+fn to_usize(count: u64, max: usize) -> usize {
     usize::try_from(count).map_or(max, |count| count.min(max))
 }
 

@@ -1,5 +1,5 @@
-//! Tests of the state machine: invalid entries and unreadable stores, which stop a member; defects of a store that do
-//! not stop it; requests that change nothing; and changes of the state without a log entry.
+//! Tests of the state machine: invalid entries and unreadable stores, which stop a member; defects with which a member
+//! can still start; requests that change nothing; and changes of the state without a log entry.
 
 mod effects;
 
@@ -87,10 +87,12 @@ fn invalid_entries_fail_with_their_index_and_the_reason() {
     }
 }
 
+/// The two requests are a `DowngradeVersionTestRequest`, and a range for which no client waits.
 #[test]
-fn a_downgrade_version_test_and_a_range_without_a_waiting_client_are_no_ops() {
+fn no_op_requests_change_neither_the_revision_nor_the_counters() {
     let mut machine = machine();
     machine.apply_request(&request(|req| req.put = Some(put("a"))));
+    // `operations` returns the counters of executed ranges, puts, deletions and transactions.
     let before = (machine.mvcc.revision(), machine.operations());
     let test = DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
     let reply = machine.apply_request(&request(|req| req.downgrade_version_test = Some(test)));

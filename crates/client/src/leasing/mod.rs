@@ -36,14 +36,16 @@ use tokio::time::sleep;
 /// The value that a client writes to another client's owner key to request the key.
 const REVOKE: &[u8] = b"REVOKE";
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Pause before a failed deletion or watch of an owner key is repeated. Other clients may be waiting for the key.
     const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(50), random_min Duration::from_millis(1);
 }
 
-/// A view of a store that reads keys from memory until another client changes them. The results are the same as without
-/// the view, if all programs that change these keys use such a view with the same prefix. It is useful for keys that
-/// one program reads often, and that rarely change.
+/// A caching view of the store, which is the cluster's set of keys. After the first read of a key, the view returns it
+/// from memory until another client changes it. The results are the same as without the view, if all programs that
+/// change these keys use such a view with the same prefix. It is useful for keys that one program reads often, and that
+/// rarely change.
 ///
 /// Dropping the view releases no keys: the client owns each key until another client requests it.
 ///
@@ -193,9 +195,9 @@ impl Leasing {
         }
     }
 
-    /// Ensures that a key is released on request whenever the store creates its owner key. The store can apply the
-    /// failed transaction of `acquire` as long as its lease exists. So this runs until the lease is lost, or until the
-    /// watch fails with a permanent error.
+    /// Watches the owner key of `key` after `acquire` has failed with an uncertain error. If the store creates that
+    /// owner key, starts `release_on_request` for it. The store can apply the failed transaction as long as its lease
+    /// exists. So this runs until the lease is lost, or until the watch fails with a permanent error.
     async fn watch_uncertain_key(self, key: Bytes, keep_alive: Arc<KeepAlive>) {
         let watch = async {
             loop {
@@ -286,8 +288,8 @@ impl Leasing {
         }
     }
 
-    /// Waits until another client requests the key or owns it, and then returns true. Returns false if the owner key
-    /// was deleted or cannot be watched.
+    /// Waits until this client must release a key. Returns true if another client has requested the key. An owner key
+    /// with another lease also counts as a request. Returns false if the owner key was deleted or cannot be watched.
     async fn wait_for_request(&self, owner_key: &[u8], lease: i64) -> bool {
         let must_release = |kv: &KeyValue| kv.lease != lease || kv.value == REVOKE;
         let Ok(current) = self.0.client.get(owner_key).await else { return false };
@@ -311,7 +313,7 @@ impl Leasing {
     }
 
     /// Sends `change`, which writes to `ranges`, in a transaction that succeeds only if no other client owns one of
-    /// these keys. Revokes the owner keys of other clients, and retries until the transaction succeeds.
+    /// these keys. Requests the keys that other clients own, and retries until the transaction succeeds.
     async fn send_change(&self, ranges: &[KeyRange], change: &RequestOp) -> Result<TxnResponse> {
         loop {
             let lease = self.lease().await?;
@@ -348,9 +350,9 @@ impl Leasing {
         }
     }
 
-    /// Revokes these owner keys, and waits until they are deleted. The owner keys of this client remain, unless another
-    /// client has requested them. Those that remain are recorded in `owned_keys`, because after an uncertain error,
-    /// this client can own a key without knowing it.
+    /// Requests keys from their owners: writes `REVOKE` to these owner keys, and waits until they are deleted. No lease
+    /// is revoked. The owner keys of this client remain, unless another client has requested them. Those that remain
+    /// are recorded in `owned_keys`, because after an uncertain error, this client can own a key without knowing it.
     async fn revoke(&self, owner_keys: Vec<KeyValue>, lease: i64) -> Result<()> {
         for owner_key in owner_keys {
             if owner_key.lease == lease && owner_key.value != REVOKE {
@@ -423,6 +425,7 @@ impl Leasing {
             view.state().owned_keys.finish_change(&ranges, &active, value);
             response
         }));
+        // The task fails only if it panics, or if the runtime cancels it at shutdown. Both are internal errors.
         let canceled = |error: String| Error::Other { code: Code::Internal, message: error };
         running.await.map_err(|error| canceled(error.to_string()))?
     }
@@ -436,7 +439,8 @@ impl Leasing {
     async fn finish_uncertain_change(self, ranges: Vec<KeyRange>, active: ActiveChange) {
         let (keys, lease) = {
             let state = self.state();
-            // The watched keys are those with a `release_on_request` task. They include all keys that this client owns.
+            // `watched_keys` returns the keys with a `release_on_request` task, which include all keys that this client
+            // owns. A `watch_uncertain_key` task does not count.
             (state.owned_keys.watched_keys(&ranges), state.keep_alive.lease())
         };
         for key in keys {

@@ -40,7 +40,8 @@ const AUTH_TOKEN_TTL_MAX: u64 = 100 * 365 * 24 * 60 * 60;
 /// because the user probably meant a number of revisions.
 const RETENTION_HOURS_MAX: i64 = 183 * 24;
 
-/// etcd's default for `--initial-cluster`. It stands for a cluster of this member alone, whatever its name.
+/// etcd's default for `--initial-cluster`: a cluster of this member alone. If the member's name is not `default`,
+/// `initial_cluster` replaces the name and the URL with the member's own.
 const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Returns the settings of the member, and the feature gates.
@@ -105,7 +106,8 @@ pub(super) fn member_config(raw: &RawSettings) -> Result<(Config, Gates), Config
         compaction_check_period,
         store_sync_period: or_default_millis(duration(raw, Flag::BackendBatchInterval)?, 100),
         store_sync_records: number_or(raw, Flag::BackendBatchLimit, 10_000)?,
-        defragment_at_start: defragment_at_start(raw)?,
+        // This is only a threshold for a log line. The member never defragments at the start.
+        defragment_at_start: defragment_threshold_bytes(raw)?,
         audit_leases: !raw.get(Flag::AuditLog).is_empty(),
         client_cert_auth: raw.get(Flag::ClientCertAuth) == "true",
         auth_token,
@@ -259,9 +261,9 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
     };
     let text = raw.get(retention_flag);
     let text = if text.is_empty() { "0" } else { text };
-    // A number without a unit is a number of hours or of revisions, depending on the mode. `kept` is in nanoseconds or
-    // in revisions; 0 turns automatic compaction off.
-    let kept = match text.parse::<i64>() {
+    // A number without a unit is a number of hours or of revisions, depending on the mode. The result is in revisions
+    // if `by_revision` is true, and in nanoseconds otherwise. 0 turns automatic compaction off.
+    let revisions_or_nanos = match text.parse::<i64>() {
         Ok(number) if number >= 0 && by_revision => number,
         Ok(number) if number >= 0 => {
             if number > RETENTION_HOURS_MAX {
@@ -291,9 +293,9 @@ fn auto_compaction(raw: &RawSettings) -> Result<Option<AutoCompaction>, ConfigEr
             nanos
         }
     };
-    match u64::try_from(kept) {
+    match u64::try_from(revisions_or_nanos) {
         Ok(0) => Ok(None),
-        Ok(_) if by_revision => Ok(Some(AutoCompaction::Revision(kept))),
+        Ok(_) if by_revision => Ok(Some(AutoCompaction::Revision(revisions_or_nanos))),
         Ok(nanos) => Ok(Some(AutoCompaction::Periodic(Duration::from_nanos(nanos)))),
         Err(_) => Err(value_error(retention_flag, "must not be negative")),
     }
@@ -385,9 +387,10 @@ fn peer_timeout(raw: &RawSettings, flag: Flag) -> Duration {
     timeout.max(peer::TIMEOUT_MIN)
 }
 
-/// Returns the number of bytes that a defragmentation must free for etcd to run it at the start, or `None` for never
-/// (etcd `maybeDefragBackend`). Quorate only logs that it skips the defragmentation.
-fn defragment_at_start(raw: &RawSettings) -> Result<Option<u64>, ConfigError> {
+/// Returns `--bootstrap-defrag-threshold-megabytes` in bytes, or `None` if it is 0. Quorate never defragments at the
+/// start: with a threshold, it only logs that it skips the defragmentation. etcd defragments at the start if that frees
+/// at least this many bytes (etcd `maybeDefragBackend`).
+fn defragment_threshold_bytes(raw: &RawSettings) -> Result<Option<u64>, ConfigError> {
     let megabytes = number(raw, Flag::BootstrapDefragThresholdMegabytes)?;
     Ok(Some(megabytes.saturating_mul(1 << 20)).filter(|bytes| *bytes > 0))
 }

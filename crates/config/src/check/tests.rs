@@ -120,47 +120,47 @@ fn timeouts_between_members_are_never_below_the_default() {
 /// Each row has a command line, and the flag that the error must name.
 #[test]
 fn invalid_values_are_rejected() {
-    let check = |line: &str, want: &str| {
+    let rejects = |line: &str, want: &str| {
         assert_eq!(checked(line).map_err(|error| error.flag.name()), Err(want), "{line}");
     };
     // The election timeout must be between five heartbeat intervals (500 ms by default) and 50,000 ms.
-    check("--election-timeout=400", "election-timeout");
-    check("--election-timeout=50001", "election-timeout");
-    check("--heartbeat-interval=0", "heartbeat-interval");
-    check("--listen-client-urls=http://127.0.0.1:1", "advertise-client-urls");
+    rejects("--election-timeout=400", "election-timeout");
+    rejects("--election-timeout=50001", "election-timeout");
+    rejects("--heartbeat-interval=0", "heartbeat-interval");
+    rejects("--listen-client-urls=http://127.0.0.1:1", "advertise-client-urls");
     // The host of a URL to listen on must be an IP address or `localhost`.
-    check("--listen-peer-urls=https://example.com:1", "listen-peer-urls");
-    check("--listen-peer-urls=http://example.com:1", "listen-peer-urls");
-    check("--initial-cluster=a=b", "initial-cluster");
-    check("--initial-advertise-peer-urls=http://:1", "initial-advertise-peer-urls");
-    check("--advertise-client-urls=http://:1", "advertise-client-urls");
-    check("--compaction-sleep-interval=-1s", "compaction-sleep-interval");
-    check("--compaction-batch-limit=-1", "compaction-batch-limit");
-    check("--max-learners=-1", "max-learners");
-    check("--auto-compaction-mode=x", "auto-compaction-mode");
-    check("--auto-compaction-retention=x", "auto-compaction-retention");
-    check("--auto-compaction-retention=-1h", "auto-compaction-retention");
+    rejects("--listen-peer-urls=https://example.com:1", "listen-peer-urls");
+    rejects("--listen-peer-urls=http://example.com:1", "listen-peer-urls");
+    rejects("--initial-cluster=a=b", "initial-cluster");
+    rejects("--initial-advertise-peer-urls=http://:1", "initial-advertise-peer-urls");
+    rejects("--advertise-client-urls=http://:1", "advertise-client-urls");
+    rejects("--compaction-sleep-interval=-1s", "compaction-sleep-interval");
+    rejects("--compaction-batch-limit=-1", "compaction-batch-limit");
+    rejects("--max-learners=-1", "max-learners");
+    rejects("--auto-compaction-mode=x", "auto-compaction-mode");
+    rejects("--auto-compaction-retention=x", "auto-compaction-retention");
+    rejects("--auto-compaction-retention=-1h", "auto-compaction-retention");
     // This gate requires the gate `LeaseCheckpoint`.
-    check("--feature-gates=LeaseCheckpointPersist=true", "feature-gates");
-    check("--corrupt-check-time=-1s", "corrupt-check-time");
-    check("--compact-hash-check-time=0", "compact-hash-check-time");
-    check("--metrics=some", "metrics");
-    check("--listen-metrics-urls=http://example.com:1", "listen-metrics-urls");
+    rejects("--feature-gates=LeaseCheckpointPersist=true", "feature-gates");
+    rejects("--corrupt-check-time=-1s", "corrupt-check-time");
+    rejects("--compact-hash-check-time=0", "compact-hash-check-time");
+    rejects("--metrics=some", "metrics");
+    rejects("--listen-metrics-urls=http://example.com:1", "listen-metrics-urls");
     // The default of `--listen-client-urls` has the same address.
-    check("--listen-client-http-urls=http://localhost:2379", "listen-client-http-urls");
-    check("--listen-console-urls=http://example.com:1", "listen-console-urls");
-    check("--console-hosts=https://a.example", "console-hosts");
+    rejects("--listen-client-http-urls=http://localhost:2379", "listen-client-http-urls");
+    rejects("--listen-console-urls=http://example.com:1", "listen-console-urls");
+    rejects("--console-hosts=https://a.example", "console-hosts");
     // `--audit-log` is missing.
-    check("--audit-log-on-error=reject", "audit-log-on-error");
-    check("--audit-log=a --log-rotation-config-json=x", "log-rotation-config-json");
-    check("--cors=a.example", "cors");
-    check("--initial-cluster=a", "initial-cluster");
-    check("--listen-peer-urls=http://127.0.0.1:1?a", "listen-peer-urls");
+    rejects("--audit-log-on-error=reject", "audit-log-on-error");
+    rejects("--audit-log=a --log-rotation-config-json=x", "log-rotation-config-json");
+    rejects("--cors=a.example", "cors");
+    rejects("--initial-cluster=a", "initial-cluster");
+    rejects("--listen-peer-urls=http://127.0.0.1:1?a", "listen-peer-urls");
     // The number does not fit into 32 bits.
-    check("--self-signed-cert-validity=4294967296", "self-signed-cert-validity");
-    check("--discovery-srv=a.example --initial-cluster=a=http://a:1", "discovery-srv");
-    check("--discovery-token=t", "discovery-token");
-    check(
+    rejects("--self-signed-cert-validity=4294967296", "self-signed-cert-validity");
+    rejects("--discovery-srv=a.example --initial-cluster=a=http://a:1", "discovery-srv");
+    rejects("--discovery-token=t", "discovery-token");
+    rejects(
         "--discovery-endpoints=http://a:1,,http://b:1 --discovery-token=t",
         "discovery-endpoints",
     );
@@ -170,96 +170,97 @@ fn invalid_values_are_rejected() {
 }
 
 /// Each row has a command line, and the change that it makes to the default configuration. `|_| {}` means that the
-/// flags are accepted and change nothing.
+/// flags are accepted and change nothing. Flags for settings outside of `Config` have tests of their own.
 #[test]
 fn all_flags_are_applied() {
     let default = Config::default();
-    let check = |line: &str, change: &dyn Fn(&mut Config)| {
+    let sets = |line: &str, change: &dyn Fn(&mut Config)| {
         let mut want = default.clone();
         change(&mut want);
         assert_eq!(config(line), want, "{line}");
     };
     let millis = Duration::from_millis;
-    check("--data-dir=d", &|c| c.data_dir = "d".into());
-    check("--wal-dir=w", &|c| c.wal_dir = Some("w".into()));
-    check("--snapshot-count=7", &|c| c.snapshot_count = 7);
-    check("--snapshot-catchup-entries=7", &|c| c.snapshot_catch_up_entries = 7);
+    sets("--data-dir=d", &|c| c.data_dir = "d".into());
+    sets("--wal-dir=w", &|c| c.wal_dir = Some("w".into()));
+    sets("--snapshot-count=7", &|c| c.snapshot_count = 7);
+    sets("--snapshot-catchup-entries=7", &|c| c.snapshot_catch_up_entries = 7);
     // `election_ticks` is the election timeout (default: 1000 ms) divided by the heartbeat interval (default: 100 ms).
-    check("--heartbeat-interval=50", &|c| {
+    sets("--heartbeat-interval=50", &|c| {
         (c.heartbeat_interval, c.election_ticks) = (millis(50), 20);
     });
-    check("--election-timeout=500", &|c| c.election_ticks = 5);
-    check("--election-timeout=50000", &|c| c.election_ticks = 500);
-    check("--initial-election-tick-advance=false", &|c| {
+    sets("--election-timeout=500", &|c| c.election_ticks = 5);
+    sets("--election-timeout=50000", &|c| c.election_ticks = 500);
+    sets("--initial-election-tick-advance=false", &|c| {
         c.initial_election_tick_advance = false;
     });
-    check("--max-snapshots=0", &|c| c.max_snapshots = usize::MAX);
-    check("--max-wals=3", &|c| c.max_wals = 3);
-    check("--quota-backend-bytes=5", &|c| c.quota_bytes = Some(5));
-    check("--quota-backend-bytes=-1", &|c| c.quota_bytes = None);
-    check("--backend-batch-interval=1s", &|c| c.store_sync_period = millis(1000));
-    check("--backend-batch-limit=5", &|c| c.store_sync_records = 5);
-    check("--max-txn-ops=5", &|c| c.max_txn_ops = 5);
-    check("--max-request-bytes=5", &|c| c.max_request_bytes = 5);
-    check("--initial-cluster-state=existing", &|c| c.new_cluster = false);
-    check("--initial-cluster-state=auto", &|c| c.auto_join = true);
-    check("--force-new-cluster", &|c| c.force_new_cluster = true);
-    check("--initial-cluster-token=t", &|c| c.initial_cluster_token = "t".into());
-    check("--advertise-client-urls=http://a:1", &|c| {
+    sets("--max-snapshots=0", &|c| c.max_snapshots = usize::MAX);
+    sets("--max-wals=3", &|c| c.max_wals = 3);
+    sets("--quota-backend-bytes=5", &|c| c.quota_bytes = Some(5));
+    sets("--quota-backend-bytes=-1", &|c| c.quota_bytes = None);
+    sets("--backend-batch-interval=1s", &|c| c.store_sync_period = millis(1000));
+    sets("--backend-batch-limit=5", &|c| c.store_sync_records = 5);
+    sets("--max-txn-ops=5", &|c| c.max_txn_ops = 5);
+    sets("--max-request-bytes=5", &|c| c.max_request_bytes = 5);
+    sets("--initial-cluster-state=existing", &|c| c.new_cluster = false);
+    sets("--initial-cluster-state=auto", &|c| c.auto_join = true);
+    sets("--force-new-cluster", &|c| c.force_new_cluster = true);
+    sets("--initial-cluster-token=t", &|c| c.initial_cluster_token = "t".into());
+    sets("--advertise-client-urls=http://a:1", &|c| {
         c.advertise_client_urls = vec!["http://a:1".into()];
     });
-    check("--strict-reconfig-check=false", &|c| c.strict_reconfig_check = false);
-    check("--snapshot-count=0 --snapshot-catchup-entries=0", &|_| {});
-    check("--pre-vote=false", &|c| c.pre_vote = false);
-    check("--max-learners=2", &|c| c.max_learners = 2);
-    check("--compaction-batch-limit=5", &|c| c.compaction_batch = 5);
-    check("--compaction-sleep-interval=5ms", &|c| c.compaction_pause = millis(5));
-    check("--watch-progress-notify-interval=1s", &|c| c.watch_progress_interval = millis(1000));
+    sets("--strict-reconfig-check=false", &|c| c.strict_reconfig_check = false);
+    sets("--snapshot-count=0 --snapshot-catchup-entries=0", &|_| {});
+    sets("--pre-vote=false", &|c| c.pre_vote = false);
+    sets("--max-learners=2", &|c| c.max_learners = 2);
+    sets("--compaction-batch-limit=5", &|c| c.compaction_batch = 5);
+    sets("--compaction-sleep-interval=5ms", &|c| c.compaction_pause = millis(5));
+    sets("--watch-progress-notify-interval=1s", &|c| c.watch_progress_interval = millis(1000));
     // The interval is at least 100 ms.
-    check("--watch-progress-notify-interval=1ms", &|c| c.watch_progress_interval = millis(100));
-    check("--bootstrap-defrag-threshold-megabytes=2", &|c| {
+    sets("--watch-progress-notify-interval=1ms", &|c| c.watch_progress_interval = millis(100));
+    // This is only a threshold for a log line. The member never defragments at the start.
+    sets("--bootstrap-defrag-threshold-megabytes=2", &|c| {
         c.defragment_at_start = Some(2 << 20);
     });
-    check("--unsafe-no-fsync", &|c| c.unsafe_no_fsync = true);
-    check("--auth-recheck-watches", &|c| c.recheck_watches = true);
-    check("--auto-compaction-mode=revision --auto-compaction-retention=9", &|c| {
+    sets("--unsafe-no-fsync", &|c| c.unsafe_no_fsync = true);
+    sets("--auth-recheck-watches", &|c| c.recheck_watches = true);
+    sets("--auto-compaction-mode=revision --auto-compaction-retention=9", &|c| {
         c.auto_compaction = Some(AutoCompaction::Revision(9));
     });
-    check("--auto-compaction-retention=2", &|c| {
+    sets("--auto-compaction-retention=2", &|c| {
         c.auto_compaction = Some(AutoCompaction::Periodic(millis(7_200_000)));
     });
-    check("--auto-compaction-retention=5m", &|c| {
+    sets("--auto-compaction-retention=5m", &|c| {
         c.auto_compaction = Some(AutoCompaction::Periodic(millis(300_000)));
     });
-    check("--corrupt-check-time=5s", &|c| c.corrupt_check_period = Some(millis(5000)));
-    check("--compact-hash-check-time=5s", &|c| c.compaction_check_period = millis(5000));
-    check("--feature-gates=CompactHashCheck=true", &|c| c.check_compactions = true);
-    check("--feature-gates=InitialCorruptCheck=true", &|c| c.check_at_start = true);
-    check("--v2-deprecation=gone --logger=zap --feature-gates=AllAlpha=false", &|_| {});
-    check("--bcrypt-cost=12 --auth-token-ttl=600", &|c| {
+    sets("--corrupt-check-time=5s", &|c| c.corrupt_check_period = Some(millis(5000)));
+    sets("--compact-hash-check-time=5s", &|c| c.compaction_check_period = millis(5000));
+    sets("--feature-gates=CompactHashCheck=true", &|c| c.check_compactions = true);
+    sets("--feature-gates=InitialCorruptCheck=true", &|c| c.check_at_start = true);
+    sets("--v2-deprecation=gone --logger=zap --feature-gates=AllAlpha=false", &|_| {});
+    sets("--bcrypt-cost=12 --auth-token-ttl=600", &|c| {
         (c.bcrypt_cost, c.auth_token_ttl) = (12, millis(600_000));
     });
     // An unsupported cost and a lifetime of 0 select the defaults.
-    check("--bcrypt-cost=3 --auth-token-ttl=0", &|_| {});
-    check("--client-cert-auth", &|c| c.client_cert_auth = true);
-    check("--downgrade-check-time=10s", &|_| {});
-    check("--auto-compaction-retention=", &|_| {});
+    sets("--bcrypt-cost=3 --auth-token-ttl=0", &|_| {});
+    sets("--client-cert-auth", &|c| c.client_cert_auth = true);
+    sets("--downgrade-check-time=10s", &|_| {});
+    sets("--auto-compaction-retention=", &|_| {});
     // The peer URLs are sorted. The local address is their first IP address that is not a loopback address.
     let peer_urls =
         "--initial-advertise-peer-urls=http://localhost:1,http://127.0.0.1:1,http://10.0.0.1:1";
-    check(&format!("--feature-gates=SetMemberLocalAddr=true {peer_urls}"), &|c| {
+    sets(&format!("--feature-gates=SetMemberLocalAddr=true {peer_urls}"), &|c| {
         c.advertise_peer_urls = ["http://10.0.0.1:1", "http://127.0.0.1:1", "http://localhost:1"]
             .map(str::to_owned)
             .into();
         c.local_address = Some([10, 0, 0, 1].into());
     });
     let peer_urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://192.168.0.1:1";
-    check(&format!("--feature-gates=SetMemberLocalAddr=true {peer_urls}"), &|c| {
+    sets(&format!("--feature-gates=SetMemberLocalAddr=true {peer_urls}"), &|c| {
         c.advertise_peer_urls =
             ["http://127.0.0.1:1", "http://192.168.0.1:1"].map(str::to_owned).into();
         c.local_address = Some([192, 168, 0, 1].into());
     });
-    check("--feature-gates=SetMemberLocalAddr=true", &|_| {});
+    sets("--feature-gates=SetMemberLocalAddr=true", &|_| {});
 }
 
 /// The retention counts time or revisions, depending on the mode. A value that seems to be meant for the other mode is
@@ -306,7 +307,7 @@ fn empty_lists_of_hosts_and_origins_are_parsed_as_empty_sets() {
 }
 
 #[test]
-fn the_validity_of_generated_certificates_is_at_least_a_year_in_a_file() {
+fn a_certificate_validity_of_zero_in_a_configuration_file_means_one_year() {
     let raw = crate::file::parse("self-signed-cert-validity: 0", "c.yml").expect("a valid file");
     assert_eq!(check(&raw).expect("valid settings").tls.self_signed_years, 1);
 }

@@ -110,7 +110,7 @@ impl Printable for pb::TxnResponse {
                 Some(Response::ResponseRange(range)) => range.simple(out),
                 Some(Response::ResponsePut(put)) => put.simple(out),
                 Some(Response::ResponseDeleteRange(deleted)) => deleted.simple(out),
-                // `txn` sends no nested transactions.
+                // The command `txn` sends no nested transactions.
                 Some(Response::ResponseTxn(_)) | None => {}
             }
         }
@@ -171,6 +171,7 @@ impl Printable for WatchEvents<'_> {
             object.field("CompactRevision", compact_revision);
             object.field("Canceled", canceled);
             object.field("Created", created);
+            // The command `watch` prints the reason to standard error instead (`print_cancellation`).
             object.field("CancelReason", &"");
         });
     }

@@ -48,14 +48,14 @@ impl<S: Storage> Raft<S> {
         match kind {
             MessageType::MsgProp => return self.propose(message.entries),
             MessageType::MsgReadIndex => self.read_index(message),
-            _ => self.step_about_member(&message, kind),
+            _ => self.handle_member_message(&message, kind),
         }
         Ok(())
     }
 
     /// Processes a message from a member, or a local message about a member: the status of a snapshot, an unreachable
     /// member, or a request to transfer leadership. In both cases, `message.from()` is the id of that member.
-    fn step_about_member(&mut self, message: &Message, kind: MessageType) {
+    fn handle_member_message(&mut self, message: &Message, kind: MessageType) {
         let from = message.from();
         let Some(member) = self.tracker.progress.get_mut(&from) else {
             debug!(
@@ -202,7 +202,8 @@ impl<S: Storage> Raft<S> {
             return;
         }
         if transferee == self.id {
-            // A transfer to the leader itself aborts the current transfer.
+            // A transfer to the leader itself aborts the current transfer. The log field `given_up` is the target of
+            // the aborted transfer, or 0 if there was none.
             debug!(
                 id = %Hex(self.id), given_up = %Hex(self.lead_transferee.unwrap_or(NONE)),
                 "transferee is already leader; aborted any pending transfer"

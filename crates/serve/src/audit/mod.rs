@@ -7,7 +7,8 @@
 //!
 //! Invariants:
 //! - only the member that receives a request logs it, with one line, after the request is complete. The line can be
-//!   lost if the buffer is full (see `buffer.rs`), or if the process crashes before it has written the line;
+//!   lost if the buffer is full (see `buffer.rs`), or if the process crashes before it has written the line. A
+//!   watch is logged when a watcher is requested, and not when it ends;
 //! - no line contains a value or a password;
 //! - no request waits for the disk.
 
@@ -105,6 +106,7 @@ impl AuditLog {
         let address = address.map_or_else(|| "@".to_owned(), |address| address.to_string());
         push_string(&mut fields, &address);
         if let Some(name) = certificate {
+            // `after_first` continues a JSON object that already has fields.
             Fields::after_first(&mut fields).text("certificate", name);
         }
         Arc::new(AuditedClient { log: Arc::clone(self), fields })
@@ -168,8 +170,10 @@ pub(crate) struct Requester {
 }
 
 impl Requester {
-    /// Returns the user, or an identity without a user if the token is invalid. `None` if the member has not started,
-    /// or has not yet applied the login that issued the token.
+    /// Returns the identity of the client:
+    /// - with valid credentials, the identity of their user;
+    /// - with an invalid token, the default identity, which has no user;
+    /// - `None`, if the member has not started, or has not yet applied the login that issued the token.
     fn identity(&self) -> Option<Identity> {
         let identity = self.client.log.server()?.identify_now(&self.credentials)?;
         Some(identity.unwrap_or_default())
@@ -189,8 +193,10 @@ impl Drop for AuditLog {
     }
 }
 
-/// Opens an audit log, and returns a function that adds the line of a successful put. The arguments of that function
-/// are the encoded `InternalRaftRequest` and the response. `tests/budget` counts the instructions that it executes.
+/// Returns a function with which `tests/budget` counts the instructions for logging a put. It executes no put.
+///
+/// Opens an audit log. Each call of the returned function adds the line of a successful put to that log. Its arguments
+/// are the encoded `InternalRaftRequest` and the response.
 ///
 /// # Errors
 /// If the log cannot be opened.

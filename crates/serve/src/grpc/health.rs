@@ -1,5 +1,6 @@
 //! The standard health service of gRPC. Compat: as in etcd, the only known service name is the
-//! empty string, which stands for the whole server. Its status is always SERVING.
+//! empty string, which stands for the whole server. Its status is always SERVING. Unlike in etcd, the feature gate
+//! `StopGRPCServiceOnDefrag` has no effect, because a defragmentation does not block requests.
 
 use crate::grpc::call::Call;
 use api::healthpb::health_check_response::ServingStatus;

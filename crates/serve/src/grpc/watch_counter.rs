@@ -25,25 +25,26 @@ impl WatchCounter {
         Self { usage, connection, identity: Arc::default() }
     }
 
-    /// Counts a watcher.
+    /// Counts a watcher for its `sender`: the client and the user that have sent the watch request.
     pub(crate) fn created(&self, range: &WatchedRange) {
         let identity = self.identity.get_or_init(|| range.identity.clone());
         let prefix = prefix::of_range(&range.key, &range.range_end);
         self.usage.watch(sender(&self.connection, identity), prefix);
     }
 
-    /// Counts the events of a response, by the prefix of their keys.
+    /// Counts the events of a response, by the prefix of their keys. They count for the client and the user that
+    /// receive them. `created` has recorded that user, because it is called before a watcher can have events.
     pub(crate) fn sent(&self, item: &WatchItem) {
         let WatchItem::Events { events, .. } = item else { return };
         let identity = self.identity.get_or_init(Identity::default);
-        let sender = sender(&self.connection, identity);
+        let recipient = sender(&self.connection, identity);
         // Successive events usually have the same prefix, so they are counted together.
         for group in events.list().chunk_by(|a, b| event_prefix(a) == event_prefix(b)) {
             let event_bytes = |event: &WatchEvent| {
                 event.record.len() + event.previous.as_ref().map_or(0, |previous| previous.len())
             };
             let bytes: usize = group.iter().map(event_bytes).sum();
-            self.usage.events(sender, event_prefix(&group[0]), group.len() as u64, bytes as u64);
+            self.usage.events(recipient, event_prefix(&group[0]), group.len() as u64, bytes as u64);
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum number of requests and messages that wait for the driver. If the queue is full, requests are rejected,
     /// and messages of other members are dropped. With a higher limit, a client would wait longer than its timeout.
@@ -17,8 +18,8 @@ limits::limit! {
     const DRIVER_INPUTS_MAX: usize = 16_384, random_min 8;
 }
 
-/// The sender of the driver's queue. The channel is unbounded, and `try_send` enforces the limit, because a bounded
-/// channel would allocate all its memory at the start, even for an idle member.
+/// The sending end of the driver's queue of requests and messages. The channel is unbounded, and `try_send` enforces
+/// the limit, because a bounded channel would allocate all its memory at the start, even for an idle member.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     inputs: Sender<Input>,
@@ -50,7 +51,7 @@ impl Inbox {
     }
 }
 
-/// The sender with which the log stage and the apply stage return their results, as further inputs of the driver. The
+/// The sending end of the driver's second queue, in which the log stage and the apply stage return their results. The
 /// channel needs no limit: there is one result for each append and each batch, and the driver limits their number.
 #[derive(Clone, Debug)]
 pub(crate) struct Results {
@@ -78,12 +79,14 @@ pub(crate) enum ApplyRequest {
     /// Looks up a lease. The reply is `None` if the lease does not exist. Otherwise, it is the list of attached keys,
     /// which is empty unless `keys` is set.
     Lease { id: i64, keys: bool, reply: oneshot::Sender<Option<Vec<Bytes>>> },
-    /// Requests the ids of all leases, each with its deadline if this member leads.
+    /// Requests the ids of all leases, each with its deadline if this member leads. A deadline is a time on the
+    /// member's clock (`Shared::now`), not the remaining time.
     Leases { reply: oneshot::Sender<Vec<(Option<Duration>, i64)>> },
-    /// Marks the store as checked, so that later starts skip the check. A store of the first Quorate version can
-    /// contain writes that other members rejected, so its keys are compared with theirs (`corruption/unchecked.rs`).
+    /// Requests that the store is marked as checked, so that later starts skip the check. A store of the first Quorate
+    /// version can contain writes that other members rejected, so `corruption/unchecked.rs` compares its keys with
+    /// theirs. It sends this request if they are equal.
     Checked { reply: oneshot::Sender<()> },
-    /// Requests the present state for a snapshot of the log.
+    /// Requests the content of a raft snapshot of the current state.
     Snapshot { reply: oneshot::Sender<SnapshotState> },
     /// Requests the present state as an image, from which a database file can be written, and the content of a raft
     /// snapshot for the same index.
@@ -133,8 +136,8 @@ pub(crate) struct Replacing {
 #[derive(Debug)]
 pub(crate) struct WalSnapshot {
     pub record: raftpb::wal::Snapshot,
-    /// The argument for `Wal::release_lock_to`, which unlocks old segments of the log so that they can be deleted. Only
-    /// segments without entries after this index are unlocked.
+    /// The index up to which the segments of the log are unlocked, so that they can be deleted
+    /// (`Wal::release_lock_to`). Segments with entries after this index stay locked.
     pub lock_to: u64,
     /// Notified once the record is durable.
     pub done: oneshot::Sender<()>,
