@@ -26,8 +26,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A put allocates memory some dozens of times on one thread, and another thread releases that memory. With the
-/// allocator of the C library instead of mimalloc, this took a fifth of the processor time of a put.
+/// A put allocates memory some dozens of times on one thread, and another thread releases that memory. mimalloc
+/// is used because the allocator of the C library was measured to need a fifth of the processor time of a put.
 #[cfg(not(feature = "heap-profiles"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -48,7 +48,8 @@ const FAILED: u8 = 1;
 const START_FAILED_MESSAGE: &str = "failed to start the server";
 
 fn main() -> ExitCode {
-    // If the executable was started under another name, it acts as the container's entry point or as one of the tools.
+    // The name under which the executable was started can select another program: the container's entry point
+    // (`container::run`), or a tool such as `etcdctl` (`names::run`).
     if let Some(code) = container::run().or_else(names::run) {
         return code;
     }
@@ -66,8 +67,8 @@ fn main() -> ExitCode {
         Ok(Action::Help) => return print(&help()),
         Err(error) => return exit_with_flag_error(&redacted_args, &error),
     };
-    let checked = check_log(&raw).and_then(|settings| {
-        log::configure(&settings).map_err(|text| ConfigError {
+    let checked = check_log(&raw).and_then(|log_settings| {
+        log::configure(&log_settings).map_err(|text| ConfigError {
             flag: Flag::LogOutputs,
             text,
             phase: Phase::Verifying,
@@ -75,16 +76,16 @@ fn main() -> ExitCode {
         report::log_settings(&raw, &redacted_args);
         check(&raw)
     });
-    let checked = match checked {
-        Ok(checked) => checked,
+    let settings = match checked {
+        Ok(settings) => settings,
         Err(error) => return exit_with_config_error(&redacted_args, &error),
     };
-    report::log_data_directory(&raw, &checked);
+    report::log_data_directory(&raw, &settings);
     raise_open_files();
-    let memory_locked = if checked.lock_memory { system::lock_memory() } else { Ok(()) };
+    let memory_locked = if settings.lock_memory { system::lock_memory() } else { Ok(()) };
     let result = memory_locked.and_then(|()| {
         let runtime = tokio::runtime::Runtime::new().context("starting threads")?;
-        let result = runtime.block_on(run(&raw, checked));
+        let result = runtime.block_on(run(&raw, settings));
         // Do not wait for DNS lookups, which can take seconds. All other work is complete.
         runtime.shutdown_background();
         result
@@ -171,13 +172,13 @@ enum StopReason {
 }
 
 /// Runs the server until the process receives a signal, or the member stops.
-async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
-    let is_initialized = Server::is_initialized(&checked.config)?;
-    let settings_line = report::SettingsLine::new(raw, &checked, is_initialized);
-    let (peer_urls, client_urls) = (checked.peer_urls.clone(), checked.client_urls.clone());
-    report::print_waiting(&checked.config);
+async fn run(raw: &RawSettings, settings: ServerSettings) -> Result<StopReason> {
+    let is_initialized = Server::is_initialized(&settings.config)?;
+    let settings_line = report::SettingsLine::new(raw, &settings, is_initialized);
+    let (peer_urls, client_urls) = (settings.peer_urls.clone(), settings.client_urls.clone());
+    report::print_waiting(&settings.config);
     // Listen on the ports. The member itself starts below.
-    let opened = Opened::open(checked).await?;
+    let open_ports = Opened::open(settings).await?;
     settings_line.log();
     // Install the signal handlers before the start, which can wait for other members. As PID 1 in a container, the
     // process would ignore a signal that has no handler. A supervisor may also send a signal as soon as the server
@@ -185,7 +186,7 @@ async fn run(raw: &RawSettings, checked: ServerSettings) -> Result<StopReason> {
     let (mut interrupted, mut terminated) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut member = tokio::select! {
-        started = opened.start() => started?,
+        started = open_ports.start() => started?,
         _ = interrupted.recv() => return Ok(StopReason::Signal(SignalKind::interrupt())),
         _ = terminated.recv() => return Ok(StopReason::Signal(SignalKind::terminate())),
     };

@@ -20,7 +20,8 @@ pub fn put_cost(put: &PutRequest) -> i64 {
     i64::try_from(KEY_OVERHEAD + put.key.len() + put.value.len()).unwrap_or(i64::MAX)
 }
 
-/// Returns the estimated size of a transaction in bytes.
+/// Returns the estimated size of a transaction in bytes. Compat: puts in nested transactions count, as in etcd 3.6.17
+/// and 3.7.4. Releases without etcd's pull request 22134 ignore them.
 #[must_use]
 pub fn txn_cost(txn: &TxnRequest) -> i64 {
     let branch = |ops: &[RequestOp]| {

@@ -36,6 +36,8 @@ type Branches = Vec<bool>;
 
 /// Applies a transaction, and adds its operations to `total`, for metrics. If `has_waiting_client` is false, the
 /// response lacks the results of ranges and all previous values, because no client of this member needs them.
+///
+/// `request` is the client's transaction, and `txn` is the write transaction of the store in which it is applied.
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
     lessor: &Lessor,
@@ -107,9 +109,9 @@ pub fn read(
 /// Estimates the size of the transaction's response in bytes, so that the caller can reserve memory. The compares are
 /// not evaluated: the result is for the branch with the larger response, in the state of `view`.
 ///
-/// A transaction is small if each branch has at most `UNCOUNTED_READS_MAX` operations and no nested transaction. For a
-/// small transaction, the estimate omits reads of single keys: ranges of one key, and the previous values of puts. The
-/// previous values of deletions are always counted.
+/// Reads of single keys (ranges of one key, and the previous values of puts) are counted only if a branch has a nested
+/// transaction, or more than `UNCOUNTED_READS_MAX` operations of any kind. The previous values of deletions are always
+/// counted.
 #[must_use]
 pub fn response_bytes(view: &View, request: &TxnRequest) -> u64 {
     // Nested transactions can have many operations in total, even if each branch has few.
@@ -159,8 +161,9 @@ limits::limit! {
 #[must_use]
 pub fn range_bytes(view: &View, query: &RangeQuery) -> u64 {
     // With a memory limit of 0 bytes, the view returns the size of the records instead of reading them.
+    // `complete_bytes` is the size of the whole result. `Complete` means that the result needed no memory.
     match view.range_within(query, 0) {
-        Ok(RangeOutcome::NeedsMemory(needs)) => needs.complete_bytes,
+        Ok(RangeOutcome::NeedsMemory(memory)) => memory.complete_bytes,
         Ok(RangeOutcome::Complete(_)) | Err(_) => 0,
     }
 }
@@ -168,7 +171,7 @@ pub fn range_bytes(view: &View, query: &RangeQuery) -> u64 {
 /// Evaluates the compares of a transaction and of the nested transactions in its selected branch, and appends the
 /// selected branches to `branches`.
 fn select_branches(
-    txn: &impl Read,
+    state: &impl Read,
     request: &TxnRequest,
     branches: &mut Branches,
     check_operations: &mut Operations,
@@ -176,7 +179,7 @@ fn select_branches(
     let mut succeeded = true;
     for compare in &request.compare {
         check_operations.ranges += 1;
-        if !compare_succeeds(txn, compare)? {
+        if !compare_succeeds(state, compare)? {
             succeeded = false;
             break;
         }
@@ -184,7 +187,7 @@ fn select_branches(
     branches.push(succeeded);
     for op in branch(request, succeeded) {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            select_branches(txn, nested, branches, check_operations)?;
+            select_branches(state, nested, branches, check_operations)?;
         }
     }
     Ok(())
@@ -195,12 +198,13 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
 }
 
 /// Returns true if a compare holds for all keys of its range.
-fn compare_succeeds(txn: &impl Read, compare: &Compare) -> Result<bool, Failure> {
+fn compare_succeeds(state: &impl Read, compare: &Compare) -> Result<bool, Failure> {
     let is_value = compare.target == CompareTarget::Value as i32;
     // The value and the lease must be read from the store. The other targets are in the key index.
     let needs_records = is_value || compare.target == CompareTarget::Lease as i32;
     let keys = KeyRange::new(&compare.key, &compare.range_end);
-    let succeeds_for_all = txn.all(keys, needs_records, |kv| compare_succeeds_for(compare, kv))?;
+    let succeeds_for_all =
+        state.all(keys, needs_records, |kv| compare_succeeds_for(compare, kv))?;
     // `None` means that the range contains no key. Compat: a compare of the value then always fails, even with
     // `NotEqual`. The version, the revisions and the lease then count as 0.
     Ok(succeeds_for_all
@@ -253,7 +257,7 @@ fn compare_succeeds_for(compare: &Compare, kv: &KeyValue<'_>) -> bool {
 /// be readable, and puts must pass `kv::check_put`. `state_for_puts` contains the keys and leases for the latter check.
 /// If it is `None`, as for a read-only transaction, puts are not checked.
 fn check(
-    txn: &impl Read,
+    state: &impl Read,
     state_for_puts: Option<(&Txn<'_>, &Lessor)>,
     request: &TxnRequest,
     branches: &mut impl Iterator<Item = bool>,
@@ -263,13 +267,14 @@ fn check(
         match &op.request {
             Some(Request::RequestRange(range)) => {
                 let revision = range.revision;
-                if revision > txn.revision() {
+                if revision > state.revision() {
                     return Err(Error::FutureRev.into());
                 }
+                // A planted bug is a deliberate one that the simulator must find. Only test builds can enable it.
+                let has_planted_bug = planted::is(Bug::RevisionInTxnUnchecked);
                 // Compat: a negative revision counts as compacted too. The exception is -1 before the first compaction,
                 // because the compact revision is -1 until then.
-                let has_planted_bug = planted::is(Bug::RevisionInTxnUnchecked);
-                if revision != 0 && revision < txn.compact_revision() && !has_planted_bug {
+                if revision != 0 && revision < state.compact_revision() && !has_planted_bug {
                     return Err(Error::Compacted.into());
                 }
             }
@@ -279,7 +284,7 @@ fn check(
                 }
             }
             Some(Request::RequestTxn(nested)) => {
-                check(txn, state_for_puts, nested, branches, check_operations)?
+                check(state, state_for_puts, nested, branches, check_operations)?
             }
             Some(Request::RequestDeleteRange(_)) | None => {}
         }

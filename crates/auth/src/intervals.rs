@@ -85,7 +85,8 @@ impl Default for Intervals {
 }
 
 impl Intervals {
-    /// Adds an interval. Duplicates are kept.
+    /// Adds an interval. Duplicates are kept. Compat: intervals with the same start are ordered by their ends, as in
+    /// etcd 3.7.4. etcd 3.6.17 compares only the starts, so its tree can have another shape.
     pub(crate) fn insert(&mut self, interval: Interval) {
         let (mut parent, mut side, mut at) = (NONE, LEFT, self.root);
         while at != NONE {
@@ -173,10 +174,11 @@ impl Intervals {
         match range.position(&node.interval) {
             Ordering::Less => self.visit(left, range, callback),
             Ordering::Greater => {
-                // Skip the subtree if all of its intervals end before the range starts.
-                let subtree =
-                    Interval { begin: node.interval.begin.clone(), end: node.max.clone() };
-                subtree.position(range).is_ne()
+                // As in etcd, skip the whole subtree unless the range overlaps the span from this node's start to the
+                // highest end in the subtree. `Less` means that all intervals of the subtree end before the range.
+                // `Greater` can only result if the range or this node's interval is empty or reversed.
+                let span = Interval { begin: node.interval.begin.clone(), end: node.max.clone() };
+                span.position(range).is_ne()
                     || (self.visit(left, range, callback) && self.visit(right, range, callback))
             }
             Ordering::Equal => {

@@ -9,9 +9,9 @@
 //! read completely, because it contains the latest state of the small buckets, and can end with an incomplete frame.
 //!
 //! A very large commit has frames in several segments. If its last frame is missing, its earlier frames (the parts) are
-//! removed, with all segments that start within the commit. No copy of the parts is kept, except in a segment that also
-//! has a damaged frame. The raft log still has the commit, and copies could fill the disk if the process exits each
-//! time it repeats a very large commit.
+//! removed, with all segments that start within the commit. The parts are not copied, because the raft log still has
+//! the commit. Copies could also fill the disk, if the process exits each time it replays that commit from the raft
+//! log. As an exception, a copy is kept of the parts in a segment that also has a damaged frame.
 //!
 //! An incomplete frame is usually a write that a power failure interrupted. It is removed, and a copy is kept as
 //! `<segment>.broken`, because a disk that has lost synced frames can look the same. If a later frame declares that the
@@ -83,6 +83,7 @@ pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Opened> {
         let footer = read_sealed(&segment)?;
         resume.last_revision = resume.last_revision.max(footer.last_revision);
         cursors.push((segment.path.clone(), footer.cursor(name.first)));
+        // `moved` is only set when a rewrite moves records of the open store to other offsets.
         slots.insert(name.first, Slot { segment, moved: None });
     }
     let (mut unsealed, mut unsealed_footer) = (None, FooterBuilder::default());
@@ -288,8 +289,8 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<La
     let (mut buckets, mut position, mut frames) = (Buckets::default(), RaftPosition::default(), 0);
     let mut scan = FrameScan::new(&*segment.file, first, HEAD_BYTES as u64, len);
     let (mut has_footer_magic, mut is_damaged) = (false, false);
-    // While the last frame of a commit with several frames is not read yet: the offset from which this segment belongs
-    // to that commit.
+    // The offset at which an unfinished commit with several frames starts in this segment. It is reset to `None` when
+    // the last frame of that commit is read.
     let mut commit_start = (head == HeadState::WithinCommit).then_some(HEAD_BYTES as u64);
     let offset = loop {
         let offset = scan.offset();
@@ -312,6 +313,7 @@ fn read_tail(fs: &dyn Fs, segment: Segment, head: HeadState) -> Result<Option<La
                 (position, frames) = (frame.position, frames + 1);
             }
             ScanResult::End => {
+                // The scan ends before the end of the file only if it has found the magic number of a footer.
                 has_footer_magic = offset < len;
                 break offset;
             }

@@ -8,11 +8,14 @@
 //! default, the key in a configuration file equals the name of the flag, and the setting is applied. `key ""` means
 //! that a configuration file cannot set the flag.
 //!
+//! `kind.rs` describes all kinds. `Text` removes surrounding spaces and quotes from a value, while `Exact` keeps the
+//! value unchanged, for example a password. `Choice` accepts one of the listed texts, and `Choices` accepts several,
+//! separated by commas.
+//!
 //! Invariant: each value is applied, rejected with an error that names the flag, or accepted with a line in the log
 //! that explains why it has no effect. These exceptions are accepted silently:
 //! - a value that describes what the server does anyway;
 //! - `--socket-reuse-address`, because the socket option is always set;
-//! - the valid values of `--v2-deprecation`, except `not-yet`;
 //! - the flags in `IGNORED`.
 
 use super::kind::Kind::{
@@ -163,6 +166,7 @@ flags! {
         "Read timeout of connections between members; at least 5s", key "";
     RaftWriteTimeout: Duration, "raft-write-timeout" = "5s",
         "Write timeout of connections between members; at least 5s", key "";
+    // `--help` appends the list of gates after the colon.
     FeatureGates: Gates, "feature-gates" = "", "Features to switch on or off, as A=true,B=false:";
 }
 "Clustering" {
@@ -171,7 +175,7 @@ flags! {
     InitialCluster: Text, "initial-cluster" = "",
         "Members to start the cluster with, as name=url,name=url";
     InitialClusterState: Choice(&["new", "existing", "auto"]), "initial-cluster-state" = "new",
-        "'new', 'existing', or 'auto' to join one if it exists";
+        "'new', 'existing', or 'auto' to detect which applies";
     InitialClusterToken: Exact, "initial-cluster-token" = "etcd-cluster",
         "Unique token of the new cluster";
     AdvertiseClientUrls: Urls, "advertise-client-urls" = "http://localhost:2379",
@@ -206,8 +210,8 @@ flags! {
         key "discovery-config.client.auth.username";
     DiscoveryPassword: Exact, "discovery-password" = "", "Discovery: password",
         key "discovery-config.client.auth.password";
-    DiscoveryFallback: Choice(&["exit", "proxy"]), "discovery-fallback" = "exit", "What to do if discovery fails: only 'exit'",
-        key "";
+    DiscoveryFallback: Choice(&["exit", "proxy"]), "discovery-fallback" = "exit",
+        "Action if discovery fails; 'proxy' acts as 'exit'", key "";
     DiscoverySrv: Text, "discovery-srv" = "", "DNS domain with SRV records of the members";
     DiscoverySrvName: Text, "discovery-srv-name" = "", "Suffix of the name of the SRV records";
     StrictReconfigCheck: Switch, "strict-reconfig-check" = "true",
@@ -218,7 +222,8 @@ flags! {
         "Hours, duration or revisions to keep; 0 keeps all";
     AutoCompactionMode: Text, "auto-compaction-mode" = "periodic",
         "Retain by age ('periodic') or count ('revision')";
-    V2Deprecation: Choices(V2_STAGES), "v2-deprecation" = "write-only", "Deprecated; valid values are ignored";
+    V2Deprecation: Choices(V2_STAGES), "v2-deprecation" = "write-only",
+        "Deprecated; ignored with a warning";
 }
 "Security" {
     CertFile: Path, "cert-file" = "", "Certificate file of the client port (PEM)",
@@ -298,7 +303,7 @@ flags! {
         "'stderr', 'stdout', 'systemd/journal' or files";
     LogLevel: Text, "log-level" = "info", "debug, info, warn, error, panic or fatal";
     LogFormat: Text, "log-format" = "json",
-        "'json' or 'console'; if set, also used on terminals";
+        "'json' or 'console'; if unset, terminals get plain text";
     EnableLogRotation: Switch, "enable-log-rotation" = "false", "Rotate the log file when it is full";
     LogRotationConfigJson: Text, "log-rotation-config-json" =
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}",
@@ -322,7 +327,7 @@ flags! {
     DistributedTracingInstanceId: Exact, "distributed-tracing-instance-id" = "",
         "Unique name of this member in spans";
     DistributedTracingSamplingRate: Int, "distributed-tracing-sampling-rate" = "0",
-        "Calls to trace per million, of those without traceparent";
+        "Calls traced per million, unless a traceparent decides";
 }
 "Features" {
     CorruptCheckTime: Duration, "corrupt-check-time" = "0s",
@@ -353,7 +358,7 @@ flags! {
     ForceNewCluster: Switch, "force-new-cluster" = "false",
         "Force a one-member cluster if the other members are permanently lost";
     UnsafeNoFsync: Switch, "unsafe-no-fsync" = "false",
-        "Do not sync to disk; a crash of the machine then loses data";
+        "Do not sync the write-ahead log; a machine crash then loses data";
 }
 "Other" {
     ConfigFile: Path, "config-file" = "",

@@ -5,8 +5,8 @@ use bytes::Bytes;
 /// The end of a range that includes all further keys.
 const NO_END: &[u8] = &[0];
 
-/// Returns the first key after all keys with a prefix, which is the end of their range. If the prefix is empty or
-/// consists only of `0xff` bytes, there is no such key, and the result is `\0`, which means a range without an end.
+/// Returns the first key after all keys that start with `prefix`, which is the end of their range. If `prefix` is empty
+/// or consists only of `0xff` bytes, there is no such key, and the result is `\0`, which means a range without an end.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
@@ -19,8 +19,8 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
     Bytes::from_static(NO_END)
 }
 
-/// Returns the start and the end of the range of all keys with a prefix. With an empty prefix, the range starts at
-/// `\0`, because keys cannot be empty.
+/// Returns the start and the end of the range of all keys that start with `prefix`. If `prefix` is empty, the range
+/// starts at `\0`, because keys cannot be empty.
 pub(crate) fn with_prefix(prefix: Bytes) -> (Bytes, Bytes) {
     let end = prefix_end(&prefix);
     if prefix.is_empty() { (Bytes::from_static(&[0]), end) } else { (prefix, end) }
@@ -58,7 +58,8 @@ macro_rules! range_options {
             self
         }
 
-        /// Selects the keys from the request's key up to `end`, exclusive.
+        /// Selects the keys from the request's key up to `end`, exclusive. As in etcd, an empty `end` selects only the
+        /// request's key, and `\0` selects that key and all keys after it.
         pub fn until(mut self, end: impl Into<Vec<u8>>) -> Self {
             self.request.range_end = end.into().into();
             self

@@ -29,6 +29,7 @@ fn requests_contain_all_options() {
     };
     let sorted = read.sort(SortTarget::Key, SortOrder::Descend);
     assert_eq!(sorted.clone().into_request(), expected);
+    // `sort` replaces `Ascend` with `None` for the target `Key`. For any other target, it must keep `Ascend`.
     let by_value = sorted.sort(SortTarget::Value, SortOrder::Ascend).into_request();
     assert_eq!(
         by_value.sort_order(),

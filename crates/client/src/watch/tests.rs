@@ -164,6 +164,7 @@ async fn watches_are_retried_with_exponential_backoff() {
     let (_delay, _max) = (WATCH_RETRY_DELAY.set(millis(10)), WATCH_RETRY_DELAY_MAX.set(millis(35)));
     let server = FakeServer::default();
     let fail_four_attempts = || {
+        // The outcomes are queued, and each applies to one attempt.
         for _ in 0..4 {
             server.set_next_outcome("Watch", Outcome::Fail(EtcdError::NoLeader));
         }
@@ -183,6 +184,8 @@ async fn watches_are_retried_with_exponential_backoff() {
     assert_eq!(attempts.collect::<Vec<_>>(), [10, 30, 65, 100, 135]);
 }
 
+/// Uses the watcher as a `Stream`. The other tests call the inherent method `Watcher::next`, which returns a `Result`
+/// instead of an `Option`.
 #[tokio::test(start_paused = true)]
 async fn a_stream_of_responses_ends_after_the_first_error() {
     let server = FakeServer::default();

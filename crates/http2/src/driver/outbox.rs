@@ -3,7 +3,7 @@
 //!
 //! A *fast call* is a gRPC call that the [`Handler`] processes within the connection's task. All other requests go to
 //! the [`Service`]. A *message in parts* is a large gRPC message that is produced piece by piece, as the client reads
-//! it.
+//! it. The *head* of a response is its first header block.
 
 use super::calls::{content_type, fast_call};
 use super::{Call, Driver, Service};
@@ -37,6 +37,7 @@ where
         for (key, entry) in entries.drain(..) {
             let accepts_data = self.connection.is_open(key);
             match entry {
+                // Bytes of the request were consumed, so flow control can allow the client to send more.
                 OutboxEntry::Consumed(bytes) => self.connection.consume(key, bytes),
                 OutboxEntry::Reset(reason) => self.connection.reset(key, reason),
                 _ if !accepts_data => {}
@@ -101,6 +102,7 @@ where
             Duration::from_secs((parts.len() / RESPONSE_BYTES_PER_SECOND_MIN.get()) as u64);
         let timeout = self.options.stall_timeout.saturating_add(transfer_time_max);
         let has_deadline = self.set_deadline(key, Some(timeout));
+        // `deadlines` counts the call's deadlines. The call already has one if the client has set a timeout.
         fast_call(&mut self.connection, key).deadlines += u8::from(has_deadline);
         self.connection.send_parts(key, parts);
     }
@@ -156,6 +158,7 @@ where
     /// Must be called before each message. Notifies the handler of a message of `len` bytes, and sends the header block
     /// if this is the first message. `message` is `None` for a message in parts.
     fn start_message(&mut self, key: Key, message: Option<&H::Response>, len: usize) {
+        // `None` if the stream is closed.
         let head_sent = self.connection.head_sent(key);
         let fast = fast_call(&mut self.connection, key);
         self.handler.sent(&mut fast.call, message, len);

@@ -51,7 +51,7 @@ pub(super) struct Members {
 /// Settings of the pings that detect unresponsive members.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KeepAlive {
-    /// Initial time between two pings. `Activity::ping_less_often` raises it for a single member.
+    /// Initial time between two pings. `PingState::ping_less_often` raises it for a single member.
     pub(super) interval: Duration,
     /// Time limit for the reply to a ping.
     pub(super) timeout: Duration,
@@ -64,7 +64,7 @@ pub(super) struct KeepAlive {
 struct Member {
     address: Address,
     state: Mutex<State>,
-    activity: Arc<Activity>,
+    ping_state: Arc<PingState>,
 }
 
 #[derive(Debug, Clone)]
@@ -72,8 +72,8 @@ enum State {
     Disconnected,
     /// A task (`Member::run`) is connecting.
     Connecting,
-    /// The latest connection, and the time when it was opened. The pointer of the `Arc` identifies the connection (see
-    /// `Member::discard`).
+    /// The latest connection, and the time when it was opened. Each connection has its own `Arc`, so
+    /// `Member::discard` uses the address of the `Arc` as the id of the connection.
     Connected(SendRequest<Bytes>, Arc<Instant>),
     /// The latest attempt to connect failed at this time.
     Failed(Instant),
@@ -81,7 +81,7 @@ enum State {
 
 /// The state that determines when to ping a member.
 #[derive(Debug)]
-struct Activity {
+struct PingState {
     calls: ActiveCalls,
     ping_interval: Mutex<Duration>,
 }
@@ -142,7 +142,7 @@ impl Members {
                 match self.connect_if_needed(&member) {
                     State::Connected(connection, opened) => {
                         if let Ok(connection) = connection.ready().await {
-                            let call = member.activity.calls.start();
+                            let call = member.ping_state.calls.start();
                             let address = member.address.clone();
                             return Some(Ready { connection, address, call });
                         }
@@ -200,21 +200,21 @@ impl Members {
 
 impl Member {
     fn new(address: Address, ping_interval: Duration) -> Member {
-        let activity =
-            Activity { calls: ActiveCalls::default(), ping_interval: Mutex::new(ping_interval) };
+        let ping_state =
+            PingState { calls: ActiveCalls::default(), ping_interval: Mutex::new(ping_interval) };
         let state = Mutex::new(State::Disconnected);
-        Member { address, state, activity: Arc::new(activity) }
+        Member { address, state, ping_state: Arc::new(ping_state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes a connection, so that no further calls use it. `connection` is the `Arc` of `State::Connected`. Does
+    /// Removes a connection, so that no further calls use it. `id` is the `Arc` from its `State::Connected`. Does
     /// nothing if the member has another connection already.
-    fn discard(&self, connection: &Arc<Instant>) {
+    fn discard(&self, id: &Arc<Instant>) {
         let mut state = self.state();
-        if matches!(&*state, State::Connected(_, opened) if Arc::ptr_eq(opened, connection)) {
+        if matches!(&*state, State::Connected(_, opened) if Arc::ptr_eq(opened, id)) {
             *state = State::Disconnected;
         }
     }
@@ -261,17 +261,17 @@ impl Member {
         };
         let connected = timeout(PROXY_CONNECT_TIMEOUT.get(), http2::connect(stream, windows));
         let (connection, pings, driver) = connected.await.map_err(|_| TimedOut)??;
-        let (activity, address) = (Arc::clone(&self.activity), self.address.clone());
+        let (ping_state, address) = (Arc::clone(&self.ping_state), self.address.clone());
         let driver = async move {
-            let needs_ping = || keep_alive.without_calls || !activity.calls.is_empty();
-            let interval = || *activity.interval();
+            let needs_ping = || keep_alive.without_calls || !ping_state.calls.is_empty();
+            let interval = || *ping_state.interval();
             // Sends the pings, and completes when the member has not replied to one in time.
             let unresponsive = http2::unresponsive(pings, keep_alive.timeout, interval, needs_ping);
             tokio::select! {
                 // An error is not logged here, because the calls on this connection report it. A member closes the
                 // connection with `ENHANCE_YOUR_CALM` if it receives too many pings.
                 ended = driver => if ended.is_err_and(|error| error.reason() == Some(Reason::ENHANCE_YOUR_CALM)) {
-                    activity.ping_less_often();
+                    ping_state.ping_less_often();
                 },
                 () = unresponsive => {
                     tracing::warn!(%address, "a member does not respond");
@@ -282,7 +282,7 @@ impl Member {
     }
 }
 
-impl Activity {
+impl PingState {
     fn interval(&self) -> MutexGuard<'_, Duration> {
         self.ping_interval.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -345,8 +345,8 @@ mod tests {
         assert!(count.load(Ordering::Relaxed) >= 5);
         drop((call, ready));
         let all = members.all();
-        all[0].activity.ping_less_often();
-        assert_eq!(*all[0].activity.interval(), Duration::from_secs(20));
+        all[0].ping_state.ping_less_often();
+        assert_eq!(*all[0].ping_state.interval(), Duration::from_secs(20));
     }
 
     /// Returns members with these URLs. The first connection that the proxy opens never gets a response; all later
@@ -516,7 +516,7 @@ mod tests {
             let sent = ready.connection.send_request(request, true).expect("an open stream");
             sent.0.await.expect_err("the member closes the connection");
             sleep(Duration::from_millis(1)).await;
-            let interval = *members.all()[0].activity.interval();
+            let interval = *members.all()[0].ping_state.interval();
             assert_eq!(interval, Duration::from_secs(expected));
         }
     }

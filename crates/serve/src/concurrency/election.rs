@@ -74,8 +74,8 @@ pub(crate) fn observe(
     })
 }
 
-/// Converts the field `leader` of a request to an entry of the queue of candidates. Compat: as in
-/// etcd, a new lease is granted if the field has none, even for a request to resign.
+/// Converts the field `leader` of a request to an entry of the queue of candidates. Fails if the field is missing.
+/// Compat: as in etcd, a new lease is granted if `leader.lease` is 0, even for a request to resign.
 async fn leader_entry(store: &impl LeaseStore, leader: Option<LeaderKey>) -> Result<QueueEntry> {
     let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(|| {
         let message = "\"leader\" field must be provided".to_owned();

@@ -63,9 +63,10 @@ impl CountedCall {
         if let Some(span) = self.span.take() {
             span.end(code);
         }
-        // The first `FAST_METHODS` methods get here too, for example from the JSON gateway. The unary ones are requests
-        // for keys, which the module `grpc` already logs with more details if they are slow. `UsageActivity` is slow on
-        // purpose: it measures the load for a period that the client chooses.
+        // A method with an index below `FAST_METHODS` supports fast calls. Its other calls, for example from the JSON
+        // gateway, are counted here. The unary ones are requests for keys, which the module `grpc` already logs with
+        // more details if they are slow. `UsageActivity` is slow on purpose: it measures the load for a period that the
+        // client chooses.
         let skips_slow_log =
             self.method.index() < FAST_METHODS || self.method == Method::UsageActivity;
         if let Some(started) = self.started.filter(|_| self.method.is_unary() && !skips_slow_log) {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use vfs::Fs;
 
-/// The directories of a member, and the options of their files. `fs`, `store_fs` and `snap_fs` access the same disk,
-/// and differ only in the metrics that they record.
+/// The directories of a member, and the options of their files. `fs`, `store_fs` and `snap_fs` can each access any
+/// path, and differ only in the metrics that they record.
 #[derive(Debug, Clone)]
 pub(crate) struct Dirs {
     /// File access for the log, and for operations on whole directories.

@@ -1,7 +1,10 @@
 //! The connections of a simulated member to the other members, and membership changes.
 //!
-//! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it. It accepts all
-//! snapshots, but `take_images` drops those for members that are not in `MailboxState::peers`.
+//! Invariant: like `peer::Transport`, a [`Mailbox`] drops messages to members that were not added to it.
+//!
+//! The mailbox accepts snapshot messages for any member. The simulated member (`simulated.rs`) takes them out, requests
+//! an image of the store for each, and adds both to `ready_images`. `take_images` then drops the snapshots for members
+//! that are not in `MailboxState::peers`.
 
 use super::Member;
 use crate::boot::bootstrap::has_log;
@@ -90,8 +93,8 @@ pub enum Change {
 pub type JoinResponse = (u64, Vec<member::Member>);
 
 impl Member {
-    /// Determines the identity of a member that joins a cluster. Returns `None` for a restarted member, and for a
-    /// member of a new cluster.
+    /// Returns the cluster that a new member joins, with the member's identity in it. Returns `None` for a restarted
+    /// member, and for a member of a new cluster.
     pub(super) fn joining(
         config: &Config,
         dirs: &Dirs,
@@ -123,7 +126,8 @@ impl Member {
     #[must_use]
     pub fn configuration(&self) -> Option<(u64, ConfState)> {
         let (applied, conf_state) = self.parts.driver_loop.driver.configuration()?;
-        // After a restart, raft has the configuration of the store, which is at `start_index` and can be ahead of raft.
+        // After a restart, raft starts with the configuration from the store, which is valid at `start_index`. Raft's
+        // applied index can still be lower than that.
         Some((applied.max(self.start_index), conf_state))
     }
 
@@ -186,8 +190,8 @@ impl Member {
         (self.shared().submit(request.clone(), waiter), request)
     }
 
-    /// Checks whether this member would propose a change while `connected` voters are connected, including this member.
-    /// A promotion is only accepted by the leader, because simulations do not forward it.
+    /// Checks whether this member would propose a change. `connected` is the number of connected voters, including this
+    /// member. A promotion is only accepted by the leader, because simulations do not forward it.
     ///
     /// # Errors
     /// See `Server::add_member` and the similar methods.

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 limits::limit! {
-    /// Maximum number of requests other than entries that wait for the apply stage, such as lease lookups and requests
-    /// for a snapshot or a backup. Further requests are rejected.
+    /// Maximum number of requests that wait for the apply stage, such as lease lookups and requests for a snapshot or a
+    /// backup. Committed entries have a separate queue. Further requests are rejected.
     pub(crate) const APPLY_REQUESTS_MAX: usize = 4096, random_min 1;
     /// Maximum number of requests that wait for the store's thread: to sync, defragment or replace the store. Further
     /// requests fail.
@@ -34,11 +34,11 @@ pub(crate) struct Senders {
     pub apply_nudge: WakingSender<()>,
     /// Wakes the store's thread to write new records.
     pub store_nudge: WakingSender<()>,
-    /// Reports the start of a leader's term to the task for lease expiry.
+    /// Notifies the task for lease expiry that a leader's term has started. The notification has no data.
     pub terms: mpsc::Sender<()>,
 }
 
-/// The driver's ends of the channels.
+/// The driver's ends ("ports") of the channels.
 #[derive(Debug)]
 pub(crate) struct DriverPorts {
     /// Requests, messages and reports.
@@ -71,8 +71,8 @@ pub(crate) struct StageReceivers {
     pub store_parker: Parker,
 }
 
-/// The ends of the channels that the tasks of a member, such as
-/// [`SnapshotTask`](crate::stages::snapshot::SnapshotTask), use.
+/// The ends ("ports") of the channels for the tasks of a member, such as
+/// [`SnapshotTask`](crate::stages::snapshot::SnapshotTask).
 pub(crate) struct TaskPorts {
     /// Requests to record a snapshot in the log.
     pub wal: WakingSender<WalSnapshot>,
