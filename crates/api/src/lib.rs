@@ -1,8 +1,10 @@
 //! etcd's client API: messages, services, errors, versions and limits, as of v3.7.4. [`quoratepb`] has Quorate's own
 //! services.
 //!
-//! The crate is in layer F1 of `ARCHITECTURE.md`. `cargo xtask codegen` generates the messages and services from
-//! `proto/`; the generated files are in git. [`Error`] contains all errors that clients receive.
+//! `cargo xtask codegen` generates the messages and services from `proto/`; the generated files are in git. [`Error`]
+//! lists the predefined errors, whose texts clients compare. A server can also send errors with other texts.
+//!
+//! Of Quorate's crates, this one may import only those of the lowest layer, such as `grpc` (see `ARCHITECTURE.md`).
 //!
 //! Invariants:
 //! - Field numbers and types are the same as in etcd. If prost would derive an awkward Rust name from etcd's field

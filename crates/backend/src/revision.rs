@@ -21,13 +21,14 @@ impl fmt::Display for Revision {
 /// the record is a deletion. Keys sort in the order of revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RevisionKey {
-    bytes: [u8; TOMBSTONE_BYTES],
+    bytes: [u8; TOMBSTONE_KEY_BYTES],
     len: u8,
 }
 
 /// Length of a key without the `t` of a deletion.
 pub(crate) const PUT_KEY_BYTES: usize = 17;
-const TOMBSTONE_BYTES: usize = 18;
+/// Length of a key with the `t` of a deletion.
+const TOMBSTONE_KEY_BYTES: usize = 18;
 
 impl RevisionKey {
     /// Returns the key of `revision`.
@@ -37,12 +38,12 @@ impl RevisionKey {
     #[must_use]
     pub fn new(revision: Revision, tombstone: bool) -> Self {
         assert!(revision.main >= 0 && revision.sub >= 0, "revisions are not negative");
-        let mut bytes = [0; TOMBSTONE_BYTES];
+        let mut bytes = [0; TOMBSTONE_KEY_BYTES];
         bytes[..8].copy_from_slice(&revision.main.to_be_bytes());
         bytes[8] = b'_';
         bytes[9..PUT_KEY_BYTES].copy_from_slice(&revision.sub.to_be_bytes());
         bytes[PUT_KEY_BYTES] = if tombstone { b't' } else { 0 };
-        let len = if tombstone { TOMBSTONE_BYTES } else { PUT_KEY_BYTES };
+        let len = if tombstone { TOMBSTONE_KEY_BYTES } else { PUT_KEY_BYTES };
         Self { bytes, len: u8::try_from(len).expect("a key has at most 18 bytes") }
     }
 
@@ -58,7 +59,7 @@ impl RevisionKey {
     pub fn parse(bytes: &[u8]) -> Option<(Revision, bool)> {
         let tombstone = match bytes.len() {
             PUT_KEY_BYTES => false,
-            TOMBSTONE_BYTES if bytes[PUT_KEY_BYTES] == b't' => true,
+            TOMBSTONE_KEY_BYTES if bytes[PUT_KEY_BYTES] == b't' => true,
             _ => return None,
         };
         let number = |at: usize| {

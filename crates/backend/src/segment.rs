@@ -1,13 +1,17 @@
 //! The names and heads of segment files, and [`Segment`], an open file with counters of its unused space.
 //!
+//! A *segment* is a numbered sequence of *frames*, and a frame contains the records of a commit. A file contains one or
+//! more segments; despite its name, the type `Segment` is the whole file. A file is *sealed* once its *footer*, a list
+//! of its revisions, is written after the frames.
+//!
 //! A file is named `<first>-<last>-<generation>.seg`, with 8 hex digits for each number. `first` and `last` are the
 //! first and the last segment whose records the file contains. In a new file, both are the same, and the generation is
 //! 0. A rewrite copies the live records of one or more files into a file with a higher generation. If two files contain
 //! the same segment, the file with the higher generation is used. That file is complete, because a rewrite gives a file
 //! its name only after it has written all of it.
 //!
-//! The *head* is the first 32 bytes of a file. It contains a magic number, the format of the file, the three numbers of
-//! the name, and a CRC.
+//! The *head* is the header of a file: its first 32 bytes. It contains a magic number, the format of the file, the
+//! three numbers of the name, and a CRC.
 
 use crate::record::{self, RecordRef};
 use crate::{Error, Result};
@@ -19,16 +23,16 @@ use vfs::{File, Fs, OpenMode};
 pub(crate) const HEAD_BYTES: usize = 32;
 const MAGIC: &[u8; 7] = b"quorseg";
 
-/// The format of all new files, except those with `FORMAT_WITHIN_COMMIT`. In the head, the format is an ASCII digit
-/// after the magic number. Each version of Quorate rejects files with a format that is later than those it knows.
+/// The format of a new file that starts with a new commit. In the head, the format is an ASCII digit after the magic
+/// number. Each version of Quorate rejects files with a higher format number than those it knows.
 ///
-/// Format 2: the bucket `meta` can contain a flag which states that the user's permissions were checked for each write
-/// in this store. Versions that only know format 1 do not check permissions, but would keep the flag. So they must not
-/// write to such a store.
+/// Format 2: the bucket `meta` can contain the flag `quorate_rights_checked`. It states that each write in this store
+/// was checked against the permissions of the user who sent it. Versions that only know format 1 do not check
+/// permissions, but would keep the flag, which would then be false. So they must not write to such a store.
 const FORMAT: u8 = b'2';
 
 /// Format 3: the segment continues a very large commit that began in an earlier segment. Versions that only know format
-/// 2 would treat such a commit as damaged.
+/// 2 would treat such a commit as damaged. Format 3 does not replace format 2: only these segments use it.
 const FORMAT_WITHIN_COMMIT: u8 = b'3';
 
 /// The name of a segment file. Names sort in the order of the records.
@@ -96,7 +100,7 @@ impl fmt::Display for Name {
 /// Result of checking the head of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeadState {
-    /// The head is valid and has the current format.
+    /// The head is valid and has format 2 (`FORMAT`).
     Valid,
     /// The head is valid, and the segment starts within a commit that began in an earlier segment.
     WithinCommit,
@@ -124,7 +128,7 @@ pub(crate) struct Segment {
     /// The compact revision of the rewrite that created this file. That rewrite removed all records that compactions up
     /// to this revision made unused, except the tombstones in `kept_tombstone_bytes`. It is `i64::MIN` if the file was
     /// not rewritten since the store was opened.
-    cleaned_to: AtomicI64,
+    rewrite_revision: AtomicI64,
     /// Set by [`Segment::discard`].
     is_discarded: AtomicBool,
 }
@@ -145,7 +149,7 @@ impl Segment {
             revision_bytes: AtomicU64::new(0),
             unused_bytes: AtomicU64::new(0),
             kept_tombstone_bytes: AtomicU64::new(0),
-            cleaned_to: AtomicI64::new(i64::MIN),
+            rewrite_revision: AtomicI64::new(i64::MIN),
             is_discarded: AtomicBool::new(false),
         }
     }
@@ -238,7 +242,7 @@ impl Segment {
 
     /// Records the compact revision of the rewrite that created this file, and the size of the tombstones that it kept.
     pub(crate) fn set_cleaned(&self, to: i64, kept_tombstone_bytes: u64) {
-        self.cleaned_to.store(to, Ordering::Relaxed);
+        self.rewrite_revision.store(to, Ordering::Relaxed);
         self.kept_tombstone_bytes.store(kept_tombstone_bytes, Ordering::Relaxed);
     }
 
@@ -246,14 +250,19 @@ impl Segment {
     /// `i64::MAX` if the file has no unused records. Tombstones that a rewrite has kept do not count as unused records
     /// here.
     pub(crate) fn cleaned_to(&self) -> i64 {
-        if self.unused_bytes() == 0 { i64::MAX } else { self.cleaned_to.load(Ordering::Relaxed) }
+        if self.unused_bytes() == 0 {
+            i64::MAX
+        } else {
+            self.rewrite_revision.load(Ordering::Relaxed)
+        }
     }
 
     /// Returns true if a sweep up to `revision` must rewrite this file. A sweep rewrites all files with unused records,
     /// oldest first, so that kept tombstones can be removed ([`crate::compact`]).
     pub(crate) fn needs_sweep(&self, revision: i64) -> bool {
         let has_unused = self.unused_bytes() + self.kept_tombstone_bytes() > 0;
-        has_unused && self.cleaned_to.load(Ordering::Relaxed) < revision
+        // `cleaned_to` would skip a file whose only unused records are kept tombstones.
+        has_unused && self.rewrite_revision.load(Ordering::Relaxed) < revision
     }
 
     /// Returns the size of the records of live revisions and of kept tombstones, or 0 while the segment has no footer.
@@ -261,8 +270,10 @@ impl Segment {
         self.revision_bytes.load(Ordering::Relaxed).saturating_sub(self.unused_bytes())
     }
 
-    /// Returns the percentage of the bytes before the footer that `live_bytes` does not include: unused records,
-    /// records of the small buckets, and headers.
+    /// Returns the percentage of the bytes before the footer that `live_bytes` does not include. A rewrite does not
+    /// copy these bytes: unused records, headers, and records of the small buckets (leases, users and all other data
+    /// except revisions). Even the current records of the small buckets are not needed, because a file is rewritten
+    /// only after a later segment contains a copy of these buckets.
     pub(crate) fn waste_percent(&self) -> u64 {
         let total = self.frames_end();
         (total - self.live_bytes().min(total)) * 100 / total.max(1)
@@ -271,8 +282,10 @@ impl Segment {
 
 impl Drop for Segment {
     /// Frees the disk space of a removed file, which destroys its content for all handles. This is done only after
-    /// [`Segment::discard`]. Other removed files must stay readable: this `Segment` can belong to a reader of a closed
-    /// store, and the store that was opened next may have removed the file while its own readers still use it.
+    /// [`Segment::discard`].
+    ///
+    /// It is not enough that the file was removed. A `Segment` can outlive its store, and a new store can open the same
+    /// directory. That store may remove the file and still read it, so only the store that removed a file frees it.
     fn drop(&mut self) {
         if *self.is_discarded.get_mut() {
             self.file.free();

@@ -12,11 +12,13 @@
 //! the lease's remaining time. The sign of a checkpoint's `remaining_ttl` shows its kind, and 0 removes a checkpoint:
 //!
 //! - Positive: etcd's checkpoint, in seconds, for long leases with [`Options::checkpoints`]. Valid for all leaders.
-//! - Negative: a term checkpoint (`term_checkpoint.rs`), for all other leases. It encodes a term and a time, and is
-//!   only valid for the next leader after that term. A lease that was granted or renewed in this term gets one after
-//!   half of its time to live without a renewal. Other leases get one at 0.5, 1, 2, 4 seconds and so on from the start
-//!   of the term; with many leases (`SPREAD_FROM`), the first one waits for half of the time to live. So clients that
-//!   renew in time cause no term checkpoints, except after an election.
+//! - Negative: a term checkpoint (`term_checkpoint.rs`), for leases without etcd's checkpoints. It encodes a term and a
+//!   time, and is only valid for the next leader after that term.
+//!
+//! Clients that renew in time cause no term checkpoints, except after an election. A lease gets term checkpoints:
+//! - If it was granted or renewed in this term: after half of its time to live has passed without a renewal.
+//! - Otherwise: at 0.5, 1, 2, 4 seconds and so on from the start of the term. With many leases (`SPREAD_FROM`), the
+//!   first checkpoint is delayed until half of the time to live has passed.
 //!
 //! Expired leases are not removed here: [`Expiry::due`] returns them, and the caller revokes them through the log.
 //! A lease that is not revoked is returned again some time later. Source: etcd `server/lease/lessor.go`.
@@ -38,7 +40,7 @@ pub struct Expiry {
     promoted_at: Duration,
     /// A hash map, because renewals are the most frequent operation. No result depends on its order.
     leases: HashMap<i64, LeaseState>,
-    /// One timer for each lease. When it fires, the lease has expired or was renewed.
+    /// One valid timer for each lease, and outdated timers. When the valid one fires, the lease expired or was renewed.
     timers: Timers,
     /// The timers for the next checkpoint of each lease.
     checkpoint_timers: Timers,
@@ -69,16 +71,17 @@ type Timers = BinaryHeap<Reverse<(Duration, i64)>>;
 struct LeaseState {
     ttl: i64,
     /// The `remaining_ttl` of the last checkpoint that was applied or proposed; negative for a term checkpoint.
-    remaining_ttl: i64,
+    checkpoint: i64,
     /// The `remaining_ttl` of the last checkpoint that was applied.
-    applied_remaining_ttl: i64,
-    /// Whether the checkpoint with `remaining_ttl` was proposed but is not applied yet.
+    applied_checkpoint: i64,
+    /// Whether `checkpoint` was proposed but is not applied yet.
     in_flight: bool,
     /// The time at which the lease expires. This field and the following ones are only valid on the leader.
     deadline: Duration,
     /// The part of the time until `deadline` that this member added when it became the leader.
     extension: Duration,
-    /// Whether the lease was granted or renewed since this member became the leader.
+    /// Whether the lease was granted or renewed since this member became the leader. An attempt that returns
+    /// `RemoveCheckpointFirst` does not count as a renewal.
     renewed: bool,
     /// The time of the lease's entry in `timers`. Entries with another time are outdated.
     timer: Duration,
@@ -130,15 +133,16 @@ pub const CHECKPOINT_BATCH: usize = 1000;
 limits::limit! {
     /// Time between two checkpoints of a lease, as in etcd. Only leases that were granted a longer time get them.
     const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300), random_min Duration::from_millis(500);
-    /// Minimum time before and between term checkpoints of a lease. A shorter time would cause more log entries.
+    /// Minimum time from the grant of a lease, the start of a term or the lease's last term checkpoint to its next term
+    /// checkpoint. A shorter time would cause more log entries.
     const TERM_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500), random_min Duration::from_millis(1);
-    /// Minimum number of leases for which a new leader spreads deadlines that are close together, and delays term
-    /// checkpoints. The clients could not renew their leases without a leader, and need time for it.
+    /// Number of leases from which a new leader spreads deadlines that are close together, and also delays the first
+    /// term checkpoints. Both give the clients time to send the renewals that they could not send without a leader.
     const SPREAD_FROM: usize = 1000, random_min 1;
     /// Maximum number of leases that a new leader lets expire in the same second, as etcd does.
     const EXPIRING_PER_SECOND_MAX: u32 = 750, random_min 1;
-    /// Maximum number of renewed leases after which a search for due leases or checkpoints stops. Each needs a new
-    /// timer, so a higher limit would block grants and renewals for longer than a few milliseconds.
+    /// Maximum number of timers of renewed leases that one search for expired leases or due checkpoints sets again. The
+    /// search then stops early. A higher limit would block grants and renewals for longer than a few milliseconds.
     const RENEWED_BATCH: usize = 10_000, random_min 1;
     /// Time after which a failed revocation of a lease, or a failed checkpoint of a long lease, is repeated.
     const REVOKE_RETRY: Duration = Duration::from_secs(3), random_min Duration::from_millis(1);
@@ -192,10 +196,10 @@ impl Expiry {
     /// and 0 for the full time. Only the next leader uses it: the deadline does not change. Unknown ids are ignored.
     pub fn checkpoint_applied(&mut self, id: i64, remaining_ttl: i64, now: Duration) {
         let Some(state) = self.leases.get_mut(&id) else { return };
-        state.applied_remaining_ttl = remaining_ttl;
-        // If a different checkpoint is in flight, it will replace this one, so keep its value in `state.remaining_ttl`.
-        if !state.in_flight || state.remaining_ttl == remaining_ttl {
-            (state.remaining_ttl, state.in_flight) = (remaining_ttl, false);
+        state.applied_checkpoint = remaining_ttl;
+        // If a different checkpoint is in flight, it will replace this one, so keep its value in `state.checkpoint`.
+        if !state.in_flight || state.checkpoint == remaining_ttl {
+            (state.checkpoint, state.in_flight) = (remaining_ttl, false);
             self.schedule_checkpoint(id, now);
         }
     }
@@ -204,10 +208,10 @@ impl Expiry {
     pub fn checkpoints_failed(&mut self, ids: impl IntoIterator<Item = i64>, now: Duration) {
         for id in ids {
             let Some(state) = self.leases.get_mut(&id) else { continue };
-            // The log may contain an earlier checkpoint, so keep `remaining_ttl`: a renewal must still remove it.
+            // The log may contain an earlier checkpoint, so keep `state.checkpoint`: a renewal must still remove it.
             state.in_flight = false;
             if self.primary && state.uses_etcd_checkpoints(self.options) {
-                // Retry early, because the lease could expire before another `CHECKPOINT_INTERVAL` has passed.
+                // Use the short delay of revocations: the lease could expire within another `CHECKPOINT_INTERVAL`.
                 let at = now + REVOKE_RETRY.get();
                 state.checkpoint_timer = Some(at);
                 self.checkpoint_timers.push(Reverse((at, id)));
@@ -248,7 +252,7 @@ impl Expiry {
         if state.deadline <= now {
             return Err(ExpiryError::Expired);
         }
-        if state.remaining_ttl != 0 && state.has_checkpoint_for_next_leader(self.terms.current) {
+        if state.checkpoint != 0 && state.has_checkpoint_for_next_leader(self.terms.current) {
             // The client renewed in time, so the lease must not expire while the log removes the checkpoint.
             let until = now + duration(state.ttl);
             if until > state.deadline {
@@ -324,9 +328,9 @@ impl Expiry {
         self.checkpoint_timers.clear();
         for state in self.leases.values_mut() {
             (state.checkpoint_timer, state.in_flight) = (None, false);
-            // A checkpoint that is still in flight was lost with the leadership. It must not shorten the lease if this
-            // member leads again, because another leader may have renewed it.
-            state.remaining_ttl = state.applied_remaining_ttl;
+            // A checkpoint in flight may never be applied, so forget it until it is. It must not shorten the lease if
+            // this member leads again, because another leader may have renewed the lease.
+            state.checkpoint = state.applied_checkpoint;
         }
     }
 
@@ -364,9 +368,9 @@ impl Expiry {
     /// Returns the ids of up to `max` leases whose checkpoint is due, each with the `remaining_ttl` to record; see
     /// [`CHECKPOINT_BATCH`]. Like `due`, a call returns early after many renewed leases.
     ///
-    /// The caller must propose these checkpoints before the next call of [`Expiry::renew`]: a renewal removes them
-    /// through the log, and the removal must follow them there. If they do not enter the log, the caller reports them
-    /// to [`Expiry::checkpoints_failed`].
+    /// The caller must propose these checkpoints before the next call of [`Expiry::renew`]. A renewal needs a log
+    /// entry that removes the lease's checkpoint, and that entry must follow the checkpoint in the log. The caller
+    /// reports checkpoints that did not enter the log to [`Expiry::checkpoints_failed`].
     pub fn due_checkpoints(&mut self, now: Duration, max: usize) -> Vec<(i64, i64)> {
         let (mut due, mut rescheduled) = (Vec::new(), 0);
         while due.len() < max && rescheduled < RENEWED_BATCH.get() {
@@ -386,7 +390,7 @@ impl Expiry {
             };
             match remaining_ttl {
                 Some(remaining_ttl) => {
-                    (state.remaining_ttl, state.in_flight) = (remaining_ttl, true);
+                    (state.checkpoint, state.in_flight) = (remaining_ttl, true);
                     due.push((id, remaining_ttl));
                 }
                 // The lease was renewed recently, or its time is too long for a term checkpoint. Check it again later.
@@ -468,10 +472,10 @@ impl Expiry {
         let has_many_leases = self.leases.len() >= SPREAD_FROM.get();
         let Some(state) = self.leases.get_mut(&id).filter(|_| self.primary) else { return };
         let at = if state.uses_etcd_checkpoints(self.options) {
-            // Compat: no checkpoint follows one whose remaining time is at most the interval. Do not continue with term
-            // checkpoints either: one would replace this checkpoint, and be invalid after the second change of leader,
-            // or if a member of etcd leads next. The lease would then get its full time again.
-            let remaining = if state.remaining_ttl > 0 { state.remaining_ttl } else { state.ttl };
+            // Compat: checkpoints stop once the recorded time is at most the interval. Do not switch to term
+            // checkpoints then: they would replace the last checkpoint, but are invalid after the second change of
+            // leader, or if a member of etcd leads next. The lease would then get its full time again.
+            let remaining = if state.checkpoint > 0 { state.checkpoint } else { state.ttl };
             if duration(remaining) <= CHECKPOINT_INTERVAL.get() {
                 return;
             }
@@ -510,8 +514,8 @@ impl LeaseState {
     fn new(lease: &Lease) -> Self {
         Self {
             ttl: lease.ttl,
-            remaining_ttl: lease.remaining_ttl,
-            applied_remaining_ttl: lease.remaining_ttl,
+            checkpoint: lease.remaining_ttl,
+            applied_checkpoint: lease.remaining_ttl,
             in_flight: false,
             deadline: Duration::ZERO,
             extension: Duration::ZERO,
@@ -524,18 +528,18 @@ impl LeaseState {
     /// Returns the time that a new leader gives the lease: the remaining time in etcd's checkpoint, or in a term
     /// checkpoint that the leader of the term `previous` wrote. Otherwise, it is the full time.
     fn time_for_new_leader(&self, previous: u64) -> Duration {
-        if self.remaining_ttl > 0 {
-            return duration(self.remaining_ttl);
+        if self.checkpoint > 0 {
+            return duration(self.checkpoint);
         }
-        let checkpoint = TermCheckpoint::decode(self.remaining_ttl)
+        let checkpoint = TermCheckpoint::decode(self.checkpoint)
             .and_then(|checkpoint| checkpoint.remaining_if_written_in(previous));
         checkpoint.unwrap_or(duration(self.ttl))
     }
 
     /// Returns true if the next leader would use the last checkpoint: it is etcd's, or from the term `current`.
     fn has_checkpoint_for_next_leader(&self, current: u64) -> bool {
-        let checkpoint = TermCheckpoint::decode(self.remaining_ttl);
-        self.remaining_ttl > 0
+        let checkpoint = TermCheckpoint::decode(self.checkpoint);
+        self.checkpoint > 0
             || checkpoint
                 .is_some_and(|checkpoint| checkpoint.remaining_if_written_in(current).is_some())
     }

@@ -29,8 +29,8 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Returns the value through which the caller's requests are recorded in the audit log, or `None` if the connection
-    /// has no audit log.
+    /// Returns a handle that records the caller's requests in the audit log, or `None` if the connection has no audit
+    /// log.
     pub(crate) fn audit_requester(&self) -> Option<Requester> {
         let client = Arc::clone(self.connection.audit.as_ref()?);
         Some(Requester { client, credentials: self.credentials.clone() })
@@ -84,7 +84,7 @@ impl Caller {
         async move { server.leader_lost().await }.boxed()
     }
 
-    /// Adds the line of a new or rejected watcher to the audit log.
+    /// Records in the audit log that a watcher was created, or was rejected with `error`.
     pub(crate) fn audit_watch(&self, options: &WatchOptions, error: Option<&Error>) {
         if let Some(requester) = self.audit_requester() {
             let status = error.map(|error| crate::grpc::status::status(error.clone()));

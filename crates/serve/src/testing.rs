@@ -46,12 +46,13 @@ impl Member {
     /// Returns the listener at the voter's peer URL, which reserves the port until it is dropped. Adding the voter
     /// requires that [`Config::strict_reconfig_check`] is false.
     pub(crate) async fn add_silent_voter(&self) -> TcpListener {
-        let port = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let url = format!("http://{}", port.local_addr().expect("a bound socket"));
-        // The voter has no name. Its id is derived from the URL alone, without a cluster token or a time.
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let url = format!("http://{}", listener.local_addr().expect("a bound socket"));
+        // `member::Member` is an entry in the cluster's member list, not a running member. The arguments are the name,
+        // the peer URLs, the cluster token and the time. Without a token and a time, the id depends only on the URL.
         let voter = member::Member::new("", vec![url], "", None);
         self.server.add_member(&voter).await.expect("a new member");
-        port
+        listener
     }
 
     pub(crate) fn resources(&self) -> &Resources {

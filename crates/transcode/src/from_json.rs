@@ -9,19 +9,19 @@ use crate::scan::{SyntaxError, is_space, value_end};
 use crate::wire::put_varint;
 use api::schema::{Field, Kind, MESSAGES, Message};
 
-/// Converts the JSON value at the start of `text` to an encoded message. Returns the message, and the position in
-/// `text` after the value. A field with the value `null` counts as absent.
+/// Converts the JSON value at the start of `text` to a protobuf message of the type `schema`. Returns the encoded
+/// bytes, and the position in `text` after the value. A field with the value `null` counts as absent.
 ///
 /// # Errors
-/// Returns the error message of Go's library. For a text without a value, this is `EOF`
+/// Returns the error text of Go's library. For a text without a value, this is `EOF`
 /// ([`SyntaxError::Empty`]).
-pub fn from_json(message: &'static Message, text: &[u8]) -> Result<(Vec<u8>, usize), String> {
+pub fn from_json(schema: &'static Message, text: &[u8]) -> Result<(Vec<u8>, usize), String> {
     let end = value_end(text).map_err(|error: SyntaxError| error.to_string())?;
     let start = text.iter().position(|byte| !is_space(*byte)).unwrap_or(end);
     let mut out = Vec::new();
     // Compat: the positions in errors are counted from the start of the value.
     let mut reader = Reader { text: &text[start..end], position: 0 };
-    reader.read_message(message, &mut out, DEPTH_MAX)?;
+    reader.read_message(schema, &mut out, DEPTH_MAX)?;
     Ok((out, end))
 }
 
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
     /// messages that are still allowed, including this message.
     fn read_message(
         &mut self,
-        message: &'static Message,
+        schema: &'static Message,
         out: &mut Vec<u8>,
         depth: usize,
     ) -> Result<(), String> {
@@ -163,7 +163,7 @@ impl<'a> Reader<'a> {
             let named = |field: &&Field| {
                 field.json_name.as_bytes() == name || field.name.as_bytes() == name
             };
-            let Some(field) = message.fields.iter().find(named) else {
+            let Some(field) = schema.fields.iter().find(named) else {
                 self.skip_value();
                 continue;
             };
@@ -181,7 +181,7 @@ impl<'a> Reader<'a> {
             }
             if let Some(oneof) = field.oneof {
                 if used_oneofs.contains(&oneof) {
-                    let (text, name) = (token.text(), message.name);
+                    let (text, name) = (token.text(), schema.name);
                     let detail =
                         format!("error parsing {text}, oneof {name}.{oneof} is already set");
                     return self.error_at(token, detail);
@@ -486,7 +486,7 @@ mod tests {
 
     #[test]
     fn doubles_are_converted() {
-        // The field `error` of this message is a double.
+        // `error` is an ordinary field of the type double: the margin of error of the measured load. It is no failure.
         let message = Message::by_name("quoratepb.ActivityResponse").unwrap();
         for (json, number, text) in [
             (r#"{"error":2.5}"#, 2.5, "error:2.5"),

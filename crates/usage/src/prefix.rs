@@ -24,8 +24,9 @@ pub fn of_range<'a>(key: &'a [u8], range_end: &[u8]) -> &'a [u8] {
         [0] => &[],
         end => {
             let common = key.iter().zip(end).take_while(|(a, b)| a == b).count();
-            // The keys share one more byte if `end` stops at its first differing byte, and that byte is greater by 1.
-            // For example, all keys between `a/b` and `a0` start with `a/`, because `0` is the byte after the slash.
+            // `a/b` and `a0` have only `a` in common, but all keys in this range start with `a/`, because `0` is the
+            // byte after the slash. In general, the keys also share `key[common]` if the only remaining byte of `end`
+            // is `key[common] + 1`.
             let shares_next_byte = end.len() == common + 1
                 && key.get(common).is_some_and(|byte| byte.checked_add(1) == Some(end[common]));
             of_key(&key[..common + usize::from(shares_next_byte)])
@@ -33,7 +34,7 @@ pub fn of_range<'a>(key: &'a [u8], range_end: &[u8]) -> &'a [u8] {
     }
 }
 
-/// Returns the longest prefix that contains two prefixes: `/a/` for `/a/bc/` and `/a/bd/`.
+/// Returns the longest prefix with which both `a` and `b` start: `/a/` for `/a/bc/` and `/a/bd/`.
 #[must_use]
 pub fn common<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
     if a == b {
@@ -42,7 +43,7 @@ pub fn common<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
     up_to_slash(&a[..a.iter().zip(b).take_while(|(a, b)| a == b).count()])
 }
 
-/// Returns the prefix that contains this one: `/a/` for `/a/b/`. The empty prefix is its own parent.
+/// Returns the prefix without its last component: `/a/` for `/a/b/`. The empty prefix is its own parent.
 pub(crate) fn parent(prefix: &[u8]) -> &[u8] {
     up_to_slash(&prefix[..prefix.len().saturating_sub(1)])
 }

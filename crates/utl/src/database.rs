@@ -1,5 +1,7 @@
 //! Opens the databases that the commands read: files of etcd, snapshots, and data directories of etcd and Quorate. Also
-//! converts errors to messages, and adds a remedy (advice for the user on how to fix the problem) if one is known.
+//! converts errors to messages, which can contain two kinds of advice:
+//! - A *hint* is a short suffix such as `RUN_AS_OWNER`. It is added when the error is created, in any function here.
+//! - A *remedy* explains how to replace damaged data. `with_remedy` adds it later, and only to errors about damage.
 //!
 //! Invariant: no server writes to a file while it is open here, because servers and these commands use the same lock.
 
@@ -40,22 +42,22 @@ pub(crate) fn is_quorate_dir(data_dir: &Path) -> bool {
     data_dir.join("member").join("store").exists()
 }
 
-/// Returns etcdutl's error if the file does not exist.
+/// Checks that a file exists. Returns etcdutl's error if `stat` fails, also for another reason such as a permission.
 pub(crate) fn check_exists(path: &Path) -> Result<(), Exit> {
     std::fs::metadata(path).map(drop).map_err(|error| system_call_error("stat", path, &error))
 }
 
-/// Returns the error for a failed system call on a file, with a remedy if one is known.
+/// Returns the error for a failed system call on a file, with a hint if one is known.
 pub(crate) fn system_call_error(operation: &str, path: &Path, error: &io::Error) -> Exit {
-    let remedy = match error.kind() {
+    let hint = match error.kind() {
         io::ErrorKind::PermissionDenied => RUN_AS_OWNER,
         io::ErrorKind::NotADirectory => ": a part of this path is a file; specify a data directory",
         _ => "",
     };
-    Exit::error(go::path_error_text(operation, path, error) + remedy)
+    Exit::error(go::path_error_text(operation, path, error) + hint)
 }
 
-/// Returns the advice for a damaged file or data directory.
+/// Returns the remedy for a damaged file or data directory.
 pub(crate) fn remedy(path: &Path) -> &'static str {
     if path.is_dir() || path.ends_with("member/snap/db") {
         "Remove the member, delete its directory, and add it again: the other members send it the data. \
@@ -65,7 +67,7 @@ pub(crate) fn remedy(path: &Path) -> &'static str {
     }
 }
 
-/// Converts an error with all its causes to the error of a command. Adds a remedy if a permission is missing.
+/// Converts an error with all its causes to the error of a command. Adds a hint if a permission is missing.
 pub(crate) fn error_exit(error: &(dyn Error + 'static)) -> Exit {
     let is_denied = causes(error)
         .filter_map(system_error)
@@ -89,9 +91,9 @@ const RUN_AS_OWNER: &str = ": run this as the owner of the file, or as root";
 /// An error of a database or log.
 #[derive(Debug)]
 pub(crate) enum FileError {
-    /// The file is damaged. [`with_remedy`] adds advice to these errors only.
+    /// The file is damaged. [`with_remedy`] adds a remedy to these errors only.
     Damaged(Exit),
-    /// The file is in use or inaccessible, or is no database.
+    /// The file is in use or inaccessible, or is no database. The message can contain a hint.
     Other(Exit),
 }
 
@@ -116,24 +118,25 @@ pub(crate) fn damage(why: &str) -> FileError {
     FileError::Damaged(Exit::error(format!("invalid database: {why}")))
 }
 
-/// Returns the error for a damaged log.
+/// Returns the error for a damaged write-ahead log. Does not log anything.
 pub(crate) fn log_damage(why: &str) -> FileError {
     FileError::Damaged(Exit::error(format!("damaged log: {why}")))
 }
 
 /// Converts an error from reading a database. It is reported as damage, unless a server uses the database or a
-/// system call failed.
+/// system call failed. Unlike `database_error`, this adds no path to the message.
 pub(crate) fn read_error(error: &(dyn Error + 'static)) -> FileError {
     if is_inaccessible(error) { error_exit(error).into() } else { damage(&error_exit(error).text) }
 }
 
-/// Converts an error from reading a log, by the same rule as `read_error`.
+/// Converts an error from reading a write-ahead log, by the same rule as `read_error`.
 pub(crate) fn log_read_error(error: &wal::Error) -> FileError {
     let exit = error_exit(error);
     if is_inaccessible(error) { exit.into() } else { log_damage(&exit.text) }
 }
 
-/// Converts an error from reading the database at `path`, by the same rule as `read_error`.
+/// Converts an error from reading the database at `path`, by the same rule as `read_error`. A message about damage
+/// also contains `path`, because the error of `bolt` does not name the file.
 pub(crate) fn database_error(path: &Path, error: &bolt::Error) -> FileError {
     let exit = error_exit(error);
     if is_inaccessible(error) {
@@ -155,8 +158,8 @@ fn is_inaccessible(error: &(dyn Error + 'static)) -> bool {
 /// Time between two attempts to open a data directory of Quorate that a server uses.
 const RETRY_PERIOD: Duration = Duration::from_millis(50);
 
-/// Repeats an operation on a data directory of Quorate as long as it fails because a server uses the directory, at most
-/// for `timeout`; zero means no limit. Returns the result of the last attempt.
+/// Retries an operation on a data directory of Quorate until no server has the directory locked, at most for `timeout`;
+/// zero means no limit. Returns the result of the last attempt.
 ///
 /// `Fatal` is the error type of all operations in `server::offline`. Despite its name, the operation can be retried.
 pub(crate) fn wait_for_server<T>(
@@ -240,7 +243,7 @@ fn wait_for_lock(
 }
 
 /// Opens a database file of etcd, and waits until no server uses it. With `will_replace`, the file is locked
-/// exclusively. Errors contain the name of the file, but no remedy.
+/// exclusively. Errors contain the name of the file and possibly a hint, but no remedy for damage.
 pub(crate) fn open_file(
     call: &Call,
     path: &Path,
@@ -279,7 +282,7 @@ impl Database {
         Self::open_without_remedy(call, path).map_err(|error| with_remedy(path, error))
     }
 
-    /// Like [`Self::open`], but errors contain no remedy.
+    /// Like [`Self::open`], but errors about damage contain no remedy. Errors can still contain a hint.
     pub(crate) fn open_without_remedy(call: &Call, path: &Path) -> Result<Database, FileError> {
         if is_quorate_dir(path) {
             // `None` selects the default directory of the log, `member/wal`.
@@ -306,7 +309,7 @@ impl Database {
         with_remedy(&self.path, self.error_without_remedy(error))
     }
 
-    /// Like [`Self::error_exit`], but the error contains no remedy.
+    /// Like [`Self::error_exit`], but an error about damage contains no remedy.
     pub(crate) fn error_without_remedy(&self, error: &bolt::Error) -> FileError {
         database_error(&self.path, error)
     }

@@ -41,7 +41,8 @@ pub type Gone = CancelReason;
 #[deprecated(note = "use `QueueEntry`")]
 pub type Place = QueueEntry;
 
-/// The operations of locks and elections as functions, for programs that implement [`Store`].
+/// The operations of locks and elections as functions, for programs that implement [`Store`]. A function such as `lock`
+/// or `campaign` runs the complete operation.
 pub mod steps {
     pub use super::election::{campaign, leader, proclaim, resign};
     pub use super::lock::lock;
@@ -72,7 +73,8 @@ pub enum Error {
     /// an observer waits for.
     #[error("lost watcher waiting for delete")]
     LostWatch,
-    /// The caller canceled the wait, or its deadline passed. The caller's key is then removed from the queue.
+    /// The wait was canceled: the caller stopped it, or its deadline passed. The caller's key is then removed from the
+    /// queue.
     #[error("{}", match .0 {
         CancelReason::Canceled => "context canceled",
         CancelReason::DeadlineExceeded => "context deadline exceeded",

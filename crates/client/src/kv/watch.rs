@@ -35,7 +35,8 @@ impl<K> Watch<K> {
 
     range_options!();
 
-    /// Starts with the events of this revision. By default, and with 0, the watch reports only changes after its start.
+    /// Sets the first revision whose events the watch reports. By default, and with 0, the watch reports only changes
+    /// that happen after the server has created it.
     pub fn revision(mut self, revision: i64) -> Self {
         self.request.start_revision = revision;
         self

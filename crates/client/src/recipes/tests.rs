@@ -91,7 +91,7 @@ async fn competing_clients_receive_each_item_once_in_order() {
 
 /// Runs `waiting`, and returns its result. While its client is disconnected, deletes the barrier's key `b` and
 /// compacts, so that the client never receives the event of the deletion.
-async fn after_compaction<T>(server: &FakeServer, waiting: impl Future<Output = T>) -> T {
+async fn with_compacted_release<T>(server: &FakeServer, waiting: impl Future<Output = T>) -> T {
     let (done, ()) = tokio::join!(timeout(millis(60_000), waiting), async {
         sleep(millis(10)).await;
         server.stop();
@@ -108,7 +108,7 @@ async fn waiting_clients_notice_a_change_whose_event_was_compacted() {
     let barrier = Barrier::new(connect(&server), "b");
     assert!(barrier.hold().await.expect("the server responds"));
     assert!(!barrier.hold().await.expect("the server responds"), "the barrier is already held");
-    after_compaction(&server, barrier.wait()).await.expect("the barrier is open");
+    with_compacted_release(&server, barrier.wait()).await.expect("the barrier is open");
     // Other errors end the wait.
     assert!(barrier.hold().await.expect("the server responds"));
     server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
@@ -136,7 +136,7 @@ async fn a_client_reads_further_items_if_others_have_removed_the_first_ones() {
     });
     assert_eq!(popped.expect("the server responds").as_deref(), Some(&b"3"[..]));
     assert_eq!(queue.try_pop().await.expect("the server responds"), None);
-    // The filter skips the test's own read, which has no limit (0).
+    // Keep only the reads of candidates. The filter skips limits of 0 and 1; the test's own read has no limit (0).
     let read_limits = server.requests::<RangeRequest>("Range").into_iter().map(|read| read.limit);
     let read_limits: Vec<_> = read_limits.filter(|limit| *limit > 1).collect();
     assert_eq!(read_limits, [2, 2, 2], "two reads for the item, and one of the empty queue");
@@ -176,20 +176,20 @@ async fn a_release_ends_the_wait_even_if_the_barrier_is_closed_again_at_once() {
     waited.expect("the barrier was released").expect("the server responds");
 }
 
-/// Two clients can choose the same name for an item, because the name contains only the time. The client whose
-/// transaction fails must retry with another name.
+/// Two clients can choose the same key for an item, because only the time distinguishes the keys of a queue. The client
+/// whose transaction fails must retry with another key.
 #[tokio::test]
-async fn an_item_gets_another_name_if_its_first_one_exists() {
+async fn an_item_gets_another_key_if_its_first_one_exists() {
     let server = FakeServer::default();
     let queue = Queue::new(connect(&server), "q");
     // The default response has `succeeded: false`, as if the key existed.
     server.set_next_outcome("Txn", Outcome::message(&TxnResponse::default()));
     queue.push("1").await.expect("the second name is free");
-    let names: Vec<Bytes> = server
+    let keys: Vec<Bytes> = server
         .requests::<TxnRequest>("Txn")
         .into_iter()
         .map(|txn| txn.compare[0].key.clone())
         .collect();
-    assert!(names.len() == 2 && names[0] != names[1], "{names:?}");
+    assert!(keys.len() == 2 && keys[0] != keys[1], "{keys:?}");
     assert_eq!(queue.try_pop().await.expect("the server responds").as_deref(), Some(&b"1"[..]));
 }

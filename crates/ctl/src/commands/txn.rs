@@ -1,7 +1,7 @@
 //! `txn`: reads a transaction from standard input, and runs it.
 //!
-//! The input has three lists of lines: the conditions, the requests for success, and the requests for failure. An empty
-//! line ends each list.
+//! The input has three lists of lines: the conditions, the success requests, and the failure requests. The success
+//! requests run if all conditions are true, and the failure requests otherwise. An empty line ends each list.
 
 use super::keys::{delete_request, get_request, put_request};
 use crate::command::Call;
@@ -48,6 +48,7 @@ pub(crate) async fn run(call: &mut Call) -> Result<(), Exit> {
 }
 
 fn prompt_if_interactive(call: &mut Call, text: &str) -> Result<(), Exit> {
+    // `switch` returns the value of a boolean flag.
     if call.switch("interactive") { call.io.print(format!("{text}\n")) } else { Ok(()) }
 }
 
@@ -57,7 +58,8 @@ fn with_hint(exit: Exit, line: &[u8]) -> Exit {
     Exit { cause: exit.cause.or_else(|| typography_hint(line)), ..exit }
 }
 
-/// The name of the last list. The end of the input can replace the empty line after this list.
+/// The name of the last list. `next_line` recognizes the list by this name, because the end of the input can replace
+/// the empty line after it. So input that is truncated within this list is not detected.
 const FAILURE_REQUESTS: &str = "failure requests";
 
 limits::limit! {
@@ -67,6 +69,7 @@ limits::limit! {
 }
 
 /// Returns the next line of a list, or `None` at the end of the list. `list` is the name of the list in error messages.
+/// The end of the input is an error, unless `list` is `FAILURE_REQUESTS`.
 fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
     match call.io.read_line() {
         Some(line) => Ok(Some(line.trim_ascii().to_vec()).filter(|line| !line.is_empty())),
@@ -77,8 +80,8 @@ fn next_line(call: &mut Call, list: &str) -> Result<Option<Vec<u8>>, Exit> {
 }
 
 /// Returns the first non-empty line after the last list, in quotes, if it arrives within `SURPLUS_INPUT_WAIT`. Such a
-/// line means that a surplus empty line has ended a list too early. Requests for success, for example, would then run
-/// as requests for failure.
+/// line means that an accidental empty line has ended a list too early. Success requests, for example, would then run
+/// as failure requests.
 async fn surplus_line(call: &mut Call) -> Option<String> {
     // On a terminal, the next line is the next command for the shell.
     if std::io::stdin().is_terminal() {
@@ -236,8 +239,8 @@ mod tests {
         drop(writer);
     }
 
-    /// Input that ends early must be rejected with exit code 3 (invalid input), because the program that writes the
-    /// transaction may have failed halfway.
+    /// Input that ends before the last list must be rejected with exit code 3 (invalid input), because the program
+    /// that writes the transaction may have failed halfway.
     #[test]
     fn an_incomplete_transaction_is_not_executed() {
         let test_server = TestServer::start();
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_after_surplus_empty_lines_are_rejected() {
+    fn requests_after_too_many_empty_lines_are_rejected() {
         if std::io::stdin().is_terminal() {
             // `txn` does not check for surplus lines on a terminal.
             return;

@@ -1,5 +1,7 @@
-//! The format of the stream for all kinds of messages: the length of each message as 8 bytes in big-endian order,
-//! followed by the message. Source: etcd server/etcdserver/api/rafthttp/message_codec.go.
+//! The format of etcd's stream `message`, which can carry all kinds of messages, unlike the stream `msgappv2`. Each
+//! message follows its length, which has 8 bytes in big-endian order.
+//!
+//! Source: etcd `server/etcdserver/api/rafthttp/msg_codec.go`.
 
 use super::{CodecError, decode_message, put_message, take_frame};
 use bytes::BytesMut;

@@ -1,5 +1,4 @@
-//! Ends a stream with an error when the leader is lost, or when the permission for a watch is revoked. "Event" means
-//! one of these two conditions here, and not the event of a watch.
+//! Ends a stream with an error when the leader is lost, or when the permission for a watch is revoked.
 
 use crate::caller::Caller;
 use crate::grpc::encode::CallResponse;
@@ -8,19 +7,20 @@ use net::boxed;
 use server::Server;
 use tokio::task::AbortHandle;
 
-/// A task that ends a stream after an event. Dropping this value stops the task.
+/// A task that ends a stream when a future completes, such as the wait for the loss of the leader. The task does not
+/// handle watch events. Dropping this value stops the task.
 pub(super) struct EndOnEvent(AbortHandle);
 
 impl EndOnEvent {
-    /// Starts a task that ends the stream of `responder` with `error` when `event` completes.
+    /// Starts a task that ends the stream of `responder` with `error` when `trigger` completes.
     pub(super) fn new(
-        event: impl Future<Output = ()> + Send + 'static,
+        trigger: impl Future<Output = ()> + Send + 'static,
         error: api::Error,
         responder: &Responder<CallResponse>,
     ) -> Self {
         let responder = responder.clone();
         let task = tokio::spawn(boxed(async move {
-            event.await;
+            trigger.await;
             responder.finish(error.into());
         }));
         Self(task.abort_handle())

@@ -3,9 +3,12 @@
 //! The functions require a [`Call`](super::call::Call), which only the checks in `call.rs` can create. So no check can
 //! be omitted.
 //!
-//! `admit` checks that this member serves the method if it is a learner, that there is a leader if the client requires
-//! one, and that the user may call the method. Its argument is true only for a serializable range, which a learner may
-//! serve. `check_member` runs only the first two checks.
+//! `admit` runs three checks, and `check_member` only the first two:
+//! 1. If this member is a learner, the method must be one that learners serve.
+//! 2. If the client requires a leader, there must be a leader.
+//! 3. The user must have the permission to call the method.
+//!
+//! The argument of `admit` is `serializable`. It is true only for a serializable range, which a learner may serve.
 
 use crate::grpc::handler::{Handler, Reply, decode, decode_on_stream};
 use crate::grpc::{
@@ -14,12 +17,13 @@ use crate::grpc::{
 use crate::methods::Method;
 use futures_util::StreamExt as _;
 
-/// Wraps a function with one request and one response.
+/// Wraps a function with one request and one response. The response does not count towards the memory budget.
 macro_rules! unary {
     ($function:path) => {
         Handler::Unary(|incoming, message| {
             Box::pin(async move {
                 let request = decode(message)?;
+                // `false`, here and below: the request is not a serializable range.
                 let call = incoming.admit(false).await?;
                 Ok(Reply::new($function(call, request).await?))
             })
@@ -35,6 +39,7 @@ macro_rules! budgeted {
             Box::pin(async move {
                 let request = decode(message)?;
                 let call = incoming.admit(false).await?;
+                // The function returns a `BudgetedResponse`. `Reply::from` moves its share into the reply.
                 Ok(Reply::from($function(call, request).await?))
             })
         })
@@ -58,8 +63,8 @@ macro_rules! server_stream {
     };
 }
 
-/// Wraps a function with a stream of requests and a stream of responses.
-macro_rules! both_stream {
+/// Wraps a function with a bidirectional stream: a stream of requests and a stream of responses.
+macro_rules! bidirectional_stream {
     ($function:path) => {
         Handler::BothStream(|incoming, messages| {
             Box::pin(async move {
@@ -98,8 +103,8 @@ pub(super) fn handler(method: Method) -> Handler {
         Method::Range => RANGE,
         Method::Txn => budgeted!(kv::txn_async),
         Method::DeleteRange => budgeted!(kv::delete_range_async),
-        Method::Watch => both_stream!(watch::watch),
-        Method::LeaseKeepAlive => both_stream!(lease::keep_alive),
+        Method::Watch => bidirectional_stream!(watch::watch),
+        Method::LeaseKeepAlive => bidirectional_stream!(lease::keep_alive),
         Method::Compact => unary!(kv::compact),
         Method::RangeStream => server_stream!(range_stream::range_stream),
         Method::LeaseGrant => unary!(lease::grant),

@@ -1,6 +1,8 @@
 //! Tests of the line that each method adds to the audit log.
 //!
 //! The argument of `TestLog::open` is the text of the rules: `""` selects the default, and `"log"` logs every call.
+//! Semicolons separate rules, and the first rule that matches decides: `log` selects a call, and `skip` omits it.
+//!
 //! Lines contain ids in hexadecimal, so the id 31 appears as `1f`.
 
 use super::*;
@@ -186,12 +188,16 @@ fn reads() -> Vec<Row> {
         ),
         row(Method::ExploreSearch, Read, &search, r#"{"key":"/a/","range_end":"/a0"}"#),
         row(Method::ExploreHistory, Read, &history, r#"{"key":"a","range_end":""}"#),
+        // An undo changes keys, but this line covers only its read. Its transactions have their own lines, as changes.
         row(Method::ExploreUndo, Read, &undo, a_to_b),
     ]
 }
 
 /// Starts the audit record of a call. Its line is added when the result is passed to `completed`, or when the record is
 /// dropped, which counts as a cancellation.
+///
+/// The second argument of `completed` encodes the response. The responses of these tests are already encoded, so the
+/// tests pass `Vec::clone`.
 fn start(log: &TestLog, method: Method, request: &Bytes) -> PendingCall {
     let call = log.caller().audit_requester().expect("a log").call(method, request);
     call.expect("the file can be written").expect("the method has a line")
@@ -252,11 +258,12 @@ fn rejected_and_cancelled_calls_have_their_errors() {
     assert_eq!(log.lines(), expected);
 }
 
-/// A cancelled revocation can still delete keys, and it is unknown which. So it is logged if the rules log any key. A
-/// revocation that was rejected deletes nothing, and is not logged under these rules.
+/// A cancelled revocation can still delete keys, and the audit log does not know which keys. So it is logged if the
+/// rules select any key. A revocation that was rejected deletes nothing, and is not logged under these rules.
 #[test]
-fn a_revocation_with_an_unknown_result_is_logged_if_a_key_could_be() {
+fn a_revocation_with_an_unknown_result_is_logged_if_the_rules_select_any_key() {
     let request: Bytes = LeaseRevokeRequest { id: 31 }.encode_to_vec().into();
+    // The first rules select only the keys with the prefix `/s/`. The second rules select nothing.
     for (rules, line_count) in [("log prefix=/s/; skip", 1), ("skip", 0)] {
         let log = TestLog::open(rules);
         drop(start(&log, Method::LeaseRevoke, &request));

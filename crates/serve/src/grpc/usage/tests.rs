@@ -1,4 +1,6 @@
 //! Tests the usage statistics of a running member.
+//!
+//! A `Call` does not record the method for which it was admitted, so the tests reuse it for other methods.
 
 use super::*;
 use crate::budget::Connection;
@@ -37,8 +39,9 @@ async fn rows(member: &Member, caller: &Caller, group: Group) -> Vec<Activity> {
 #[tokio::test]
 async fn requests_count_for_their_clients_and_prefixes() {
     let member = Member::start().await;
-    let (writer, reader) = (client(&member, 1), client(&member, 2));
-    let call = member.call(&writer, Method::Put).await;
+    // The first client puts keys. The second client reads them, and then deletes them.
+    let (first, second) = (client(&member, 1), client(&member, 2));
+    let call = member.call(&first, Method::Put).await;
     for _ in 0..3 {
         kv::put_async(call, put("/a/1", 96)).await.expect("a valid request");
     }
@@ -46,7 +49,7 @@ async fn requests_count_for_their_clients_and_prefixes() {
     let txn = TxnRequest { success: ops, ..TxnRequest::default() };
     kv::txn_async(call, txn).await.map(drop).expect("a valid request");
     let range = RangeRequest { key: "/a/".into(), range_end: "/a0".into(), ..<_>::default() };
-    let call = member.call(&reader, Method::Range).await;
+    let call = member.call(&second, Method::Range).await;
     kv::range_async(call, range.clone()).await.map(drop).expect("a valid request");
     let ops = vec![RequestOp { request: Some(Request::RequestRange(range)) }];
     let txn = TxnRequest { success: ops, ..TxnRequest::default() };
@@ -54,21 +57,21 @@ async fn requests_count_for_their_clients_and_prefixes() {
     let delete = DeleteRangeRequest { key: "/a/".into(), range_end: "/a0".into(), prev_kv: false };
     kv::delete_range_async(call, delete).await.map(drop).expect("a valid request");
 
-    let clients = rows(&member, &writer, Group::Client).await;
-    let [writer_row, reader_row] = &clients[..] else {
+    let clients = rows(&member, &first, Group::Client).await;
+    let [first_row, second_row] = &clients[..] else {
         panic!("there are two clients: {clients:?}")
     };
-    assert_eq!((&*writer_row.client, &writer_row.prefix[..]), ("10.0.0.1:1", &b"/a/"[..]));
+    assert_eq!((&*first_row.client, &first_row.prefix[..]), ("10.0.0.1:1", &b"/a/"[..]));
     // Each put has a key of 4 bytes and a value of 96.
-    assert_eq!((writer_row.writes, writer_row.written_bytes, writer_row.reads), (4, 400, 0));
-    assert_eq!((&*reader_row.client, reader_row.reads, reader_row.deletes), ("10.0.0.1:2", 2, 1));
-    assert!((400..500).contains(&reader_row.read_bytes), "{reader_row:?}");
-    let prefixes = rows(&member, &writer, Group::Prefix).await;
+    assert_eq!((first_row.writes, first_row.written_bytes, first_row.reads), (4, 400, 0));
+    assert_eq!((&*second_row.client, second_row.reads, second_row.deletes), ("10.0.0.1:2", 2, 1));
+    assert!((400..500).contains(&second_row.read_bytes), "{second_row:?}");
+    let prefixes = rows(&member, &first, Group::Prefix).await;
     assert_eq!(prefixes.len(), 1, "{prefixes:?}");
     assert_eq!((prefixes[0].writes, prefixes[0].reads, prefixes[0].deletes), (4, 2, 1));
     // The load is 0.5 for each of the two reads, 1 for the deletion, 0.25 for its second deleted key, and a little for
     // the keys and bytes that were read.
-    assert!((2.25..2.35).contains(&reader_row.load), "{reader_row:?}");
+    assert!((2.25..2.35).contains(&second_row.load), "{second_row:?}");
     member.server.stop().await;
 }
 
@@ -130,8 +133,9 @@ async fn grants_and_renewals_record_their_clients() {
     member.server.stop().await;
 }
 
+/// The `period` of an `ActivityRequest` is the time in milliseconds during which the member measures the load.
 #[tokio::test]
-async fn a_period_begins_with_its_request() {
+async fn the_measurement_period_starts_when_the_activity_request_arrives() {
     let member = Member::start().await;
     let caller = client(&member, 1);
     let call = member.call(&caller, Method::Put).await;
