@@ -4,13 +4,14 @@
 //! page            id u64 | flags u16 | count u16 | overflow u32 | elements | keys and values | zeros
 //! leaf element    flags u32 | pos u32 | ksize u32 | vsize u32
 //! branch element  pos u32 | ksize u32 | child u64
-//! bucket's value  root u64 | sequence u64 | if root is 0, an inline page: a leaf page without the trailing zeros
+//! bucket's value  root u64 | sequence u64 | inline page (only if root is 0)
 //! ```
 //! Numbers are little-endian. An element of a leaf is an item (a key with a plain value) or a bucket. An element of a
 //! branch refers to a child page. `pos` is the distance from the start of the element to its key. The value follows the
-//! key. The file consists of slots of the page size, and a page with an `overflow` of n occupies n + 1 of them.
+//! key. The file consists of slots of the page size, and a page with an `overflow` of n occupies n + 1 of them. An
+//! inline page is a leaf page without the trailing zeros.
 //!
-//! [`Page::parse`] checks the following, so that the accessors of a [`Page`] cannot fail:
+//! [`Page::parse`] checks the following, so that the accessors of a [`Page`] cannot fail for an existing element:
 //! - Keys and values are within the page, after the elements, and in the order of their elements.
 //! - Keys and values do not overlap. Otherwise, a small file could expand to a large amount of data.
 //! - Keys are ascending, not empty and not too long.
@@ -23,8 +24,8 @@ pub const KEY_BYTES_MAX: usize = 32768;
 /// Longest value, in bytes: bbolt's `MaxValueSize`.
 pub const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
-/// Maximum number of elements in a page. bbolt 1.3 reserves the count 0xFFFF: in a freelist page, it means that the
-/// real count follows the header.
+/// Maximum number of elements that the writer puts into a branch or leaf. All types of pages have the same header,
+/// and bbolt 1.3 reserves its count 0xFFFF: in a freelist page, it means that the real count follows the header.
 pub(crate) const COUNT_MAX: usize = 0xFFFE;
 
 /// The first page that is not a meta page.

@@ -18,9 +18,13 @@ pub(crate) const QUOTES: [char; 10] = [
 const SPACES: [char; 8] =
     ['\u{a0}', '\u{ad}', '\u{2007}', '\u{200b}', '\u{202f}', '\u{2060}', '\u{3000}', '\u{feff}'];
 
-/// Returns the flag that a word would contain if its dashes and spaces were replaced with ASCII ones: `--prefix` for an
-/// em dash followed by `prefix`. For `--flag=value`, the result is only `--flag`, because the value can be secret.
-/// `is_flag` returns true for the names of flags.
+/// Finds a flag in `word` that the parser does not recognize because of a typographic dash or space, and returns its
+/// correct spelling. For example, the result is `--prefix` for both of these words:
+/// - an em dash followed by `prefix`;
+/// - `/app/` and `--prefix`, joined by a non-breaking space.
+///
+/// For `--flag=value`, the result is only `--flag`, because the value can be secret. `is_flag` returns true for the
+/// names of flags.
 pub(crate) fn mistyped_flag(word: &[u8], is_flag: impl Fn(&str) -> bool) -> Option<String> {
     let text = std::str::from_utf8(word).ok()?;
     text.split(SPACES).enumerate().find_map(|(at, part)| {

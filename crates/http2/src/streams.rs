@@ -2,8 +2,8 @@
 //!
 //! - Stream ids only increase, so a new id is appended to a sorted list, and a lookup is a binary
 //!   search.
-//! - The id of a closed stream stays in the list until such ids are more than half of it, so that one pass removes
-//!   many. Ids of closed streams at the end of the list are removed immediately.
+//! - The id of a closed stream stays in the list at first. When more than half of the ids belong to closed streams, one
+//!   pass removes all of those ids. Ids of closed streams at the end of the list are removed immediately.
 
 use crate::buffer::Buffer;
 use crate::flow::{ReceiveWindow, SendWindow};
@@ -40,15 +40,15 @@ pub(crate) struct Stream<T> {
     pub(crate) id: u32,
     /// The state that the connection's driver (`driver/`) keeps for the stream.
     pub(crate) driver_state: T,
-    /// A cancellation before this time, and before `head_sent`, counts as a rapid reset: the client did not wait for a
-    /// response. Too many rapid resets close the connection (`connection/flood.rs`).
+    /// The deadline for a rapid reset. A cancellation before this time, and before `head_sent`, counts as a rapid
+    /// reset: the client did not wait for a response. Too many of them close the connection (`connection/flood.rs`).
     pub(crate) rapid_until: Instant,
     /// The client has sent END_STREAM.
     pub(crate) request_ended: bool,
     /// The HEADERS of the response were sent.
     pub(crate) head_sent: bool,
-    /// The stream is in one of the connection's lists `sendable` (streams with data to send) and `unproduced` (streams
-    /// that need the next part of a message).
+    /// The stream is in one of the connection's two lists of streams: in `sendable` if it has data to send, or in
+    /// `unproduced` if the next part of its message must be produced first.
     pub(crate) is_scheduled: bool,
     pub(crate) send_window: SendWindow,
     pub(crate) receive_window: ReceiveWindow,
@@ -77,6 +77,7 @@ pub(crate) struct PendingParts {
 }
 
 impl PendingParts {
+    /// `len` is the length of the whole message in bytes, and must not be 0.
     pub(crate) fn new(parts: Box<dyn Parts>, len: usize) -> Self {
         Self { parts, len, remaining: len }
     }

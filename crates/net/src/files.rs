@@ -27,7 +27,8 @@ pub(crate) struct KeyPairFiles {
     loaded: Mutex<Option<LoadedPair>>,
 }
 
-/// The last valid content of both files, and the certificate and key that were parsed from it.
+/// A cache of the last successful parse: the content of both files, and the resulting certificate and key. It is used
+/// only while the files have this content, and is not a fallback for invalid files.
 struct LoadedPair {
     cert: Vec<u8>,
     key: Vec<u8>,
@@ -121,6 +122,7 @@ const ENCRYPTED_KEY_ERROR: &str = "the private key is encrypted, which is not su
 /// The reason why the file has no usable key. The reason does not quote the data of the file, which is secret.
 fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let blocks = pem_blocks(file)?;
+    // The first block with a private key determines the result. `continue` skips other blocks, such as certificates.
     for block in &blocks {
         let der = block.der.clone();
         return Ok(match &*block.label {

@@ -20,8 +20,8 @@ limits::limit! {
     /// Maximum number of idle connections to one member that are kept for further requests. More requests than this
     /// seldom run at the same time.
     const IDLE_PEER_CONNECTIONS_MAX: usize = 8, random_min 1;
-    /// Maximum size in bytes of the body of a reply to a raft message in a POST request, or to a health probe. Such a
-    /// body is only a short text.
+    /// Maximum size in bytes of a response body, for two kinds of requests: POST requests with a raft message, and
+    /// health probes. Such a body is only a short text.
     const POST_REPLY_BYTES_MAX: usize = 1024, random_min 128;
 }
 

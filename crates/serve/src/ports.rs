@@ -1,5 +1,6 @@
 //! Opens the ports of a server for `member.rs`. This happens before the member starts, so that a
-//! port in use is reported before any data is touched.
+//! port in use is reported before the log and the store are opened. Only generated certificates are written to the data
+//! directory earlier.
 //!
 //! Source: etcd `server/embed/etcd.go: configurePeerListeners, configureClientListeners`.
 
@@ -80,12 +81,13 @@ impl Ports {
             "configuring client listeners"
         );
         let console_urls = &settings.console.urls;
-        // The HTTP and console ports use the TLS options of the client ports, as do the metrics ports.
-        let client_urls =
+        // The HTTP, console and metrics ports all use the TLS options of the client ports. The metrics URLs are not in
+        // this list, so they have no effect on a generated certificate, and have their own error below.
+        let all_client_urls =
             [&settings.client_urls[..], &settings.http_urls, &console_urls[..]].concat();
-        let client_tls = client_options(tls, &settings.config.data_dir, &client_urls)?;
+        let client_tls = client_options(tls, &settings.config.data_dir, &all_client_urls)?;
         if client_tls.lacks_cert_and_key()
-            && !any_secure(&client_urls)
+            && !any_secure(&all_client_urls)
             && any_secure(&settings.metrics_urls)
         {
             // Compat: etcd has this separate error text for the case that only a metrics URL needs the missing
@@ -95,7 +97,7 @@ impl Ports {
                     .to_owned(),
             ));
         }
-        let non_peer_urls = [&client_urls[..], &settings.metrics_urls].concat();
+        let non_peer_urls = [&all_client_urls[..], &settings.metrics_urls].concat();
         let acceptor = acceptor(&client_tls, PortKind::Client, &non_peer_urls)?;
         let clients = client_ports(&settings.client_urls, &acceptor, tls.sockets).await?;
         let http = client_ports(&settings.http_urls, &acceptor, tls.sockets).await?;
@@ -124,19 +126,19 @@ async fn bind(
 }
 
 /// Awaits `start`, the future that starts the member, and returns its result. Until then, connections to the peer ports
-/// are accepted and closed immediately. `empty` is set if the member has no data and must find out whether its cluster
-/// exists already (`Config::auto_join`). In that case, `empty` serves each connection before it is closed, so that
-/// other members without data learn that this member has none either.
-///
-/// During its start, each member of a new cluster checks which other members already run. If the
-/// connections stayed open without a response, members that start together would wait for each
+/// are accepted and closed immediately. During its start, each member of a new cluster checks which other members
+/// already run. If the connections stayed open without a response, members that start together would wait for each
 /// other.
+///
+/// There is one exception. `empty_member` is `Some` if the member has no data and must find out whether its cluster
+/// exists already (`Config::auto_join`). It then serves each connection before it is closed, so that other members
+/// without data learn that this member has none either.
 pub async fn reject_peers_until_started<T>(
     peers: &[Listener],
-    empty: Option<&EmptyMember>,
+    empty_member: Option<&EmptyMember>,
     start: impl Future<Output = T>,
 ) -> T {
-    let rejecting_all = join_all(peers.iter().map(|port| reject_peers(port, empty)));
+    let rejecting_all = join_all(peers.iter().map(|port| reject_peers(port, empty_member)));
     let mut start = pin!(start);
     tokio::select! {
         started = &mut start => started,
@@ -145,13 +147,13 @@ pub async fn reject_peers_until_started<T>(
     }
 }
 
-/// Accepts and closes connections, until the future is dropped. `empty`, if set, serves each connection first.
-async fn reject_peers(port: &Listener, empty: Option<&EmptyMember>) {
+/// Accepts and closes connections, until the future is dropped. `empty_member`, if any, serves each connection first.
+async fn reject_peers(port: &Listener, empty_member: Option<&EmptyMember>) {
     loop {
         match port.accept().await {
             Ok(incoming) => {
-                if let Some(empty) = empty {
-                    tokio::spawn(empty.clone().respond(incoming));
+                if let Some(empty_member) = empty_member {
+                    tokio::spawn(empty_member.clone().respond(incoming));
                 }
             }
             Err(error) => {

@@ -58,6 +58,7 @@ impl Server {
             let (config, dirs) = (config.clone(), dirs.clone());
             move || check_for_log(&config, &dirs)
         });
+        // `Fatal::ended` converts the `JoinError` of a task that has panicked or was canceled.
         let is_restart = is_restart.await.map_err(Fatal::ended("start"))??;
         // `Some` if this member starts for the first time and joins an existing cluster: its identity in that cluster.
         let joined = match (is_restart, config.new_cluster) {
@@ -102,26 +103,38 @@ impl Server {
     ) -> Server {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
+        // The real clock, not a simulated one. It measures the time since the start of the member.
         let clock = Clock::Since(Instant::now());
         let raft_thread = RaftThread::start();
         let parts = assemble(config, booted, metrics, (clock, unix_millis), |shared| {
             let transport = network::transport(&raft_thread.runtime, shared, dialer);
             NetworkPeers { shared: Arc::clone(shared), transport, runtime: Handle::current() }
         });
-        let Parts { shared, peers, watches, driver_loop, ports, stages, task_ports, .. } = parts;
+        let Parts {
+            shared,
+            peers,
+            watches,
+            driver_loop,
+            ports: driver_channels,
+            stages,
+            task_ports: task_channels,
+            ..
+        } = parts;
         let transport = peers.transport;
         let (failure_tx, failure) = watch::channel(None);
         let reporter = FailureReporter::new(Arc::clone(&shared), failure_tx);
         let store = parts.store.expect("`assemble` has created it");
-        let driver = reporter.spawn_driver(&raft_thread.runtime, driver_loop, ports, &stages);
+        let driver =
+            reporter.spawn_driver(&raft_thread.runtime, driver_loop, driver_channels, &stages);
         // The raft thread runs at least until this task has ended.
         raft_thread.driver.send(driver).expect("the thread runs until it has received the driver");
+        // The hub is the stage that distributes events to watchers.
         let mut threads = vec![watches::spawn(parts.hub), raft_thread.thread];
         threads.extend(threads::start(
             &reporter,
             stages,
             store,
-            (parts.receivers, task_ports.store.clone()),
+            (parts.receivers, task_channels.store.clone()),
         ));
         let (renewals, renewal_queue) = RenewalQueue::channel();
         let server = Server {
@@ -135,33 +148,34 @@ impl Server {
         };
         let snapshots = SnapshotTask {
             snapshot_writer: parts.snapshot_writer,
-            store: task_ports.store.clone(),
-            wal: task_ports.wal,
+            store: task_channels.store.clone(),
+            wal: task_channels.wal,
         };
-        let mut tasks = server.start_tasks(joined_version, task_ports.terms);
+        let mut tasks = server.start_tasks(joined_version, task_channels.terms);
         tasks.spawn(boxed(snapshots.run()));
         tasks.spawn(boxed(renewals::forward_batches(server.clone_for_task(), renewal_queue)));
-        // A store of Quorate's first version can contain writes that the other members rejected, so its keys are
-        // compared with theirs (`corruption/unchecked.rs`). If they differ, the error stops the member.
+        // The first version of the Quorate server did not check permissions. A store that it wrote is "unchecked": it
+        // can contain writes that the other members rejected. So the keys of such a store are compared with theirs
+        // (`corruption/unchecked.rs`). If they differ, the error stops the member. "keys" names this task in the log.
         let comparison = corruption::compare_unchecked(server.clone_for_task());
         tasks.spawn(boxed(async move { reporter.report("keys", comparison.await) }));
         let running = Running {
             threads,
             tasks,
-            stop: task_ports.stop,
+            stop: task_channels.stop,
             stop_raft_thread: raft_thread.stop,
-            store: task_ports.store,
+            store: task_channels.store,
         };
         *lock(&server.running) = Some(running);
         server
     }
 
-    /// Starts the background tasks that only need the [`Server`]. `terms` receives a notification when a leader's term
-    /// starts.
+    /// Starts the background tasks that only need the [`Server`]. `term_starts` receives a notification when this
+    /// member applies the first entry of a new term, regardless of which member leads.
     fn start_tasks(
         &self,
         joined_version: Option<Version>,
-        terms: mpsc::Receiver<()>,
+        term_starts: mpsc::Receiver<()>,
     ) -> JoinSet<()> {
         let config = &self.shared.config;
         let server = || self.clone_for_task();
@@ -186,7 +200,7 @@ impl Server {
         tasks.spawn(boxed(corruption::compare_history(server())));
         tasks.spawn(boxed(tasks::expire_waiters(server())));
         tasks.spawn(boxed(tasks::exit_after_removal(server())));
-        tasks.spawn(boxed(tasks::expire_leases(server(), terms)));
+        tasks.spawn(boxed(tasks::expire_leases(server(), term_starts)));
         tasks.spawn(boxed(no_space::raise_alarm(server())));
         tasks
     }

@@ -7,7 +7,8 @@ use ctl::Call;
 /// passed through [`quoted`] first.
 pub(crate) type Fields<'a> = &'a [(&'a str, String)];
 
-/// Writes a line to standard error: time, level, message and fields, separated by tabs.
+/// Writes a line to standard error: time, level, message and fields, separated by tabs. `call` is the running
+/// command, which owns the output streams.
 pub(crate) fn log(call: &mut Call, level: &str, message: &str, fields: Fields<'_>) {
     let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
     let fields: Vec<_> =

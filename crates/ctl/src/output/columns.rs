@@ -1,16 +1,16 @@
 //! Formats rows of text as columns without borders.
 
-/// Returns one line for each row. The first `number_columns` columns are right-aligned, and the others left-aligned.
+/// Returns one line for each row. The first `right_aligned` columns are right-aligned, and the others left-aligned.
 ///
 /// # Panics
 /// If a row has fewer cells than the first row.
-pub(crate) fn align(rows: &[Vec<String>], number_columns: usize) -> Vec<String> {
+pub(crate) fn align(rows: &[Vec<String>], right_aligned: usize) -> Vec<String> {
     let column_count = rows.first().map_or(0, Vec::len);
     let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..column_count).map(width).collect();
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).enumerate().map(|(at, (cell, width))| {
-            if at < number_columns { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
+            if at < right_aligned { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
         });
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };

@@ -60,7 +60,7 @@ pub(super) async fn forward(
         };
     let sending = async {
         if !is_end_stream
-            && matches!(forward_to_member(body, to_member).await, Err(Disconnected::Sender))
+            && matches!(forward_to_member(body, to_member).await, Err(Disconnected::Source))
         {
             // The client has disconnected, and needs no response. Returning ends the `select!` below, and so the call.
             return;
@@ -86,10 +86,11 @@ pub(super) async fn forward(
             && !is_end_stream
         {
             to_client = match forward_to_client(body, to_client).await {
+                // The member has disconnected during its response, and the client's stream is still open.
                 Some(to_client) => to_client,
+                // The response is complete, or the client has disconnected.
                 None => return,
             };
-            // The member has disconnected during its response, so end the client's stream with an error status.
             drop(to_client.send_trailers(messages::trailers(&member_gone())));
         }
     };
@@ -108,9 +109,9 @@ pub(super) fn member_gone() -> Status {
 /// The reason why a stream was not forwarded completely.
 enum Disconnected {
     /// The side from which the data is read has disconnected: the client for a request, the member for a response.
-    Sender,
+    Source,
     /// The side to which the data is written has disconnected, or has reset the stream.
-    Receiver,
+    Destination,
 }
 
 /// Forwards the messages of a client to a member. If the client disconnects, cancels the call at the member.
@@ -119,7 +120,7 @@ async fn forward_to_member(
     mut to: SendStream<Bytes>,
 ) -> Result<(), Disconnected> {
     let copied = copy_stream(&mut from, &mut to).await;
-    if let Err(Disconnected::Sender) = copied {
+    if let Err(Disconnected::Source) = copied {
         to.send_reset(Reason::CANCEL);
     }
     copied
@@ -132,12 +133,12 @@ async fn forward_to_client(
     mut to: SendStream<Bytes>,
 ) -> Option<SendStream<Bytes>> {
     match copy_stream(&mut from, &mut to).await {
-        Err(Disconnected::Sender) => Some(to),
-        Ok(()) | Err(Disconnected::Receiver) => None,
+        Err(Disconnected::Source) => Some(to),
+        Ok(()) | Err(Disconnected::Destination) => None,
     }
 }
 
-/// Copies the data and the trailers of a stream, and ends `to`. If the sender disconnects, `to` remains open.
+/// Copies the data and the trailers of a stream, and ends `to`. If the source disconnects, `to` remains open.
 async fn copy_stream(
     from: &mut RecvStream,
     to: &mut SendStream<Bytes>,
@@ -145,22 +146,22 @@ async fn copy_stream(
     loop {
         let next = tokio::select! {
             next = from.data() => next,
-            _ = poll_fn(|context| to.poll_reset(context)) => return Err(Disconnected::Receiver),
+            _ = poll_fn(|context| to.poll_reset(context)) => return Err(Disconnected::Destination),
         };
         let Some(next) = next else { break };
-        let data = next.map_err(|_| Disconnected::Sender)?;
+        let data = next.map_err(|_| Disconnected::Source)?;
         let len = data.len();
         if !messages::send(to, data).await {
-            return Err(Disconnected::Receiver);
+            return Err(Disconnected::Destination);
         }
-        // Reopen the sender's flow-control window only now that `to` has accepted the bytes. So a slow receiver slows
-        // down the sender, and the proxy buffers little.
-        from.flow_control().release_capacity(len).map_err(|_| Disconnected::Sender)?;
+        // Reopen the source's flow-control window only now that `to` has accepted the bytes. So a slow destination
+        // slows down the source, and the proxy buffers little.
+        from.flow_control().release_capacity(len).map_err(|_| Disconnected::Source)?;
     }
-    let trailers = from.trailers().await.map_err(|_| Disconnected::Sender)?;
+    let trailers = from.trailers().await.map_err(|_| Disconnected::Source)?;
     let result = match trailers {
         Some(trailers) => to.send_trailers(trailers),
         None => to.send_data(Bytes::new(), true),
     };
-    result.map_err(|_| Disconnected::Receiver)
+    result.map_err(|_| Disconnected::Destination)
 }

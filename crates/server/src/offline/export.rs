@@ -6,7 +6,7 @@
 
 use super::directory::{NewMember, check_new, wal_dir};
 use super::{ProgressCallback, Version, entries};
-use crate::boot::bootstrap::{open_log, restore};
+use crate::boot::bootstrap::{open_log, restore as load_state_machine};
 use crate::boot::dirs::Dirs;
 use crate::boot::install;
 use crate::boot::recover;
@@ -73,10 +73,9 @@ pub fn export(
     };
     let dirs = source_dirs(&config);
     check_source(&dirs, export)?;
-    // Open the store before the log, because the store's lock shows whether a member is running. `restore` loads the
-    // state machine from it. Keep all of `restored` until the end, because dropping the fields other than `machine`
-    // would release the lock.
-    let mut restored = restore(&config, install::open_store(&dirs)?)?;
+    // Open the store before the log, because the store's lock shows whether a member is running. Keep all of
+    // `restored` until the end, because its fields `flusher` and `compactor` own that lock.
+    let mut restored = load_state_machine(&config, install::open_store(&dirs)?)?;
     let machine = &mut restored.machine;
     let index = machine.consistent_index();
     let log = read_log(&config, &dirs, machine)?;
@@ -189,8 +188,12 @@ struct LogTail {
 }
 
 /// Reads the log, and locks it. A log that ends before the store's last entry is accepted only if this member is the
-/// only member of its cluster. Otherwise, it could help to elect a leader that lacks committed entries (see
-/// `boot/recover.rs`).
+/// only member of its cluster. In a larger cluster, a member with such a log might vote for a candidate that lacks
+/// committed entries (see `boot/recover.rs`).
+///
+/// # Errors
+/// `Fatal::Lost` if a part of the member's data is missing: the entries between the store and the start of the log,
+/// or valid ids in the log's metadata. Also fails if the log cannot be read, or is not accepted.
 fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogTail, Fatal> {
     let index = machine.consistent_index();
     let snapshots = wal::valid_snapshot_entries(&*dirs.fs, &dirs.wal)?;
@@ -211,9 +214,11 @@ fn read_log(config: &Config, dirs: &Dirs, machine: &StateMachine) -> Result<LogT
     }
     let mut entries = contents.entries;
     let applied_count = entries.partition_point(|entry| entry.index() <= index);
+    // Find the term of the store's last entry.
     let term = match applied_count.checked_sub(1) {
-        // The log does not have the store's last entry.
+        // The log ends before that entry, so only the store has the term. `applied_count` is irrelevant in this case.
         _ if index > log_end => machine.term(),
+        // The log starts with a snapshot at that entry.
         None => start.term(),
         Some(last) => entries[last].term(),
     };

@@ -85,6 +85,7 @@ pub fn restore(
     check_new(&OsFs, &restore.data_dir, restore.wal_dir.as_deref())?;
     check_file(restore, report_progress)?;
     let reader = open_database(&OsFs, restore.snapshot)?;
+    // `Fatal::image` reports invalid content. An image is a database in etcd's format.
     if reader.bucket(KEY_BUCKET).map_err(Fatal::image(restore.snapshot))?.is_none() {
         let reason = format!("{} is not an etcd database", restore.snapshot.display());
         return Err(Fatal::Config { field: "snapshot", reason });
@@ -148,7 +149,8 @@ fn check_file(
 ) -> Result<(), Fatal> {
     let path = restore.snapshot;
     let invalid = |reason: String| Err(Fatal::Config { field: "snapshot", reason });
-    // If the file cannot be read, the next step reports the error.
+    // `not_a_database` returns the reason why the file cannot be a database, if it finds one. If the file cannot be
+    // read, the next step reports the error.
     if let Ok(Some(reason)) = not_a_database(path) {
         return invalid(reason);
     }
@@ -183,7 +185,8 @@ pub fn has_hash(path: &Path) -> Result<bool, Fatal> {
     Ok(file.len().map_err(Fatal::disk(path))? % DATABASE_SIZE_UNIT == HASH_BYTES as u64)
 }
 
-/// Compares a snapshot file with the hash at its end. Returns an error text if they differ.
+/// Verifies a snapshot file: hashes the whole database, and compares the result with the hash at the end of the file.
+/// Returns `None` if they are equal, and an error text otherwise.
 ///
 /// # Errors
 /// [`Fatal::Disk`].
@@ -239,6 +242,10 @@ const KEY_BUCKET: &[u8] = b"key";
 impl<R: ReadAt> RestoredDatabase<'_, R> {
     /// Emits all revisions of the bucket `key`, and sets `self.last`. With a bump, appends a record with the raised
     /// revision.
+    ///
+    /// # Errors
+    /// Those of the reader and of `emit`. For an invalid key or a bump that is too large, `bolt::Error::source` creates
+    /// the error of a `Source` that cannot return its data.
     fn visit_keys(&mut self, emit: &mut ItemCallback<'_>) -> bolt::Result<()> {
         let mut last = Revision::default();
         self.reader.visit(KEY_BUCKET, &mut |key, value| {

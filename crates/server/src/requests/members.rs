@@ -30,7 +30,7 @@ const TRANSFER_TIMEOUT: &str = "etcdserver: request timed out, leader transfer t
 pub const NOT_A_LEARNER: &str = "membership: can only promote a learner member";
 
 /// Time between two checks whether the target of a leadership transfer is still connected.
-const DISCONNECT_PERIOD: Duration = Duration::from_millis(10);
+const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 limits::limit! {
     /// Time after which a member that has reconnected counts as healthy again. The value is etcd's. A membership change
@@ -42,10 +42,10 @@ limits::limit! {
 }
 
 /// Time between two checks of a change that waits until enough voters count as healthy.
-const HEALTHY_PERIOD: Duration = Duration::from_millis(100);
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time between two checks whether a learner has enough of the log to be promoted.
-const CATCH_UP_PERIOD: Duration = Duration::from_millis(10);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Server {
     /// Adds a member, as a learner if `is_learner` is set. Returns all members.
@@ -149,7 +149,7 @@ impl Server {
             let positions = positions.await.map_err(|_| api::Error::Stopped)?;
             match check_promotion(positions) {
                 Err(api::Error::LearnerNotReady) if Instant::now() < deadline => {
-                    sleep(CATCH_UP_PERIOD).await;
+                    sleep(CATCH_UP_POLL_INTERVAL).await;
                 }
                 ready => break ready?,
             }
@@ -168,8 +168,9 @@ impl Server {
             return;
         }
         if self.has_failed() {
-            // After a fatal error, the log of this member accepts no new term, so this member cannot find out which
-            // member leads next. It only starts the transfer, and waits for one heartbeat interval.
+            // The next leader has a new term, which this member must write to its log. After a fatal error, the log
+            // accepts no writes, so this member cannot find out which member leads next. It only starts the transfer,
+            // and waits for one heartbeat interval.
             if let Some(to) = self.longest_connected_voter() {
                 drop(self.send_to_driver(Input::TransferLead { to }));
             }
@@ -200,7 +201,7 @@ impl Server {
             log_transfer(self.shared.id, to);
             drop(self.send_to_driver(Input::TransferLead { to }));
             while self.transport.active_since(to).is_some() {
-                sleep(DISCONNECT_PERIOD).await;
+                sleep(DISCONNECT_POLL_INTERVAL).await;
             }
         }
     }
@@ -256,8 +257,9 @@ impl Server {
         Ok(self.cluster())
     }
 
-    /// Calls `check` with the number of healthy voters. If there are too few, but the connected voters would be enough,
-    /// it repeats the check for up to `HEALTHY_TIME`, in which the connected voters can become healthy.
+    /// Calls `check` with the number of healthy voters. If the result is `Unhealthy`, calls `check` again with the
+    /// number of connected voters. If that call succeeds, the connected voters only need time to become healthy, so
+    /// both calls are repeated for up to `HEALTHY_TIME`. Returns the last result for the healthy voters.
     async fn check_healthy(
         &self,
         check: impl Fn(&Cluster, usize) -> Result<(), api::Error>,
@@ -270,7 +272,7 @@ impl Server {
                 Err(api::Error::Unhealthy)
                     if check(&cluster, connected).is_ok() && Instant::now() < deadline =>
                 {
-                    sleep(HEALTHY_PERIOD).await;
+                    sleep(HEALTH_POLL_INTERVAL).await;
                 }
                 checked => return checked,
             }
@@ -388,6 +390,7 @@ pub(crate) fn check_promotion(positions: LogPositions) -> Result<(), api::Error>
     let (learner_index, leader_index) = positions.ok_or(api::Error::NotLeader)?;
     let learner_index = learner_index.ok_or(api::Error::MemberNotFound)?;
     let ready = u128::from(learner_index) * 10 >= u128::from(leader_index) * 9;
+    // `planted` injects bugs for tests. In other builds, `planted::is` returns false.
     if ready || planted::is(Bug::PromotedWithoutLog) {
         return Ok(());
     }
@@ -443,9 +446,9 @@ mod tests {
         lock(&server.running).as_mut().expect("the member runs").tasks.abort_all();
         tokio::task::yield_now().await;
         tokio::time::pause();
-        // Sets both time limits to `limit` milliseconds of real time. Returns whether a change and a promotion were
-        // checked more than once.
-        let are_repeated = async |limit| {
+        // Sets both time limits to `limit` milliseconds of real time, and runs the checks of a change and of a
+        // promotion, which both fail. Returns for each of the two whether it was checked more than once.
+        let run_checks = async |limit| {
             let limit = Duration::from_millis(limit);
             let _limits = (HEALTHY_TIME.set(limit), PROMOTION_TIMEOUT.set(limit));
             // `check_healthy` calls `check` alternately with the healthy and the connected voters. Simulate that too
@@ -463,11 +466,11 @@ mod tests {
         };
         let (mut change, mut promotion) = (false, false);
         for _ in 0..10 {
-            assert_eq!(are_repeated(0).await, (false, false));
+            assert_eq!(run_checks(0).await, (false, false));
         }
         // On a busy machine, the first check can use up the limit of one millisecond. So try until both were repeated.
         for _ in 0..1000 {
-            let repeated = are_repeated(1).await;
+            let repeated = run_checks(1).await;
             (change, promotion) = (change || repeated.0, promotion || repeated.1);
             if change && promotion {
                 break;

@@ -14,7 +14,8 @@ limits::limit! {
 pub(crate) struct ForwardedRenewal {
     /// The id of the lease.
     pub id: i64,
-    /// Sends the lease's time to live in seconds. It is dropped instead if the lease must be renewed individually.
+    /// The sender for the result, which is the lease's time to live in seconds. If the lease must be renewed
+    /// individually, the sender is dropped without a result.
     pub renewed: oneshot::Sender<i64>,
 }
 

@@ -18,8 +18,9 @@ struct Model {
     /// The state after each change.
     states: Vec<Keys>,
     /// The number of changes that other clients may still make. Without this limit, a transaction might never succeed.
-    conflicts: usize,
-    /// The keys that other clients have changed since the present attempt has determined its revision.
+    changes_left: usize,
+    /// The keys that other clients have changed after the revision that the current attempt reads. A first attempt
+    /// chooses that revision with its first read, and a retry has it from the start.
     changed: BTreeSet<&'static str>,
 }
 
@@ -41,17 +42,17 @@ impl Model {
         self.states.last().expect("there is a first state")
     }
 
-    /// With a probability of 1 in 4, puts or deletes a key as another client would, unless `conflicts` is used up.
+    /// With a probability of 1 in 4, puts or deletes a key as another client would, unless `changes_left` is used up.
     fn interfere(&mut self, server: &FakeServer) {
-        if self.conflicts == 0 || !self.random.one_in(4) {
+        if self.changes_left == 0 || !self.random.one_in(4) {
             return;
         }
-        self.conflicts -= 1;
+        self.changes_left -= 1;
         let (key, mut keys) = (self.random.pick(&KEYS), self.current().clone());
         if self.random.one_in(3) && keys.remove(key).is_some() {
             server.delete(key);
         } else {
-            let value = format!("of another client {}", self.conflicts);
+            let value = format!("of another client {}", self.changes_left);
             server.put(key, &value);
             keys.insert(key, value);
         }
@@ -98,11 +99,12 @@ async fn transactions_notice_all_conflicts_and_see_one_revision() {
         let server = FakeServer::default();
         let client = connect(&server);
         let (random, states) = (Rng::new(seed), vec![Keys::new()]);
-        let model = RefCell::new(Model { random, states, conflicts: 0, changed: BTreeSet::new() });
+        let model =
+            RefCell::new(Model { random, states, changes_left: 0, changed: BTreeSet::new() });
         for _ in 0..8 {
-            model.borrow_mut().conflicts = 3;
+            model.borrow_mut().changes_left = 3;
             let has_started = RefCell::new(false);
-            let work = async |keys: &super::Stm| {
+            let work = async |stm: &super::Stm| {
                 let is_retry = has_started.replace(true);
                 model.borrow_mut().changed.clear();
                 // After a conflict, the revision of the next attempt is known at its start.
@@ -115,16 +117,16 @@ async fn transactions_notice_all_conflicts_and_see_one_revision() {
                     };
                     match kind {
                         0 => {
-                            keys.delete(key);
+                            stm.delete(key);
                             attempt.writes.insert(key, None);
                         }
                         1 => {
                             let value = format!("{step}");
-                            keys.put(key, &*value);
+                            stm.put(key, &*value);
                             attempt.writes.insert(key, Some(value));
                         }
                         _ => {
-                            let value = keys.get(key).await?;
+                            let value = stm.get(key).await?;
                             let value =
                                 value.map(|value| String::from_utf8_lossy(&value).into_owned());
                             if let Some(written) = attempt.writes.get(key) {
@@ -162,12 +164,12 @@ async fn a_retry_after_a_conflict_sends_no_range_requests() {
     let server = FakeServer::default();
     let client = connect(&server);
     let attempts = RefCell::new(0);
-    let work = async |keys: &super::Stm| {
-        let (a, b) = (keys.get("a").await?, keys.get("b").await?);
+    let work = async |stm: &super::Stm| {
+        let (a, b) = (stm.get("a").await?, stm.get("b").await?);
         if attempts.replace_with(|attempts| *attempts + 1) == 0 {
             server.put("a", "changed");
         }
-        keys.put("c", "");
+        stm.put("c", "");
         Ok((a, b))
     };
     let values = client.atomically(work).await.expect("the second attempt succeeds");
@@ -184,14 +186,14 @@ async fn a_put_keeps_the_value_or_lease_of_an_earlier_put_in_the_attempt() {
     for key in ["a", "b", "c"] {
         server.put(key, "old");
     }
-    let work = async |keys: &super::Stm| {
-        keys.put("a", "new");
-        keys.put_with(Put::new("a", "").ignore_value().lease(lease));
-        keys.put_with(Put::new("b", "first").lease(lease));
-        keys.put_with(Put::new("b", "new").ignore_lease());
-        keys.put_with(Put::new("c", "").ignore_value().lease(lease));
-        keys.put_with(Put::new("c", "").ignore_value().ignore_lease());
-        Ok((keys.get("a").await?, keys.get("c").await?))
+    let work = async |stm: &super::Stm| {
+        stm.put("a", "new");
+        stm.put_with(Put::new("a", "").ignore_value().lease(lease));
+        stm.put_with(Put::new("b", "first").lease(lease));
+        stm.put_with(Put::new("b", "new").ignore_lease());
+        stm.put_with(Put::new("c", "").ignore_value().lease(lease));
+        stm.put_with(Put::new("c", "").ignore_value().ignore_lease());
+        Ok((stm.get("a").await?, stm.get("c").await?))
     };
     let values = client.atomically(work).await.expect("the server responds");
     assert_eq!(values, (Some("new".into()), Some("old".into())));
@@ -207,12 +209,13 @@ async fn a_put_cannot_keep_the_value_or_lease_of_a_key_that_the_attempt_has_dele
     let client = connect(&server);
     server.put("a", "old");
     for put in [Put::new("a", "").ignore_value(), Put::new("a", "new").ignore_lease()] {
-        let work = async |keys: &super::Stm| {
-            keys.delete("a");
-            keys.put_with(put.clone());
+        let work = async |stm: &super::Stm| {
+            stm.delete("a");
+            stm.put_with(put.clone());
             Ok(())
         };
         let result = client.atomically(work).await;
+        // `Error::Refused` contains an error of etcd's API. It does not mean a refused connection.
         assert!(matches!(result, Err(Error::Refused(EtcdError::KeyNotFound))), "{result:?}");
     }
 }

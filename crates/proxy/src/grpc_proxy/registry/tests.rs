@@ -36,6 +36,7 @@ async fn the_list_contains_all_running_proxies() {
     // The first registration fails, and is repeated after a second.
     server.set_next_outcome("LeaseGrant", Outcome::Fail(EtcdError::PermissionDenied));
     tokio::spawn(boxed(Arc::clone(&registry).register(connect(&server), keys.clone(), 9)));
+    // `follow` watches the registry's keys, and updates the list of proxies.
     tokio::spawn(boxed(Arc::clone(&registry).follow(connect(&server), keys)));
     // The JSON value with which another proxy registers.
     let endpoint = |name: &str| {
@@ -55,6 +56,7 @@ async fn the_list_contains_all_running_proxies() {
     // proxy must read the list again.
     server.stop();
     server.delete("ns/proxies/b");
+    // `put` returns its revision, which is after that of the deletion.
     server.compact(server.put("other", ""));
     server.resume();
     sleep(5 * second).await;

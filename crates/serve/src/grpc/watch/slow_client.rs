@@ -94,13 +94,15 @@ async fn a_client_that_reads_late_receives_all_responses_and_events() {
         member.put("large", 700_000).await;
     }
     let (requests, mut responses) = open(&slow, create("large", 2)).await;
-    // `behind` is the number of watchers that have not received all events yet.
+    // `behind` is the number of watchers whose events the member has not all queued yet. It is 0 once both large events
+    // are queued for the stream, although the client has not read them.
     wait_until(|| metrics.watchers.get() == 2 && metrics.behind.get() == 0).await;
     for _ in 1..WATCHERS {
         requests.send(create("small", 0)).await.expect("the stream is open");
     }
     let slow_watchers = i64::try_from(WATCHERS).expect("a small number");
     wait_until(|| metrics.watchers.get() == slow_watchers + 1).await;
+    // The histogram `control_sends` has one sample for each queued response about a created or canceled watcher.
     let confirmations = metrics.control_sends.read().count;
     assert_eq!(confirmations, 2, "only the first watcher of each client was confirmed");
 

@@ -1,5 +1,4 @@
-//! Tests of the limits of the driver. Most of them let as many requests or entries wait as a limit allows, and then add
-//! more.
+//! Tests of the limits of the driver. Most of them fill a queue to its limit, and then add more requests or entries.
 
 use super::*;
 use crate::simulated::testing::put;
@@ -31,7 +30,7 @@ pub(super) fn change(id: u64) -> Input {
 }
 
 /// Passes a heartbeat of a leader to the driver. Returns the data of the entries that the driver then forwards.
-fn find_leader(driver: &mut Driver) -> Vec<Bytes> {
+fn send_leader_heartbeat(driver: &mut Driver) -> Vec<Bytes> {
     let sent = step(driver, Input::Step(Box::new(from_leader(MessageType::MsgHeartbeat)))).to_peers;
     let proposals = sent.into_iter().filter(|message| message.r#type() == MessageType::MsgProp);
     proposals.flat_map(|message| message.entries).filter_map(|entry| entry.data).collect()
@@ -52,8 +51,8 @@ fn proposals_up_to_the_limit_wait_for_a_leader() {
     let inputs = (1..).zip(&proposals).map(|(id, data)| Input::Propose { id, data: data.clone() });
     driver.step(&mut inputs.collect(), &mut out);
     assert_eq!(rejected(&out), [4, 5]);
-    assert_eq!(find_leader(&mut driver), proposals[..3]);
-    assert_eq!(find_leader(&mut driver), [""; 0], "each proposal is forwarded only once");
+    assert_eq!(send_leader_heartbeat(&mut driver), proposals[..3]);
+    assert_eq!(send_leader_heartbeat(&mut driver), [""; 0], "each proposal is forwarded only once");
 }
 
 #[test]
@@ -61,7 +60,7 @@ fn forwarded_proposals_up_to_the_limit_wait_for_a_leader() {
     let _limit = LEADERLESS_FORWARDS_MAX.set(2);
     let (mut driver, mut out) = (driver(), Outbox::default());
     driver.step(&mut ["a", "b", "c"].map(forwarded).into(), &mut out);
-    assert_eq!(find_leader(&mut driver), ["a", "b"].map(request));
+    assert_eq!(send_leader_heartbeat(&mut driver), ["a", "b"].map(request));
 }
 
 /// The driver forwards each proposal to the next leader in a separate message, because the size of a message between
@@ -85,7 +84,7 @@ fn forwarded_proposals_up_to_the_limit_wait_for_the_end_of_a_leadership_transfer
 #[test]
 fn forwarded_entries_that_no_member_could_apply_are_dropped() {
     let (mut driver, logs) = (driver(), Logs::record("quorate_server"));
-    find_leader(&mut driver);
+    send_leader_heartbeat(&mut driver);
     let entry = |data| Entry { data: Some(data), ..Entry::default() };
     let [valid, invalid] = [request("a"), "invalid".into()];
     let mut forward = |list: &[&Bytes]| {
@@ -107,8 +106,8 @@ fn forwarded_entries_that_no_member_could_apply_are_dropped() {
 
 #[test]
 fn membership_changes_fail_during_a_leadership_transfer_and_proposals_wait() {
-    let (mut driver, append) = leader();
-    step(&mut driver, Input::Appended(Box::new(append)));
+    let (mut driver, first_write) = leader();
+    step(&mut driver, Input::Appended(Box::new(first_write)));
     step(&mut driver, Input::TransferLead { to: 2 });
     let out = step(&mut driver, change(5));
     let dropped = Err(Error::Other(raft::Error::ProposalDropped.to_string()));
@@ -132,7 +131,7 @@ fn membership_changes_up_to_the_limit_wait_for_a_leader() {
     out.replies.clear();
     driver.step(&mut [8].map(change).into(), &mut out);
     assert_eq!(rejected(&out), [8]);
-    assert_eq!(find_leader(&mut driver).len(), 2);
+    assert_eq!(send_leader_heartbeat(&mut driver).len(), 2);
 }
 
 #[test]
@@ -145,7 +144,7 @@ fn requests_that_wait_for_a_leader_are_dropped_after_the_request_timeout() {
         for _ in 0..ticks {
             step(&mut driver, Input::Tick);
         }
-        assert_eq!(find_leader(&mut driver).len(), sent, "after {ticks} ticks");
+        assert_eq!(send_leader_heartbeat(&mut driver).len(), sent, "after {ticks} ticks");
     }
 }
 
@@ -178,10 +177,10 @@ fn a_leader_transfers_the_leadership_if_its_log_accepts_no_appends() {
 #[test]
 fn a_follower_responds_to_heartbeats_while_the_apply_stage_accepts_no_batches() {
     let _limit = APPLIES_MAX.set(1);
-    let (mut driver, append) = follower();
+    let (mut driver, append_from_leader) = follower();
     for index in [11, 12] {
-        // An append with one entry after `index - 1`, and the commit index `index`.
-        step(&mut driver, append(index - 1, 1, index));
+        // The arguments are the index before the new entries, the number of entries, and the commit index.
+        step(&mut driver, append_from_leader(index - 1, 1, index));
     }
     let heartbeat = from_leader(MessageType::MsgHeartbeat);
     let sent = step(&mut driver, Input::Step(Box::new(heartbeat))).to_peers;
@@ -194,14 +193,14 @@ fn a_follower_responds_to_heartbeats_while_the_apply_stage_accepts_no_batches() 
 #[test]
 fn the_apply_stage_receives_batches_up_to_the_limit() {
     let _limit = APPLIES_MAX.set(2);
-    let (mut driver, append) = follower();
+    let (mut driver, append_from_leader) = follower();
     let indexes = |out: &Outbox| {
         let entries = out.applies.iter().flat_map(|apply| &apply.entries);
         entries.map(Entry::index).collect::<Vec<_>>()
     };
     // Each append from the leader adds the entry `index`, and commits it.
     let mut outs: Vec<_> =
-        (11..=14).map(|index| step(&mut driver, append(index - 1, 1, index))).collect();
+        (11..=14).map(|index| step(&mut driver, append_from_leader(index - 1, 1, index))).collect();
     let applies: Vec<_> = outs.iter().map(indexes).collect();
     assert_eq!(applies, [vec![11], vec![12], vec![], vec![]]);
     let mut apply = |out: &mut Outbox, index| {
@@ -252,8 +251,8 @@ fn entries_that_a_follower_lacks_stay_in_memory() {
     // With this limit, the leader keeps no entry that all members have acknowledged.
     let _limit = CAUGHT_UP_LOG_BYTES_MAX.set(1);
     for lacking in [0, 1, 3] {
-        let (mut driver, append) = leader_of(vec![1, 2, 3]);
-        settle(&mut driver, Input::Appended(Box::new(append)));
+        let (mut driver, first_write) = leader_of(vec![1, 2, 3]);
+        settle(&mut driver, Input::Appended(Box::new(first_write)));
         for id in 0..5 {
             settle(&mut driver, Input::Propose { id, data: "put".into() });
         }
@@ -268,7 +267,7 @@ fn entries_that_a_follower_lacks_stay_in_memory() {
 }
 
 #[test]
-fn the_read_index_retry_interval_is_rounded_down_to_at_least_one_tick() {
+fn the_read_index_retry_interval_is_rounded_down_to_whole_ticks_but_not_to_zero() {
     let _limit = read_index::READ_RETRY.set(Duration::from_millis(30));
     // The heartbeat interval in milliseconds is the length of a tick. `ticks` is the time until the retry.
     for (heartbeat, ticks) in [(1, 30), (10, 3), (20, 1), (2000, 1)] {
@@ -288,7 +287,8 @@ fn the_read_index_retry_interval_is_rounded_down_to_at_least_one_tick() {
 
 #[test]
 fn a_disk_is_stalled_after_a_second_even_if_ticks_are_short() {
-    // The length of a tick, and the ticks until the disk counts as stalled: at least a second, and at least 10 ticks.
+    // The length of a tick, and the ticks until the disk counts as stalled. A stall takes 10 periods, and a period is
+    // 100 ms rounded up to whole ticks. For example, with ticks of 30 ms, a period has 4 ticks.
     for (millis, ticks) in [(1, 1000), (10, 100), (30, 40), (100, 10), (500, 10)] {
         let mut disk = DiskStall::new(Duration::from_millis(millis));
         // The count starts again after each report. `tick(true)` means that appends are outstanding.
