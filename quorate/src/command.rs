@@ -41,7 +41,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
         return None;
     };
     log::configure(&settings).expect("standard error is open");
-    // `main` reads the arguments of the process itself.
+    // `Program::main` does not need `args`, because it reads the arguments of the process again.
     Some(program.main())
 }
 

@@ -16,6 +16,7 @@ const CONF_STATE_KEY: &[u8] = b"confState";
 
 impl StateMachine {
     /// Applies an entry that changes members. The caller must pass the result to raft, also if nothing has changed.
+    /// This function does not advance the consistent index: a later `commit` does.
     ///
     /// If the store already includes the entry (it is at or below the consistent index), the entry has no effect. In
     /// the result, `change` is then `None`, because raft was started with the members in the store. `rejected` is
@@ -71,6 +72,7 @@ impl StateMachine {
         apply_attributes(&mut self.cluster, &mut self.store, request)
     }
 
+    /// Applies a log entry that sets the cluster version. Unlike `set_cluster_version`, it does not cancel a downgrade.
     pub(crate) fn set_version(
         &mut self,
         request: &ClusterVersionSetRequest,

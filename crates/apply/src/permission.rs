@@ -3,8 +3,9 @@
 //! the quota.
 //!
 //! Compat: the result depends only on the entry, with its user and auth revision, and on the replicated state. Every
-//! check is the same as in etcd (`etcdserver/apply/auth.go`). If one member rejected a request that another one
-//! applies, their data would differ. Stricter checks must be made before the request is proposed.
+//! check is the same as in etcd 3.7 (`etcdserver/apply/auth.go`). If one member rejected a request that another one
+//! applies, their data would differ. Stricter checks must be made before the request is proposed. The crate `server`
+//! handles the differences of earlier releases in that way (`requests/propose/older_members.rs`).
 
 mod planted;
 
@@ -94,8 +95,8 @@ impl<'a> Permissions<'a> {
         Self { auth, lessor: None, auth_info }
     }
 
-    /// Checks whether the user may send a request. Requests for which [`needs_admin`] is true always pass: the caller
-    /// must check them separately.
+    /// Checks whether the user may send a request that needs no administrator. If [`needs_admin`] is true, the caller
+    /// must check for the role `root` itself, because this function accepts such a request from any user.
     ///
     /// # Errors
     /// Those of [`AuthStore::check_read`], [`AuthStore::check_write`] and [`AuthStore::check_admin`].

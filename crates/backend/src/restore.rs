@@ -6,8 +6,8 @@ use crate::{Location, Result, Revision};
 use std::cmp::Ordering;
 use std::path::PathBuf;
 
-/// The revisions of all segments, sorted by key and revision. The order allows building the index one key after the
-/// other.
+/// An iterator that merges the revisions of all segments, sorted by key and revision. The order allows building the
+/// index one key after the other.
 #[derive(Debug)]
 pub struct Restored {
     /// A binary heap of the segments' cursors, with their paths for errors. The cursor with the lowest entry is first.
@@ -63,7 +63,7 @@ impl Restored {
     /// Returns the next revision.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] if a footer is invalid.
+    /// [`crate::Error::Corrupt`] if a footer is invalid. The caller must then stop iterating.
     #[expect(clippy::should_implement_trait, reason = "the result borrows from `self`")]
     pub fn next(&mut self) -> Result<Option<RestoredRevision<'_>>> {
         if self.must_advance {

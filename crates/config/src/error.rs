@@ -67,14 +67,14 @@ pub enum FlagError {
         /// The reason.
         reason: String,
     },
-    /// A flag that requests a removed feature.
+    /// A flag that is rejected because it requests a feature that is no longer supported.
     #[error("--{name}={value} is not supported: {fix}")]
     Refused {
         /// The flag.
         name: &'static str,
         /// Its value.
         value: String,
-        /// The reason, and what to use instead if there is a replacement.
+        /// The explanation for the user: why the feature is not supported, and its replacement if there is one.
         fix: &'static str,
     },
     /// An argument or an environment variable that is not valid UTF-8. The field is its text, with secrets hidden. Such
@@ -104,8 +104,8 @@ pub struct ConfigError {
     pub phase: Phase,
 }
 
-/// The phase of its start in which etcd detects an error. Quorate uses it to report the error like etcd: the exit code
-/// and the form of the message depend on it.
+/// The startup phase in which etcd detects an error. Quorate reports the error like etcd, so the exit code and the form
+/// of the message depend on the phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Before the log is configured.

@@ -9,8 +9,8 @@ failpoint::planted_bugs! {
     pub enum Bug {
         /// A snapshot from the leader is acknowledged before its commit index is durable.
         SnapshotNotCommitted,
-        /// A snapshot has the term of the last entry applied since the member started. After a restart, the store can
-        /// contain entries of a later term.
+        /// A snapshot has the index of the store, but the term of the last entry applied since the member started. That
+        /// term is too old while a restarted member replays entries of an earlier term that its store already contains.
         SnapshotTermSinceStart,
         /// While a snapshot is being installed, responses to later appends do not wait for the end of the installation.
         AppendsOvertakeSnapshot,
@@ -23,7 +23,7 @@ failpoint::planted_bugs! {
         /// As [`Bug::RenewsWithoutConfirmation`], but only by a leader that was removed from the cluster.
         RemovedLeaderRenews,
         /// A renewal removes the lease's checkpoint only on this member, instead of through the log.
-        #[cfg_attr(not(feature = "stages"), allow(dead_code, reason = "only the simulator has it"))]
+        #[cfg_attr(not(feature = "stages"), allow(dead_code, reason = "used only by the simulator"))]
         CheckpointRemovedLocally,
         /// A removed member accepts requests until it stops.
         RemovedMemberServes,
@@ -33,8 +33,8 @@ failpoint::planted_bugs! {
         DelayedSyncForgotten,
         /// A learner is promoted even if it lacks most of the log.
         PromotedWithoutLog,
-        /// A single voter serves linearizable reads without confirmation, although a learner may already have served
-        /// entries that the voter has not applied.
+        /// A single voter with a learner serves linearizable reads without a read index. The learner can apply an entry
+        /// first, so a client can read a new value from the learner, and then the old value from the voter.
         LearnersIgnoredForReads,
         /// A promotion takes effect only on the leader, which knows whether the learner is ready.
         PromotedOnLeaderOnly,
@@ -42,8 +42,8 @@ failpoint::planted_bugs! {
         LearnersVoteInSnapshot,
         /// A linearizable read completes before its read index is applied.
         ReadsBeforeApply,
-        /// A watcher that has caught up misses the events that the store has published, but that the watch stage has
-        /// not processed yet.
+        /// A watcher that has caught up continues after the store's current revision, instead of after the last
+        /// revision that the watch stage (`watches/hub.rs`) has processed. It misses the events between the two.
         EventsSkippedAfterCatchUp,
         /// A watch stream that opens while no other one exists starts at the revision at which the previous stream
         /// was closed, instead of the current revision.

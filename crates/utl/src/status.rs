@@ -40,8 +40,8 @@ pub(crate) fn status(call: &mut Call) -> Result<(), Exit> {
     call.show(&status.map_err(|error| with_remedy(&file, error))?)
 }
 
-/// Reads a database completely. Errors do not yet contain advice for the user on what to do with a damaged file:
-/// the caller can add it with `with_remedy`.
+/// Reads a database completely. An error describes only the problem. The caller can use `with_remedy` to add the
+/// remedy, which is advice for the user on what to do with a damaged file.
 pub(crate) fn read(database: &mut Database) -> Result<Status, FileError> {
     let bytes = database.check().map_err(|error| {
         // Compat: etcd's text. The number is always 1, because the check stops at the first error.

@@ -10,9 +10,11 @@ limits::limit! {
     const COPY_PART_BYTES: usize = 1 << 20, random_min 1;
 }
 
-/// Copies `file` from offset `from` to its end into the new file `to`. Syncs the content of the copy, but not its
-/// directory. A part (`COPY_PART_BYTES`) with only zeros takes no space in the copy. Returns false, and keeps no copy,
-/// if there are only zeros.
+/// Copies the tail of `file`, from offset `from` to its end, into the new file `to`. Syncs the content of the copy, but
+/// not its directory. A part (`COPY_PART_BYTES`) with only zeros takes no space in the copy. Returns false, and keeps
+/// no copy, if there are only zeros.
+///
+/// An existing file at `to` is lost, so the caller should choose the name with `unused_name`.
 ///
 /// # Errors
 /// The error of the system. An incomplete copy is removed if possible.

@@ -159,10 +159,11 @@ impl Encoder {
     }
 
     pub(crate) fn push_entry(&mut self, entry: &Entry) {
-        // The CRC does not cover the record's type, and one flipped bit turns `Kind::State` into `Kind::Entry`. The
-        // data of a hard state of term 2 would then be read as an `EntryConfChangeV2` (entry type 2) without a payload,
-        // so `read_entry` rejects such an entry. A real `EntryConfChangeV2` without a payload is therefore written with
-        // an empty one (field 4, length 0), which raft treats like an absent one.
+        // The CRC does not cover the record's type, and one flipped bit turns `Kind::State` into `Kind::Entry`.
+        // Protobuf field 1 is the term in a hard state, but the type in an entry. A hard state of term 2 would thus be
+        // read as an `EntryConfChangeV2` (entry type 2) without a payload, so `read_entry` rejects such an entry. A
+        // real `EntryConfChangeV2` without a payload is therefore written with an empty one (field 4, length 0), which
+        // raft treats like an absent one.
         let needs_payload = entry.data.is_none() && entry.r#type() == EntryType::EntryConfChangeV2;
         let empty_payload: &[u8] = if needs_payload { &[0x22, 0x00] } else { &[] };
         let size = prost::Message::encoded_len(entry) + empty_payload.len();

@@ -42,10 +42,10 @@ fn block_on_boxed(work: Pin<Box<dyn Future<Output = Result<(), Exit>> + '_>>) ->
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Exit::error(format!("starting threads: {error}")))?;
-    let ended = runtime.block_on(work);
+    let result = runtime.block_on(work);
     // Do not wait for the runtime's threads, because one may still be blocked on standard input.
     runtime.shutdown_background();
-    ended
+    result
 }
 
 /// Prints the completions of a key for a shell. `typed` is the part of the key that the user has entered.
@@ -150,9 +150,9 @@ mod tests {
             (&["role", "revoke-permission"], roles::REVOKE),
             (&["role", "revoke-permission", "r"], roles::REVOKE),
         ] {
-            let ended = test_server.run(words, "");
+            let output = test_server.run(words, "");
             // 128 is the exit code for invalid arguments.
-            assert_eq!((ended.code, ended.errors), (128, format!("Error: {error}\n")));
+            assert_eq!((output.code, output.errors), (128, format!("Error: {error}\n")));
         }
     }
 }

@@ -154,6 +154,7 @@ async fn calls_that_clients_cancel_are_canceled_at_the_member() {
         let (response, mut body) = sent.expect("the stream is open");
         body.send_data(message.clone(), true).expect("the stream is open");
         let event = timeout(5 * SECOND, events.recv()).await.expect("the member gets the call");
+        // The inner `None` means that the member has accepted the call.
         assert_eq!(event, Some(None));
         sleep(20 * SECOND).await;
         assert!(events.try_recv().is_err(), "the call continues while its client waits");
@@ -221,7 +222,7 @@ async fn only_permitted_calls_reach_the_members() {
         proxy.registry = Arc::new(Registry::new("http://local.test:1"));
     });
     assert_eq!(urls(connect(&with_address)).await, ["http://local.test:1"]);
-    // The port for monitoring serves only pages.
+    // The metrics port serves only HTTP endpoints such as `/health`, and no gRPC calls.
     let metrics = client::Config::in_process(move || open(&plain, Port::Metrics)).connect();
     let put = metrics.expect("the settings are valid").put("a", "1").await;
     assert!(put.is_err_and(|error| error.code() == Code::Unimplemented));

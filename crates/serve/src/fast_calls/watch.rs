@@ -3,8 +3,8 @@
 //!
 //! The number of bytes that wait for a client is limited. At the limit, the outbox rejects further responses. No event
 //! is lost: the client's watchers fall behind (etcd: "unsynced"), and read their events from the store later.
-//! Responses to requests, such as `Created`, wait in memory instead. Their number is limited too, because the `http2`
-//! crate keeps the flow-control window of the stream closed while the client does not read.
+//! Responses to requests, such as `Created`, wait in memory instead. Their number is limited too, because a client that
+//! does not read cannot keep sending requests: the `http2` crate stops reopening the receive window of its stream.
 
 use super::end_on_event::EndOnEvent;
 use super::request_queue::RequestQueue;
@@ -39,7 +39,8 @@ pub(crate) struct Watch {
     _handle: WatchHandle,
     handler: Arc<RequestHandler>,
     /// `None` as long as every request could be handled at once. When a request must wait, a task takes it over. All
-    /// later requests then pass through this queue to that task, which keeps them in order.
+    /// later requests then pass through this queue to that task, which keeps them in order. Each request beyond
+    /// `WAITING_REQUESTS_MAX` is queued with a `PauseGuard`, which prevents the receive window from being reopened.
     queue: Option<RequestQueue<WatchRequest, PauseGuard<CallResponse>>>,
     responder: Responder<CallResponse>,
     metrics: Arc<StreamEvents>,
@@ -136,7 +137,8 @@ impl Watch {
         queue
     }
 
-    /// Records that `events` events are sent to the client.
+    /// Counts `events` events as sent in the metrics. The connection calls this when it sends a response that the
+    /// outbox has queued earlier.
     pub(crate) fn sent(&self, events: usize) {
         self.metrics.sent(events);
     }
@@ -154,7 +156,7 @@ struct Outbox {
     responder: Responder<CallResponse>,
     /// The watched ranges whose permissions are checked periodically; `None` unless `recheck_watches` is set.
     ranges: Option<RecheckedRanges>,
-    /// Counts events for the usage statistics by client, key prefix and user.
+    /// Counts events for the usage statistics by client, key prefix and user. They count as soon as they are queued.
     counter: WatchCounter,
     metrics: Arc<StreamEvents>,
     /// Larger responses are split into fragments, for clients that request this.
@@ -311,8 +313,8 @@ pub(super) mod tests {
             watch.message(create.encode_to_vec().into());
             assert!(watch.queue.is_some(), "the request waits for the token's index");
         }
-        // The first request is being handled, and the second is within `WAITING_REQUESTS_MAX`. So only the third has a
-        // guard that keeps the stream's window closed.
+        // The first request is being handled, and the second is within `WAITING_REQUESTS_MAX`. So only the third is
+        // queued with a `PauseGuard`.
         assert_eq!(watch.queue.as_ref().map(RequestQueue::guards), Some(1));
         let responses = || member.server.metrics().watches.control_sends.read().count;
         assert_eq!(responses(), 0);

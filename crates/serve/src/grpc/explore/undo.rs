@@ -23,9 +23,9 @@ use prost::Message as _;
 use std::collections::HashSet;
 
 limits::limit! {
-    /// Estimated bytes that an undo needs: for the locations of a million old values, and for the values that are being
-    /// written. An undo reserves memory as for a response of this size (`budget.rs`). The reservation also limits how
-    /// many undos run at the same time.
+    /// Estimated bytes of memory that an undo needs for the file positions of all old values, and for the values that
+    /// are being written. The estimate assumes a million changed keys, but an undo may have more. An undo reserves
+    /// memory as for a response of this size (`budget.rs`), which also limits how many undos run at the same time.
     const UNDO_BYTES: u64 = 16 << 20, random_min 1;
 }
 
@@ -94,8 +94,8 @@ impl Undo<'_> {
         // `in_turn` runs the closure on a blocking thread, and limits how many large reads run at the same time.
         let restoration = self.reader.in_turn(move || {
             let UndoRequest { key, range_end, revision, unchanged_since, .. } = request;
-            // Reject the undo if a key has changed after `unchanged_since`. The check is skipped for 0, which disables
-            // it, and from the current revision on, after which no key can have changed.
+            // Reject the undo if a key has changed after `unchanged_since`. A value of 0 or less disables the check.
+            // For the current revision or a later one, the check is unnecessary.
             let changed = (1..view.revision())
                 .contains(&unchanged_since)
                 .then(|| view.changed_after(KeyRange::new(&key, &range_end), unchanged_since));
@@ -188,8 +188,8 @@ impl Undo<'_> {
                 {
                     attempts += 1;
                 }
-                // Only a transaction with a single key can exceed `bytes_max` in `run`. The client's put of the value
-                // was not too large, but this request is longer because of its comparison.
+                // This transaction has a single key, because `next_part` limits the size of parts with several keys.
+                // The client's put of the value was not too large, but this request also contains a comparison.
                 Err(status) if status == api::Error::RequestTooLarge.into() => {
                     let key = go::quote(changes.first().map_or(&b""[..], |change| &change.key));
                     let text = format!(
@@ -248,7 +248,8 @@ impl Undo<'_> {
         self.changes_bytes = bytes;
     }
 
-    /// Adds the number of keys that were already restored to an error's message, unless that number is 0.
+    /// Adds the number of keys that were already restored to an error's message, unless that number is 0. The number
+    /// omits the keys of the failed transaction, which may still be applied if the error is a timeout.
     fn with_restored_count(&self, status: Status) -> Status {
         let UndoResponse { puts, deletes, .. } = self.response;
         if self.dry_run || puts + deletes == 0 {

@@ -15,7 +15,7 @@ use std::future::ready;
 
 /// Compat: etcd's gateway passes on the content type of its gRPC call as this header. Quorate also adds it to each
 /// response with a message, because scripts may print the headers.
-const CONTENT_TYPE: (HeaderName, HeaderValue) = (
+const METADATA_CONTENT_TYPE: (HeaderName, HeaderValue) = (
     HeaderName::from_static("grpc-metadata-content-type"),
     HeaderValue::from_static("application/grpc"),
 );
@@ -98,7 +98,7 @@ pub(super) async fn stream_response(
 /// Returns a response with status 200 for a body with at least one message.
 fn message_response(body: Body) -> Response {
     let mut response = json(StatusCode::OK, body);
-    response.headers_mut().insert(CONTENT_TYPE.0, CONTENT_TYPE.1);
+    response.headers_mut().insert(METADATA_CONTENT_TYPE.0, METADATA_CONTENT_TYPE.1);
     response
 }
 
