@@ -58,7 +58,7 @@ impl Cache {
     /// Copies all keys with a prefix, and starts to follow their changes.
     ///
     /// # Errors
-    /// The errors of the store.
+    /// Any error that `store` returns while the keys are read.
     pub async fn new<K: Kv>(store: K, prefix: impl Into<Vec<u8>>) -> Result<Cache> {
         let prefix = prefix.into();
         let (keys, mirror) = copy_keys(&store, &prefix).await?;
@@ -105,11 +105,12 @@ impl Cache {
     /// The errors of [`revision`](Cache::revision). Such an error ends the wait at once.
     pub async fn wait_for(&self, revision: i64) -> Result<()> {
         let mut state = self.0.state.subscribe();
-        let is_done = |state: &Result<i64>| state.as_ref().map_or(true, |at| *at >= revision);
+        // An error also ends the wait.
+        let ends_wait = |state: &Result<i64>| state.as_ref().map_or(true, |at| *at >= revision);
         loop {
             tokio::select! {
                 // `self` owns the sender, so the channel is open.
-                reached = state.wait_for(is_done) => {
+                reached = state.wait_for(ends_wait) => {
                     return reached.map_or(Ok(()), |state| state.clone().map(drop));
                 }
                 () = sleep(CACHE_PROGRESS_INTERVAL.get()) => self.0.progress_wanted.notify_one(),
@@ -215,7 +216,7 @@ async fn follow<K: Kv>(
             }
         };
         let result: Result<()> = attempt.await;
-        // Without an error, the last clone was dropped.
+        // `Ok` means that the last clone of the cache was dropped.
         let (Err(error), Some(inner)) = (result, inner.upgrade()) else { return };
         inner.set_state(Err(error));
         drop(inner);

@@ -6,14 +6,16 @@
 //! A flag with a successor is read as the successor. The same holds for its environment variable and its key in a
 //! configuration file.
 //!
-//! A flag without a successor is ignored, with a line in the log unless it has its default. The exceptions are
-//! `--discovery` and `--proxy` on the command line: values other than their defaults are rejected, because ignoring
-//! them would change how the member starts. In a configuration file, such values are ignored like unknown keys. The
-//! environment variable of a flag without a successor always counts as unknown.
+//! For a flag without a successor, the behavior depends on the source:
+//! - Command line: the flag is ignored, with a line in the log unless it has the default listed in `OLD_FLAGS`. For
+//!   `--discovery` and `--proxy`, other values than the default are rejected, because ignoring them would change how
+//!   the member starts.
+//! - Configuration file: the key is ignored. Unless it is null or has the listed default, it is logged as unknown.
+//! - Environment: the variable is ignored, and is logged as unrecognized regardless of its value.
 
 use super::table::Flag;
 
-/// The present meaning of a flag of an earlier version.
+/// The successor of an old flag (`Renamed`, `Gate`), or how to treat a flag that has none (`Ignored`, `Rejected`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Successor {
     /// The flag has another name.
@@ -33,7 +35,7 @@ const V2_PROXY: &str = "the v2 proxy was removed";
 const V2: &str = "the v2 API was removed in etcd 3.6; clients have to use v3";
 
 /// All flags of earlier versions, sorted by name. `experimental-snapshot-catch-up-entries` is a key of configuration
-/// files, spelled differently from its flag. `experimental-max-learners` is listed because OpenShift sets it.
+/// files, spelled differently from its flag. `experimental-max-learners` comes from OpenShift's build of etcd.
 pub(super) const OLD_FLAGS: &[(&str, Successor)] = &[
     ("debug", Ignored("false", "use --log-level=debug")),
     ("discovery", Rejected("", V2_DISCOVERY)),
@@ -100,7 +102,7 @@ impl Successor {
         OLD_FLAGS.iter().find(|(old_name, _)| *old_name == name).copied()
     }
 
-    /// Returns true if no present setting replaces the flag.
+    /// Returns true if the flag was removed without a successor, and false if a flag or a feature gate replaces it.
     pub(super) fn is_removed(self) -> bool {
         matches!(self, Ignored(..) | Rejected(..))
     }

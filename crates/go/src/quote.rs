@@ -9,10 +9,10 @@ use std::fmt::Write as _;
 pub fn quote(text: impl AsRef<[u8]>) -> String {
     let mut quoted = String::from("\"");
     for chunk in text.as_ref().utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter {
+        for character in chunk.valid().chars() {
+            match character {
                 '"' => quoted.push_str("\\\""),
-                letter => push_escaped(&mut quoted, letter),
+                character => push_escaped(&mut quoted, character),
             }
         }
         for byte in chunk.invalid() {
@@ -25,11 +25,11 @@ pub fn quote(text: impl AsRef<[u8]>) -> String {
 
 /// Returns a character in single quotes (`strconv.QuoteRune`, `%q`).
 #[must_use]
-pub fn quote_char(letter: char) -> String {
+pub fn quote_char(character: char) -> String {
     let mut quoted = String::from("'");
-    match letter {
+    match character {
         '\'' => quoted.push_str("\\'"),
-        letter => push_escaped(&mut quoted, letter),
+        character => push_escaped(&mut quoted, character),
     }
     quoted.push('\'');
     quoted
@@ -41,8 +41,8 @@ fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
 
 /// Appends a character, as an escape sequence if necessary. Does not escape quotation marks, as each caller needs a
 /// different one escaped.
-fn push_escaped(text: &mut String, letter: char) {
-    match letter {
+fn push_escaped(text: &mut String, character: char) {
+    match character {
         '\\' => text.push_str("\\\\"),
         '\x07' => text.push_str("\\a"),
         '\x08' => text.push_str("\\b"),
@@ -51,15 +51,15 @@ fn push_escaped(text: &mut String, letter: char) {
         '\r' => text.push_str("\\r"),
         '\t' => text.push_str("\\t"),
         '\x0b' => text.push_str("\\v"),
-        '\0'..' ' | '\x7f' => push(text, format_args!("\\x{:02x}", u32::from(letter))),
+        '\0'..' ' | '\x7f' => push(text, format_args!("\\x{:02x}", u32::from(character))),
         // Printable characters are not escaped. A character counts as printable if `escape_debug` leaves it unchanged,
         // because that function escapes invisible characters as Go does. It would also escape a combining accent at the
         // start of a text, so an `a` is put before the character.
-        _ if letter.is_ascii() || !format!("a{letter}").escape_debug().any(|l| l == '\\') => {
-            text.push(letter);
+        _ if character.is_ascii() || !format!("a{character}").escape_debug().any(|l| l == '\\') => {
+            text.push(character);
         }
-        '\u{80}'..='\u{ffff}' => push(text, format_args!("\\u{:04x}", u32::from(letter))),
-        _ => push(text, format_args!("\\U{:08x}", u32::from(letter))),
+        '\u{80}'..='\u{ffff}' => push(text, format_args!("\\u{:04x}", u32::from(character))),
+        _ => push(text, format_args!("\\U{:08x}", u32::from(character))),
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn characters_are_quoted_as_in_go() {
-        let check = |letter: char, want: &str| assert_eq!(quote_char(letter), want);
+        let check = |character: char, want: &str| assert_eq!(quote_char(character), want);
         check('x', "'x'");
         check('"', "'\"'");
         check('\'', r"'\''");

@@ -20,10 +20,10 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 limits::limit! {
-    /// Timeout of one query for the names of a client's address, which the server compares with the names in the
-    /// client's certificate. This check counts towards the handshake timeout. A lookup has at most six queries: two
-    /// attempts at each of three name servers. Together they must take less than the handshake timeout, so that the
-    /// server can log the real reason for a rejection instead of a timeout.
+    /// Timeout of one reverse DNS query for the origin of a connection, that is, the client's address. The server
+    /// compares the resulting names with those in the client's certificate. This check counts towards the handshake
+    /// timeout. A lookup has at most six queries: two attempts at each of three name servers. Together they must take
+    /// less than the handshake timeout, so that the server can log the real reason for a rejection, not a timeout.
     const ORIGIN_QUERY_TIMEOUT: Duration = Duration::from_millis(1500), random_min Duration::from_millis(1);
 }
 
@@ -43,7 +43,7 @@ pub(crate) enum Record {
     Service(Service),
 }
 
-/// An SRV record: one of the servers that provide a service.
+/// An SRV record. It describes a single server; a service, such as `etcd-client`, has one record for each server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
     /// The host name.
@@ -104,9 +104,9 @@ impl Service {
     }
 }
 
-/// Returns the servers in the SRV records of `domain` for a service over TCP, by ascending priority and then by
-/// descending weight. Unless `domain` ends with a dot, it is also tried with each of this machine's search domains
-/// appended, so that a short domain works in a Kubernetes pod.
+/// Returns the servers in the SRV records of `_<service>._tcp.<domain>`, by ascending priority and then by descending
+/// weight. Unless `domain` ends with a dot, it is also tried with each of this machine's search domains appended, so
+/// that a short domain works in a Kubernetes pod.
 ///
 /// # Errors
 /// If no name server replies, or there is no such service.
@@ -347,6 +347,7 @@ mod tests {
     async fn the_next_name_server_is_queried_after_a_failure() {
         let failing = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let mut conf = ResolvConf::parse("options attempts:1", "host");
+        // The second name server truncates no reply.
         conf.servers = vec![failing.local_addr().unwrap(), serve([false; 2]).await];
         tokio::spawn(async move {
             let mut question = [0; 512];
@@ -405,6 +406,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_truncated_reply_over_tcp_is_rejected() {
+        // The name server truncates both replies: over UDP and over TCP.
         let query = Query { name: "7.0.0.10.in-addr.arpa", kind: TYPE::PTR };
         let error = query_server(serve([true; 2]).await, query, 4711)
             .await

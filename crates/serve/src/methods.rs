@@ -2,12 +2,12 @@
 //! call them.
 //!
 //! All calls use this table:
-//! - fast calls: calls of the frequent methods, which `fast_calls` handles in the task of their connection;
+//! - fast calls, which `fast_calls` handles directly in the connection's task (only for the most frequent methods);
 //! - all other calls over HTTP/2, and calls as JSON (`grpc/service.rs`);
 //! - calls within the process (`grpc/direct.rs`).
 //!
-//! `grpc/dispatch.rs` maps each method to the function that implements it. These functions take a `Call`, which only
-//! the checks for learners and users in `grpc/call.rs` create, so that no kind of call can skip the checks.
+//! `grpc/dispatch.rs` maps each method to the function that implements it. These functions take a `Call`. Only
+//! `grpc/call.rs` creates a `Call`, after its checks for learners and users. So no kind of call can skip these checks.
 
 /// Defines [`Method`], and the table with the properties of the methods.
 macro_rules! methods {
@@ -96,8 +96,8 @@ methods! {
     UsageLeaseClients "quoratepb.Usage/LeaseClients" Unary Serve Admin;
 }
 
-/// The number of methods at the start of the table whose calls can be fast calls (`fast_calls`). Each
-/// connection counts its fast calls separately (`metrics/connection_counts.rs`).
+/// The number of methods that support fast calls (`fast_calls`). They are the first rows of the table, because each
+/// connection has an array of this many counters, indexed by method (`metrics/connection_counts.rs`).
 pub(crate) const FAST_METHODS: usize = 6;
 
 /// The properties of a method.

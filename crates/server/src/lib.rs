@@ -1,7 +1,7 @@
 //! A member of a cluster, which can run inside any program.
 //!
 //! [`Server::start`] opens the data directory, starts the threads, and returns the handle for all requests. Members
-//! exchange raft messages with the protocol of the crate `peer`, and send each other all remaining requests over HTTP
+//! exchange raft messages with the protocol of the crate `peer`, and use HTTP for all other requests between them
 //! (`peer_api`). The crate `serve` adds the ports and gRPC for clients. A put passes through `requests/propose.rs`,
 //! `stages/driver.rs`, `stages/log.rs` and `stages/apply.rs`; its result returns through `requests/waiters.rs`.
 //!
@@ -21,6 +21,7 @@ pub mod describe;
 mod error;
 mod headers;
 mod inline_task;
+// A small replacement for `join_all`, which waits for a few futures.
 mod join_few;
 mod lease_audit;
 pub mod metrics;
@@ -29,6 +30,7 @@ pub mod offline;
 mod old_names;
 mod peer_api;
 mod peers;
+// Deliberate bugs that the simulator enables, to prove that it detects them.
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 #[cfg(not(feature = "planted-bugs"))]
@@ -49,6 +51,7 @@ mod test_clock;
 mod users;
 mod watches;
 
+// A member without data, before it decides whether to create a cluster or to join one.
 pub use boot::auto_join::EmptyMember;
 pub use compactor::AutoCompaction;
 pub use config::Config;
@@ -61,6 +64,7 @@ pub use lease_audit::{ExpiredLease, Revocation};
 #[allow(deprecated, reason = "programs can still use the old names")]
 pub use old_names::{Answer, RenewMany, RenewedMany, Told};
 pub use peer_api::{HISTORY_PATH, PeerPaths, RENEWALS_PATH};
+// The bytes of a backup or snapshot, in the format of etcd's database file.
 pub use requests::image::ImageStream;
 pub use requests::leases::LeaseTimes;
 pub use requests::members::NOT_A_LEARNER;

@@ -73,8 +73,9 @@ impl Load for KeepAlives {
     }
 
     fn response(&mut self, _slot: usize, response: &[u8], _message: &mut Vec<u8>) -> Step {
-        // For an unknown lease, the response has a time to live of 0, and `self.ttl` is at least 1. The time to live
-        // of a renewed lease can exceed `self.ttl`, because the server raises a short one to its minimum.
+        // For an unknown lease, the response has a time to live of 0. This fails the check, because `args.rs` requires
+        // a `--ttl` of at least 1. The time to live of a renewed lease can exceed `self.ttl`, because the server raises
+        // a short one to its minimum.
         let is_renewed = scan::number(response, TTL_FIELD) >= self.ttl;
         if is_renewed { Step::Done } else { Step::Failed("a lease was not renewed") }
     }

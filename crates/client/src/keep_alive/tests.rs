@@ -64,8 +64,8 @@ async fn a_lease_without_responses_is_lost_after_its_time_to_live() {
     long.renewed().await.expect("the client connects again");
 }
 
-/// A stream can stay open and never respond, for example if it leads to a proxy that has lost its member. The client
-/// waits for half of `FIRST_RENEWAL_TIMEOUT`, and then opens another stream.
+/// A stream can stay open and never respond, for example if it leads to a proxy that has lost its member. If the
+/// first renewal has no response after half of `FIRST_RENEWAL_TIMEOUT`, the client repeats it on another stream.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_renewal_is_repeated_on_another_stream() {
     let _limit = FIRST_RENEWAL_TIMEOUT.set(millis(4000));
@@ -170,16 +170,18 @@ async fn a_lease_counts_as_alive_only_if_its_server_has_received_a_renewal_in_ti
     assert!((1..30).contains(&lost), "{lost} of 30 leases are lost");
 }
 
-/// The first response can take long, because only a leader renews leases, and an election may be running. The client
-/// waits for the whole time to live if it knows when the lease expires, and otherwise for `FIRST_RENEWAL_TIMEOUT`.
+/// The first response can take long, because only a leader renews leases, and an election may be running. Without
+/// any response, a lease counts as lost at the expiry that the client recorded at the grant. If the client has recorded
+/// none, the lease counts as lost after `FIRST_RENEWAL_TIMEOUT`, even if its time to live is shorter.
 #[tokio::test(start_paused = true)]
 async fn a_lease_without_a_first_response_lasts_until_its_known_expiry_or_a_timeout() {
     let server = FakeServer::default();
     let (client, other) = (connect(&server), connect(&server));
     let long = grant(&client, 60).await;
     let unknown = grant(&other, 60).await;
-    // This grant takes half of the time to live. The client cannot know when the server created the lease during that
-    // time, so it treats the expiry as unknown, like that of the other client's lease.
+    // The client computes the expiry from the time at which it sent the grant. After a slow grant, the result could be
+    // much too early. So the client records no expiry if the grant takes a third of the time to live or more. This
+    // grant takes 1.5 of 3 seconds, so `late` is treated like the other client's lease.
     server.set_next_outcome("LeaseGrant", Outcome::Delay(millis(1500)));
     let late = grant(&client, 3).await;
     let short = grant(&client, 2).await;
@@ -203,7 +205,7 @@ async fn a_lease_without_a_first_response_lasts_until_its_known_expiry_or_a_time
 
 /// When a lease is granted, the client records its expiry. `keep_alive` must ignore that time in two cases:
 /// - lease `own`: the client has called `keep_alive_once` since;
-/// - lease `shared`: the time has passed, but another client may have renewed the lease.
+/// - lease `shared`: the recorded expiry is in the past, but another client may have renewed the lease.
 #[tokio::test(start_paused = true)]
 async fn a_lease_renewed_outside_keep_alive_outlives_its_initial_expiry() {
     let server = FakeServer::default();
@@ -237,8 +239,9 @@ async fn a_late_response_counts_although_the_renewal_was_repeated() {
     for _ in 0..5 {
         sleep(millis(500)).await;
         server.disconnect();
-        // The client repeats the renewal on a second stream about 1.3 seconds after the disconnection. The lease would
-        // be lost after 2.5 seconds, before that stream responds, so the response on the first stream must count.
+        // The lease has 2.5 of its 3 seconds left. The client renews it on a new stream, and after about half of that
+        // time also on a second one. The second stream would respond 1.4 seconds later, after the loss of the lease. So
+        // the response on the first stream must count.
         for _ in 0..2 {
             lease.renewed().await.expect("the first response arrives in time");
         }
@@ -264,8 +267,8 @@ async fn renewals_continue_after_ended_streams_and_undecodable_responses() {
     for _ in 0..3 {
         lease.renewed().await.expect("the lease exists");
     }
-    // The duplicate response does not count. So three confirmed renewals need six requests: one on each of the first
-    // four streams, and two on the fifth, a second apart.
+    // Each of the first four streams receives one request. Only the third confirms a renewal, and its duplicate
+    // response does not count. The fifth stream confirms the other two renewals, a second apart: six requests in total.
     let renewals = server.times("LeaseKeepAlive").len();
     assert!(renewals >= 6 && start.elapsed() > millis(1000), "{renewals}: {:?}", start.elapsed());
     // `keep_alive_once` also retries if its stream ends without a response, but not after `PermissionDenied`.

@@ -63,13 +63,14 @@ fn changes_are_validated_like_in_etcd() {
     let learner = member(5, &["http://e:1"], true);
     let with_used_url = member(5, &["http://e:1", "http://b:2"], false);
     let update = |id, url| ValidChange::Update { id, peer_urls: vec![str::to_owned(url)] };
-    // The limit of learners applies only if both the type of the change and the member's JSON specify a learner.
     let table = [
         (change_for(Add, &new), Ok(ValidChange::Add(new.clone()))),
         (change_for(Add, &member(4, &[], false)), rejected(Rejected::IdRemoved)),
         (change(Add, 4, "not JSON"), rejected(Rejected::IdRemoved)),
         (change_for(Add, &member(1, &["http://e:1"], false)), rejected(Rejected::IdExists)),
         (change_for(Add, &with_used_url), rejected(Rejected::PeerUrlExists)),
+        // The next three rows test the limit of learners. It applies only if both the type of the change and the
+        // member's JSON specify a learner.
         (change_for(AddLearner, &learner), rejected(Rejected::TooManyLearners)),
         (change_for(AddLearner, &new), Ok(ValidChange::Add(new.clone()))),
         (change_for(Add, &learner), Ok(ValidChange::Add(learner.clone()))),
@@ -130,7 +131,7 @@ fn stored_buckets_equal_etcds() {
     let too_new = cluster.set_version(&mut store, Version::parse("3.8.0").unwrap());
     assert!(matches!(too_new, Err(Error::ClusterTooNew { .. })));
     cluster.set_downgrade(&mut store, Downgrade { target: Some(Version::parse("3.6.0").unwrap()) });
-    let dump: Vec<String> = store
+    let entries: Vec<String> = store
         .buckets()
         .iter()
         .map(|(bucket, key, value)| {
@@ -146,7 +147,7 @@ fn stored_buckets_equal_etcds() {
         r#"members 3 {"id":3,"peerURLs":["http://c:1"]}"#,
         r"members_removed 4 removed",
     ];
-    assert_eq!(dump, expected);
+    assert_eq!(entries, expected);
     assert_eq!(Cluster::load(store.buckets()).as_ref(), Ok(&cluster));
     cluster.set_downgrade(&mut store, Downgrade::default());
     let stored = store.buckets().get(Bucket::Cluster, DOWNGRADE_KEY.as_bytes()).unwrap();
@@ -177,7 +178,8 @@ fn a_dump_contains_removed_members_and_the_version() {
     cluster.set_version(&mut store, Version::parse("3.7.0").unwrap()).unwrap();
     let dump: serde_json::Value = serde_json::from_str(&v2_store_json(&cluster)).unwrap();
     let node = |path: &str| dump.pointer(&format!("/Root/Children/0/Children/{path}")).unwrap();
-    // Members 1 to 3 have the indexes 1 to 3, the removed member has index 4, and the cluster version has index 5.
+    // The v2 store numbers its own writes, independently of raft. `CreatedIndex` is 1 to 3 for the members 1 to 3, 4
+    // for the removed member, and 5 for the cluster version. `CurrentIndex` is the last of these numbers.
     // `CurrentVersion` is the version of the dump's format.
     let removed = node("removed_members/Children/4");
     assert_eq!(removed["Path"], "/0/removed_members/4");
@@ -279,9 +281,12 @@ fn invalid_stores_are_reported() {
 
 #[test]
 fn membership_changes_require_a_quorum_of_started_members() {
-    // Number of voters, number of started voters, and whether these changes are possible: add a
-    // voter, remove one that never started (false if there is none), remove one that has started,
-    // promote a learner. A member counts as started if it has a name.
+    // Each row has the number of voters, and the number of those that have started, that is, that have a name. The four
+    // booleans show whether these changes are permitted:
+    // 1. add a voter;
+    // 2. remove a voter that has never started (not applicable, and written as false, if all voters have started);
+    // 3. remove a voter that has started;
+    // 4. promote a learner.
     let table = [
         (1, 1, [true, false, false, true]),
         (2, 1, [false, true, false, true]),

@@ -80,7 +80,7 @@ fn json_accepted_by_go_is_accepted() {
 }
 
 #[test]
-fn the_stored_configuration_equals_etcds() {
+fn the_json_of_a_conf_state_equals_etcds() {
     let mut state =
         ConfState { voters: vec![1, u64::MAX], learners: vec![3], ..Default::default() };
     let json = r#"{"voters":[1,18446744073709551615],"learners":[3],"auto_leave":false}"#;

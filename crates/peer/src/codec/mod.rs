@@ -10,7 +10,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use prost::Message as _;
 use raftpb::{Message, MessageType};
 
-/// The default of `STREAM_MESSAGE_BYTES_MAX`, in bytes. The limit protects against invalid data, as in etcd.
+/// The default maximum size of a message in a stream, in bytes. The limit protects against invalid data, as in etcd.
+/// The codecs use `STREAM_MESSAGE_BYTES_MAX`, which has this value unless a test changes it.
 pub const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 
 limits::limit! {
@@ -33,10 +34,10 @@ pub enum CodecError {
     /// The bytes are not a valid protobuf message.
     #[error("stream contains an invalid protobuf message")]
     Malformed(#[from] prost::DecodeError),
-    /// The first byte of a frame in the stream for appends is not a known kind of frame.
+    /// In the stream for appends, each message starts with a byte for its kind. This byte has an unknown value.
     #[error("stream contains a frame of unknown kind {kind}")]
     UnknownKind {
-        /// The first byte of the frame.
+        /// The value of the byte.
         kind: u8,
     },
 }

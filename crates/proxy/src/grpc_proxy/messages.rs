@@ -9,8 +9,8 @@ use prost::Message;
 use std::future::poll_fn;
 
 limits::limit! {
-    /// Maximum length in bytes of a message that the gRPC proxy parses. The messages that members accept and send are
-    /// shorter.
+    /// Maximum length in bytes of a message that the gRPC proxy parses: a client's request, or a member's response to a
+    /// lock or election call. With default settings, members accept only much shorter requests.
     pub(super) const PROXY_MESSAGE_BYTES: usize = 512 << 20, random_min 4 << 20;
 }
 
@@ -21,17 +21,17 @@ pub(super) struct Messages {
     reader: MessageReader,
     /// Received data that was not processed yet.
     data: Bytes,
-    /// `Ok(true)` if the header `grpc-encoding` announces gzip. For an unsupported encoding, the error that `next`
-    /// returns.
-    is_compressed: Result<bool, Status>,
+    /// The result of parsing the header `grpc-encoding`: `Ok(true)` for gzip, `Ok(false)` for no compression, or an
+    /// error for an unsupported encoding. `next` returns that error.
+    compression: Result<bool, Status>,
 }
 
 impl Messages {
     /// Returns the messages of a request or a response with these header fields.
     pub(super) fn new(headers: &HeaderMap, body: RecvStream) -> Messages {
         let encoding = headers.get("grpc-encoding").map_or(&b""[..], HeaderValue::as_bytes);
-        let is_compressed = gzip::is_announced(encoding);
-        Messages { body, reader: MessageReader::default(), data: Bytes::new(), is_compressed }
+        let compression = gzip::is_announced(encoding);
+        Messages { body, reader: MessageReader::default(), data: Bytes::new(), compression }
     }
 
     /// Returns the next message, or `None` after the last one. Cancel safe: if the future is dropped, no message is
@@ -40,7 +40,7 @@ impl Messages {
     /// Rejects a message that is longer than `PROXY_MESSAGE_BYTES`. The error has the code `Cancelled` if the sender
     /// has disconnected or has reset the stream.
     pub(super) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
-        let is_compressed = self.is_compressed.clone()?;
+        let is_compressed = self.compression.clone()?;
         loop {
             let max = PROXY_MESSAGE_BYTES.get();
             if let Some(message) = self.reader.next_message(&mut self.data, is_compressed, max)? {
@@ -54,7 +54,7 @@ impl Messages {
                 };
             };
             self.data = data.map_err(|error| Status::new(Code::Cancelled, error.to_string()))?;
-            // Releasing fails only for more bytes than were received.
+            // This cannot fail, because it releases only the bytes that were just received.
             drop(self.body.flow_control().release_capacity(self.data.len()));
         }
     }

@@ -80,8 +80,8 @@ impl Server {
     }
 
     /// Returns the hash of the changes from one revision to another, both included ([`mvcc::View::hash_history`]). If
-    /// there are more than about `HISTORY_CHANGES_MAX` changes, the hash covers only the first of them. Returns `None`
-    /// if the computation has panicked, or the runtime is stopping.
+    /// there are more than about `HISTORY_CHANGES_MAX` changes, the hash covers only about that many, starting at
+    /// `from`. Returns `None` if the computation has panicked, or the runtime is stopping.
     pub async fn hash_history(&self, from: i64, to: i64) -> Option<mvcc::Result<mvcc::PastHash>> {
         let view = self.view();
         let changes_max = corruption::HISTORY_CHANGES_MAX.get();
@@ -89,7 +89,7 @@ impl Server {
         tokio::task::spawn_blocking(hash).await.ok()
     }
 
-    /// Returns the number of this member's proposals that wait for a result, without membership changes.
+    /// Returns the number of this member's proposals that wait for a result, excluding membership changes.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.shared.waiters.pending()
@@ -187,10 +187,12 @@ impl Server {
         }
     }
 
-    /// Waits until the member can respond to clients with its own data. Returns false if the member stops before. A new
-    /// member of an existing cluster must not respond as if the store were empty, so it waits until it has received the
-    /// data. A restarted member that has served clients before only applies its log again, and needs no other member
-    /// for that.
+    /// Waits until the member can respond to clients with its own data, and then returns true. Returns false only if
+    /// the member stops first.
+    ///
+    /// A new member of an existing cluster must not respond as if the store were empty, so it waits until it has
+    /// received the data. A restarted member that has served clients before only applies its log again, and needs no
+    /// other member for that.
     ///
     /// Compat: etcd does not respond to clients before [`Server::ready`]. A member of Quorate responds earlier, so that
     /// even the last remaining member of a cluster can provide a backup after a restart.
@@ -198,6 +200,8 @@ impl Server {
         let (shared, mut applied) = (&self.shared, self.shared.applied.subscribe());
         let has_started = |cluster: &Cluster| {
             let own = cluster.member(shared.id);
+            // The cluster version matters for a member without client URLs: the version rises only after all initial
+            // members have started.
             own.is_some_and(|own| was_active(own, cluster.version()))
         };
         let served_before = |applied: &u64| {
@@ -229,8 +233,8 @@ impl Server {
     /// Compacts the history before a revision. With `physical`, waits until the old revisions are removed.
     ///
     /// # Errors
-    /// The errors of [`Server::propose`], also if the member stops or fails before the old revisions are removed;
-    /// [`api::Error::Compacted`], [`api::Error::FutureRev`].
+    /// The errors of [`Server::propose`]; [`api::Error::Compacted`], [`api::Error::FutureRev`]. With `physical`,
+    /// `Stopped` if the member stops or fails before the old revisions are removed.
     pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, Error> {
         let mut compacted = self.shared.compacted.subscribe();
         let compaction = Some(request);

@@ -66,12 +66,13 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
         published.term.store(state.term, Ordering::Relaxed);
         published.last_index.store(state.last_index, Ordering::Relaxed);
         published.committed.store(state.committed, Ordering::Release);
-        // Publish this flag before any message is sent. After a message to a new member, that member may serve or
-        // commit entries that this member has not applied, so linearizable reads here then need a read index.
+        // Both names denote the same flag: this member is the leader and the only member, and its linearizable reads
+        // need no read index. Publish the flag before any message is sent. After a message to a new member, that member
+        // may serve or commit entries that this member has not applied, so reads here then need a read index.
         published.is_single_voter_leader.store(state.has_local_reads, Ordering::Release);
         if let Some(soft_state) = out.soft_state.take() {
             if !state.leads && self.shared.leads() {
-                // Only the leader measures the time of leases.
+                // Only the leader tracks lease expiry.
                 self.shared.expiry().demote();
             }
             published.leads.store(state.leads, Ordering::Release);
@@ -93,8 +94,9 @@ impl<P: Peers> OutputHandler for DriverOutputHandler<P> {
             tracing::warn!("waiting for ReadIndex response took too long, retrying");
         }
         self.shared.waiters.complete(|| self.shared.now(), out.replies.drain(..));
-        if let Some(last) = out.lost_up_to.take() {
-            self.shared.waiters.fail_lost(self.shared.now(), last);
+        // Proposals with request ids up to `last_id` were sent to a leader that has failed. Their outcome is unknown.
+        if let Some(last_id) = out.lost_up_to.take() {
+            self.shared.waiters.fail_lost(self.shared.now(), last_id);
         }
         let (snapshots, messages): (Vec<_>, Vec<_>) = std::mem::take(&mut out.to_peers)
             .into_iter()
@@ -172,7 +174,7 @@ impl<P: Peers> EventHandler for ApplyEventHandler<P> {
     fn no_space(&mut self, rejected: Vec<(u64, RequestResult)>) {
         let shared = Arc::clone(&self.shared);
         let respond = move || shared.waiters.complete(|| shared.now(), rejected);
-        // `no_space::raise_alarm` calls `respond` after it has tried to activate the NOSPACE alarm.
+        // Queue the callback. `no_space::raise_alarm` calls it after it has tried to activate the NOSPACE alarm.
         self.shared.rejected_for_space.add(Box::new(respond));
     }
 

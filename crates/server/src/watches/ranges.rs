@@ -15,12 +15,12 @@ pub(super) type WatcherKey = (u64, i64);
 pub(super) struct WatchedRanges {
     /// By the length of the common prefix, and then by the prefix. The inner map is never iterated, so its random order
     /// does not affect the order of responses.
-    by_prefix: BTreeMap<usize, HashMap<Bytes, Watchers>>,
+    by_prefix: BTreeMap<usize, HashMap<Bytes, WatchersByRange>>,
 }
 
 /// The first key of a range, and the first key after the range. An end of `\0` means that the range has no end.
 type Range = (Bytes, Bytes);
-type Watchers = BTreeMap<Range, BTreeSet<WatcherKey>>;
+type WatchersByRange = BTreeMap<Range, BTreeSet<WatcherKey>>;
 
 impl WatchedRanges {
     /// Adds a watcher. `range` is the `key` and the `range_end` of its [`super::WatchOptions`].

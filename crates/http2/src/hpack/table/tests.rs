@@ -1,4 +1,6 @@
 //! Tests of the HPACK tables: eviction of fields, memory use over a long time, and the identifiers of names.
+//!
+//! `Table::rows` returns the fields in the dynamic table, newest first. RFC 7541 calls them entries.
 
 use super::*;
 
@@ -8,7 +10,7 @@ use super::*;
 fn the_table_matches_a_model_after_random_insertions_and_resizes() {
     let (mut rng, mut table) = (testkit::Rng::new(1), Table::new());
     let (mut model, mut size_max) = (Vec::<(String, String)>::new(), 4096);
-    let size = |row: &(String, String)| row.0.len() + row.1.len() + FIELD_OVERHEAD;
+    let size = |field: &(String, String)| field.0.len() + field.1.len() + FIELD_OVERHEAD;
     for number in 0..3000 {
         if rng.one_in(50) {
             size_max = rng.pick(&[0, 200, 1000, 4095, 4096]);
@@ -16,9 +18,9 @@ fn the_table_matches_a_model_after_random_insertions_and_resizes() {
         } else {
             // Some fields are larger than the table, and empty it.
             let len = if rng.one_in(30) { 5000 } else { rng.below(900) };
-            let row = (format!("name-{number}"), "v".repeat(len));
-            table.insert(Name::OTHER, row.0.as_bytes(), row.1.as_bytes());
-            if size(&row) <= size_max { model.insert(0, row) } else { model.clear() }
+            let field = (format!("name-{number}"), "v".repeat(len));
+            table.insert(Name::OTHER, field.0.as_bytes(), field.1.as_bytes());
+            if size(&field) <= size_max { model.insert(0, field) } else { model.clear() }
         }
         while model.iter().map(size).sum::<usize>() > size_max {
             model.pop();
@@ -55,8 +57,8 @@ fn names_have_the_same_identifier_as_text_and_as_an_index() {
 fn a_field_can_have_exactly_the_size_of_the_table() {
     let mut table = Table::new();
     let len_max = TABLE_BYTES_MAX as usize - FIELD_OVERHEAD - b"name".len();
-    for (len, rows) in [(len_max, 1), (len_max + 1, 0)] {
+    for (len, field_count) in [(len_max, 1), (len_max + 1, 0)] {
         table.insert(Name::OTHER, b"name", &vec![b'v'; len]);
-        assert_eq!(table.rows().len(), rows, "{len} bytes");
+        assert_eq!(table.rows().len(), field_count, "{len} bytes");
     }
 }

@@ -26,8 +26,8 @@ const RESERVED: [&str; 8] = [
     "user-agent",
 ];
 
-/// The JSON of a message may be this many times as long as the largest permitted request, plus `JSON_EXTRA_BYTES`. JSON
-/// is longer than protobuf, for example because keys and values are in base64.
+/// The size limit for the JSON of a message is `JSON_FACTOR * max_request_bytes + JSON_EXTRA_BYTES`. JSON is longer
+/// than protobuf, for example because keys and values are in base64.
 const JSON_FACTOR: usize = 2;
 
 limits::limit! {
@@ -37,7 +37,8 @@ limits::limit! {
 
 /// Returns the JSON values in `body` as encoded protobuf messages. As over gRPC, the size limit of a message is
 /// `max_request_bytes` plus `OVERHEAD_BYTES`; the stream yields an error for a larger one. `has_one_message` is false
-/// for methods whose client sends a stream of messages.
+/// for methods whose client sends a stream of messages. If the JSON of a message after the first is invalid or exceeds
+/// `json_max`, the stream ends without an error.
 ///
 /// # Errors
 /// The JSON of the first message is invalid, incomplete or too long.
@@ -110,8 +111,8 @@ struct ValueScanner {
 }
 
 impl ValueScanner {
-    /// Returns true if `text` contains the end of a JSON value. Does not validate the value. `text` must start with the
-    /// text of the previous call.
+    /// Returns true if `text` contains the end of a JSON value. Does not validate the value. Between calls, the caller
+    /// may only append to `text`.
     fn has_value(&mut self, text: &[u8]) -> bool {
         while let Some(byte) = text.get(self.position) {
             self.position += 1;
@@ -186,15 +187,15 @@ impl JsonReader {
     }
 
     /// Converts the next JSON value, and returns it as an encoded message of `message_type`. Returns `None` at the
-    /// end of the body. `has_one_message` only selects the text of errors.
+    /// end of the body. Errors for invalid JSON start with "Failed to decode request", unless `omits_prefix` is set.
     async fn next(
         &mut self,
         message_type: &'static Message,
-        has_one_message: bool,
+        omits_prefix: bool,
     ) -> Result<Option<Vec<u8>>, Status> {
         let invalid = |error: String| {
             let error =
-                if has_one_message { error } else { format!("Failed to decode request: {error}") };
+                if omits_prefix { error } else { format!("Failed to decode request: {error}") };
             Status::new(Code::InvalidArgument, error)
         };
         loop {

@@ -1,13 +1,13 @@
 //! Start of a member whose data directory has no log.
 //!
-//! A new member starts with an empty directory. If the directory contains any data, the log of this data is missing:
-//! the log was lost, was not copied, or is in a directory that `--wal-dir` does not specify. The member must
-//! never start an empty cluster in such a directory. Instead:
+//! A new member starts with an empty directory. If a directory has data but no log, the log was lost, was not copied,
+//! or is in a directory that `--wal-dir` does not specify. The member must never start an empty cluster in such a
+//! directory. Instead:
 //! - the only member of a cluster continues from its store, or from etcd's database, because no other
 //!   copy has more entries;
 //! - a member of a larger cluster does not start (`recover.rs`), but `--force-new-cluster` continues
 //!   without the other members;
-//! - files that no member can continue from, such as snapshots of the log, are an error.
+//! - files from which no member can continue, such as raft snapshots without a store, cause an error.
 
 use crate::boot::dirs::Dirs;
 use crate::boot::etcd_directory;
@@ -73,10 +73,10 @@ pub(super) fn check_directories(config: &Config, dirs: &Dirs) -> Result<(), Fata
 /// applied index. No existing file has changed.
 pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> {
     let opened = install::open_store(dirs)?;
-    let store_end = opened.store.consistent_index();
+    let applied = opened.store.consistent_index();
     let database = etcd_directory::database_with_data(dirs)?;
     // After an import, etcd may have run on the directory again and applied more entries.
-    let Some(database) = database.filter(|database| store_end == 0 || database.index > store_end)
+    let Some(database) = database.filter(|database| applied == 0 || database.index > applied)
     else {
         return Ok(opened);
     };
@@ -86,8 +86,11 @@ pub(super) fn open_store(config: &Config, dirs: &Dirs) -> Result<Opened, Fatal> 
     let imported = etcd_directory::fill_new_store(dirs, &database)?;
     let cluster = Cluster::load(imported.store.buckets()).map_err(Fatal::lost(&database.path))?;
     drop(imported);
+    // `member_to_continue` returns this member's id if it is the only member, or if `--force-new-cluster` selects it. A
+    // database without an applied index is always rejected.
     if database.index == 0 || recover::member_to_continue(config, &cluster).is_none() {
         install::remove_dir(&*dirs.fs, &dirs.new_store)?;
+        // This error applies if the database lists a single member, and the flags describe a different one.
         let error = recover::other_member_error(config, dirs, &database.path, &cluster);
         let error = error.filter(|_| database.index > 0);
         return Err(error.unwrap_or_else(|| missing_log_error(dirs, &database, &cluster)));

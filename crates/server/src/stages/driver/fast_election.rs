@@ -8,21 +8,23 @@
 //! The transport reports the closed port. Acting on the report is safe even if the leader is alive: followers receive
 //! its next heartbeat, and a candidate that does not win a majority of the pre-votes disturbs no member (raft thesis
 //! 9.6). After such a wrong report, further reports about the same leader are ignored until the end of its term,
-//! because its connections are evidently refused for another reason.
+//! because its connections are evidently refused for another reason. If pre-vote is disabled, the driver receives no
+//! reports (`peers/transport_handler.rs`).
 
 use raft::{BasicStatus, NONE, StateType, Status};
 
-/// The state after the leader's process has exited, until the next leader is known.
+/// The state of the current fast election, if one is running, and the last wrong report.
 #[derive(Debug, Default)]
 pub(super) struct FastElection {
-    /// The id of the previous leader, and the tick at which its exit was reported.
+    /// During a fast election, the id of the previous leader, and the tick at which its exit was reported.
     failed_leader: Option<(u64, u64)>,
     /// The id and the term of the last leader that was alive although its exit was reported; `(0, 0)` if there is none.
     false_report: (u64, u64),
 }
 
 impl FastElection {
-    /// Returns true during a fast election, that is, if the process of the previous leader was reported to have exited.
+    /// Returns true from the report of the leader's exit until `poll_campaign_turn` ends the fast election. After that,
+    /// it returns false even if there is still no leader.
     pub(super) fn leader_has_exited(&self) -> bool {
         self.failed_leader.is_some()
     }
