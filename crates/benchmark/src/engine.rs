@@ -6,8 +6,9 @@
 //! operations are due at fixed times, whether or not earlier ones are complete, and a latency counts from the due time.
 //! So if the server stalls for a second, all operations of that second show the delay (no coordinated omission).
 //!
-//! Invariants: an operation is recorded once, if it ends (closed group) or is due (open group) during the measurement
-//! ([`Window`]). After that, the run waits up to `IDLE_TIMEOUT` for pending operations, and records the rest as failed.
+//! Invariant: an operation that was sent is recorded once, if it ends (closed group) or is due (open group) during the
+//! measurement ([`Window`]). After the measurement, no operation starts, even if it is overdue. The run then waits up
+//! to `IDLE_TIMEOUT` for pending operations, and records the rest as failed.
 
 use crate::meter::{Cost, Meter};
 use crate::recorder::Recorder;
@@ -52,7 +53,7 @@ pub(crate) trait Load {
 /// The sender of a request, and the time when the request is due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestContext {
-    /// The number of the client's slot within the group. The slot has no other request in flight.
+    /// The index of the client's slot within the group. The slot has no other request in flight.
     pub(crate) slot: usize,
     /// The number of the operation within the group, from 0. Those of the warmup are included.
     pub(crate) number: u64,
@@ -91,16 +92,15 @@ pub(crate) struct Call {
     pub(crate) kind: CallKind,
 }
 
-/// The kind of call for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
-    /// A call with one request message. The load processes each response message.
+    /// One request message. The load processes each response message, and the client waits for the end of the call.
     Call,
-    /// Like `Call`, but the load only receives the length of each response message.
+    /// Like `CallKind::Call`, but the load only receives the length of each response message.
     LengthOnly,
-    /// A stream for this request only. The client cancels the stream after the first response.
+    /// A bidirectional stream for this request only. The client cancels the stream after the first response.
     Once,
-    /// A stream of the slot, which stays open for its next requests.
+    /// A bidirectional stream of the slot, which stays open for its next requests.
     Stream,
 }
 
@@ -132,24 +132,23 @@ pub(crate) struct Group<'a> {
     pub(crate) starts_after_warmup: bool,
 }
 
-/// The duration of a run.
+/// The two phases of a run: the warmup and the measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunLength {
-    /// The time before the measurement.
     pub(crate) warmup: Duration,
     pub(crate) length: Length,
 }
 
+/// The duration of the measurement: a fixed time, or until a number of operations is complete.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Length {
     Time(Duration),
-    /// Until all groups have completed their totals, if any, and their loads expect no more stream messages.
+    /// Until each group with a `Group::total` has recorded that many operations, and no load expects stream messages.
     Totals,
     /// Like `Totals`, but only the group with this index counts. The other groups stop when it is complete.
     Group(usize),
 }
 
-/// The result of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     /// The duration of the measurement in seconds.
@@ -167,8 +166,8 @@ pub(crate) struct Outcome {
 pub(crate) const FIRST_STREAM_TOKEN: u32 = 1 << 31;
 
 limits::limit! {
-    /// Time without any response after which a run ends. Also the longest wait for pending responses at the end of
-    /// every run. Even the response to a compaction of a large store arrives earlier.
+    /// Time without any response after which a run ends, unless the run has a fixed duration. Also the longest wait for
+    /// pending responses at the end of every run. Even the response to a compaction of a large store arrives earlier.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(1);
 }
 
@@ -196,7 +195,7 @@ pub(crate) fn run(
         if first_reading.is_none() && now >= begin {
             first_reading = Some(meter.read()?);
         }
-        if run.in_flight == 0 && run.next_due(false).is_some() {
+        if run.in_flight == 0 && run.next_due(/* ended */ false).is_some() {
             // No response is expected until the next request of an open group is due, so this silence does not count.
             silent_since = now;
         }
@@ -250,7 +249,6 @@ pub(crate) fn run(
     Ok(Outcome { seconds, cost, succeeded_in_window: run.succeeded_in_window, connection_error })
 }
 
-/// The state of a run.
 struct Run<'a, 'b> {
     pool: &'a mut Pool,
     groups: &'a mut [Group<'b>],
@@ -266,7 +264,6 @@ struct Run<'a, 'b> {
     succeeded_in_window: u64,
 }
 
-/// The progress of a group.
 struct GroupState {
     /// The time of the next request in an open group. `None` in a closed group, and after the last request.
     next_due: Option<Instant>,
@@ -278,16 +275,18 @@ struct GroupState {
     /// The number of operations in `sent` that belong to the warmup, and do not count towards the total.
     sent_in_warmup: u64,
     recorded: u64,
-    /// The tokens of the group's slots, by the number of the slot.
+    /// The tokens of the group's slots, by `Slot::index`.
     tokens: Vec<u32>,
     /// The tokens of the slots of an open group that have no request in flight.
     idle: Vec<u32>,
 }
 
-/// A client with at most one operation in flight. `group` and `conn` are indexes, and `number` counts within the group.
+/// A client with at most one operation in flight. `group` is its index in `Run::groups`, and `conn` is the index of its
+/// connection in the pool.
 struct Slot {
     group: usize,
-    number: usize,
+    /// The index of the slot in `GroupState::tokens`. The load identifies the slot by this number.
+    index: usize,
     conn: usize,
     busy: bool,
     due: Instant,
@@ -343,7 +342,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    /// Returns true if the totals that `length` requires are complete, or if no connection accepts calls any more.
+    /// Returns true if the operations that `length` requires are complete, or if no connection accepts calls any more.
     fn should_end(&self, length: Length) -> bool {
         let completed = |index: usize| {
             let (group, state) = (&self.groups[index], &self.states[index]);
@@ -354,7 +353,7 @@ impl<'a, 'b> Run<'a, 'b> {
             Length::Totals => (0..self.groups.len()).all(completed),
             Length::Group(index) => completed(index),
         };
-        // Without a connection that accepts calls, the totals cannot be reached.
+        // Without a connection that accepts calls, the remaining operations cannot be sent.
         is_complete || (0..self.pool.len()).all(|conn| !self.pool.accepts_calls(conn))
     }
 
@@ -396,7 +395,8 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    /// Returns the earliest time at which a request of an open group is due. `None` if there is none or if `ended`.
+    /// Returns the earliest due time of any open group. Returns `None` if there is none, or the measurement has
+    /// `ended`, because no operation starts after that.
     fn next_due(&self, ended: bool) -> Option<Instant> {
         self.states.iter().filter_map(|state| state.next_due).min().filter(|_| !ended)
     }
@@ -411,13 +411,13 @@ impl<'a, 'b> Run<'a, 'b> {
         let state = &mut self.states[group];
         let token = u32::try_from(self.slots.len()).expect("there are fewer than 2^31 slots");
         assert!(token < FIRST_STREAM_TOKEN, "the tokens for slots are used up");
-        let number = state.tokens.len();
+        let index = state.tokens.len();
         state.tokens.push(token);
         let call = Call::new(Method::Status, 0); // A placeholder until `send_next` sets the call.
-        let (conn, due) = (number % self.pool.len(), self.window.begin);
+        let (conn, due) = (index % self.pool.len(), self.window.begin);
         self.slots.push(Slot {
             group,
-            number,
+            index,
             conn,
             busy: false,
             due,
@@ -428,7 +428,7 @@ impl<'a, 'b> Run<'a, 'b> {
         token
     }
 
-    /// Sends the group's next request from a slot, unless the total is reached.
+    /// Sends the group's next request from a slot, unless the group has sent `Group::total` operations.
     fn send_next(&mut self, token: u32, due: Instant) {
         let group = self.slots[token as usize].group;
         if self.is_all_sent(group) {
@@ -442,7 +442,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         self.message.clear();
         let slot = &mut self.slots[token as usize];
-        let context = RequestContext { slot: slot.number, number, due };
+        let context = RequestContext { slot: slot.index, number, due };
         let call = self.groups[group].load.request(context, &mut self.message);
         (slot.call, slot.due, slot.busy) = (call, due, true);
         self.in_flight += 1;
@@ -481,7 +481,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 }
                 EventKind::Counted(bytes) => {
                     let slot = &mut self.slots[token as usize];
-                    let step = self.groups[slot.group].load.response_length(slot.number, *bytes);
+                    let step = self.groups[slot.group].load.response_length(slot.index, *bytes);
                     slot.next = Some((step, Vec::new()));
                 }
                 EventKind::Ended(outcome) => self.end_call(token, at, outcome),
@@ -496,7 +496,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         self.message.clear();
         let load = &mut *self.groups[slot.group].load;
-        let step = load.response(slot.number, response, &mut self.message);
+        let step = load.response(slot.index, response, &mut self.message);
         match slot.call.kind {
             // The next step starts when the call has ended.
             CallKind::Call | CallKind::LengthOnly => {
@@ -567,7 +567,7 @@ impl<'a, 'b> Run<'a, 'b> {
             }
         }
         if outcome.is_err() {
-            self.groups[group].load.failed(slot.number);
+            self.groups[group].load.failed(slot.index);
         }
         if is_open {
             self.states[group].idle.push(token);

@@ -39,12 +39,14 @@ impl Client {
     }
 
     /// Restores the keys of a range as they were at a revision. For a large range, the server needs several
-    /// transactions, and the call can take longer than the client's default timeout.
+    /// transactions, and the call can take longer than the client's default timeout. `Config::timeout` changes it.
     ///
     /// # Errors
-    /// An error with the code `Aborted`, if another client has changed a key during the call; the errors of a
-    /// transaction. The keys that earlier transactions have restored stay restored, and the server's error message
-    /// contains their number.
+    /// Returns an error with the code `Aborted` if another client has changed a key during the call. Can also return
+    /// any error of a transaction.
+    ///
+    /// An undo is not atomic: keys that were restored before an error or a timeout stay restored. If there are any, an
+    /// error message from the server contains the number of these keys.
     pub async fn undo(&self, request: &pb::UndoRequest) -> Result<pb::UndoResponse> {
         self.caller().unary(UNDO, request).await
     }

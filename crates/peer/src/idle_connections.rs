@@ -1,7 +1,8 @@
 //! Finds the connection to the peer port that has been idle for the longest time, so that it can be closed in favour of
 //! a new one.
 //!
-//! A connection is idle while no request is being received or processed, including before the first request.
+//! A connection is idle while no request is being received or processed, including before the first request. The port
+//! serves HTTP/1, so a connection has at most one request at a time.
 
 use crate::lock::lock;
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ pub(crate) struct ConnectionState {
     is_busy: AtomicBool,
 }
 
-/// Marks a connection as busy until this value is dropped, together with the body of the response.
+/// Marks a connection as busy until this guard is dropped. The body of the response owns the guard.
 #[derive(Debug)]
 pub(crate) struct BusyGuard(Arc<ConnectionState>);
 

@@ -38,8 +38,8 @@ impl<'a> Fields<'a> {
             // The lowest three bits are the wire type: 0 is a varint, and 2 is a length followed by that many bytes.
             let value = match tag & 7 {
                 0 => WireValue::Number(read_varint(&mut self.remaining)?),
-                // Types 1 and 5 are numbers of 8 and 4 bytes. In the schema, only `Double` has such a type, and is
-                // converted below. In a valid message, any other field of these types is unknown, and is skipped.
+                // Types 1 and 5 are numbers of 8 and 4 bytes. The schema uses type 1 only for `Double`, and never uses
+                // type 5. This is not checked: another known field with one of these types is returned as bytes.
                 1 => WireValue::Bytes(self.take(8)?),
                 2 => {
                     let len = usize::try_from(read_varint(&mut self.remaining)?)

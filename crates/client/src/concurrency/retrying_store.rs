@@ -21,6 +21,8 @@ limits::limit! {
 /// response to the creation of a lock's key was lost, other clients would wait for this key until the session ends.
 ///
 /// Repeating is safe, because the second execution of a request of a lock or an election has no further effect.
+///
+/// The retries have no time limit. `Session` cancels them when its lease may be lost.
 #[derive(Debug, Clone)]
 pub(super) struct RetryingStore(pub(super) Client);
 

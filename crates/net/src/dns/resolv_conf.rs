@@ -31,7 +31,7 @@ pub(crate) struct ResolvConf {
 }
 
 impl ResolvConf {
-    /// Reads this machine's file. A missing or unreadable file is the same as an empty one.
+    /// Reads this machine's file. A file that is missing, unreadable or not valid UTF-8 is the same as an empty one.
     pub(crate) fn read() -> ResolvConf {
         let text = std::fs::read_to_string(PATH).unwrap_or_default();
         let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

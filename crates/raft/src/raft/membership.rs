@@ -31,8 +31,9 @@ impl<S: Storage> Raft<S> {
         let changes = entries.iter().map(decode_change).collect::<Result<Vec<_>, _>>()?;
         let pending_before = self.pending_conf_index;
         let first = self.log.last_index() + 1;
-        // Only used by `Bug::ConfigurationAtAppend`, a deliberate bug that the simulator must find (`planted.rs`).
-        let mut planted_change = None;
+        // The last accepted change. It is only read if `Bug::ConfigurationAtAppend` is active, a deliberate bug that
+        // the simulator must find (`planted.rs`).
+        let mut accepted = None;
         for ((entry, change), index) in entries.iter_mut().zip(changes).zip(first..) {
             let Some(change) = change else { continue };
             match self.rejection_reason(&change) {
@@ -47,7 +48,7 @@ impl<S: Storage> Raft<S> {
                 }
                 _ => {
                     self.pending_conf_index = index;
-                    planted_change = Some(change);
+                    accepted = Some(change);
                 }
             }
         }
@@ -58,7 +59,7 @@ impl<S: Storage> Raft<S> {
             return Err(Error::ProposalDropped);
         }
         if planted::is(Bug::ConfigurationAtAppend)
-            && let Some(changed) = planted_change.and_then(|change| self.config_after(&change).ok())
+            && let Some(changed) = accepted.and_then(|change| self.config_after(&change).ok())
         {
             self.switch_to_config(changed);
         }
@@ -90,14 +91,15 @@ impl<S: Storage> Raft<S> {
         &self,
         change: &ConfChangeV2,
     ) -> Result<ConfigAndProgress, ChangeError> {
-        let changer = Changer { tracker: &self.tracker, last_index: self.log.last_index() };
-        // The methods of `change` only return its kind. Those of `changer` compute the configuration.
+        let builder = Changer { tracker: &self.tracker, last_index: self.log.last_index() };
+        // `change.leave_joint()` and `change.enter_joint()` only test the kind of the change. The builder's methods of
+        // the same names compute the new configuration.
         if change.leave_joint() {
-            changer.leave_joint()
+            builder.leave_joint()
         } else if let Some(auto_leave) = change.enter_joint() {
-            changer.enter_joint(auto_leave, &change.changes)
+            builder.enter_joint(auto_leave, &change.changes)
         } else {
-            changer.simple(&change.changes)
+            builder.simple(&change.changes)
         }
     }
 
@@ -152,9 +154,10 @@ impl<S: Storage> Raft<S> {
         if self.maybe_commit() {
             // Reads wait until the leader has committed its first entry in this term.
             self.release_pending_reads();
+            // Send the new commit index, in an empty append if a follower needs no entries.
             self.broadcast_append();
         } else {
-            // Send missing entries to new members without waiting for a heartbeat.
+            // Send missing entries to new members without waiting for a heartbeat. This sends no empty appends.
             self.broadcast_entries();
         }
         // The heartbeat responses that were already received may be a quorum of the new configuration, and so confirm

@@ -27,7 +27,7 @@ pub(crate) enum Handler {
     Unary(fn(Incoming, Bytes) -> ResponseFuture<Reply>),
     /// One request, a stream of responses.
     ServerStream(fn(Incoming, Bytes) -> ResponseFuture<Replies>),
-    /// A stream of requests, a stream of responses.
+    /// A stream of requests, a stream of responses: a bidirectional stream in gRPC's terms.
     BothStream(fn(Incoming, Messages) -> ResponseFuture<Replies>),
 }
 

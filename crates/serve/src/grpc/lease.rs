@@ -48,7 +48,7 @@ pub(crate) async fn renew(
     Ok(LeaseKeepAliveResponse { header, id, ttl })
 }
 
-/// Records the caller as a client of a lease, for the service Usage.
+/// Records the caller as a client of a lease, for the statistics of the gRPC service `Usage`.
 #[inline]
 pub(crate) fn record_client(caller: &Caller, id: i64, identity: Option<&Identity>) {
     if let Some(client) = &caller.connection.usage {
@@ -56,7 +56,7 @@ pub(crate) fn record_client(caller: &Caller, id: i64, identity: Option<&Identity
     }
 }
 
-/// Checks that the caller is authenticated, and that `check` permits it every key that is attached to one of the
+/// Checks that the caller is authenticated, and that `check` succeeds for every key that is attached to one of the
 /// `leases`. An administrator needs no permissions for keys. `check` is [`AuthStore::check_read`] or
 /// [`AuthStore::check_write`], whose last argument, the range end, is empty for a single key. Returns the user.
 pub(crate) async fn check_keys(
@@ -65,14 +65,14 @@ pub(crate) async fn check_keys(
     leases: impl IntoIterator<Item = i64>,
     check: impl Fn(&AuthStore, AuthInfo<'_>, &Bytes, &Bytes) -> Result<(), api::Error>,
 ) -> Result<Identity, Status> {
-    // The auth revision is compared again at the end, to detect a change of permissions during the checks. Compat: only
-    // `check` rejects a signed token with an older auth revision, so such a token is accepted if the leases have no
-    // keys.
+    // The auth revision is read again at the end, to detect a change of permissions while this function runs.
     let revision_before = server.auth().revision();
     let identity = caller.authenticated_user(server).await?;
     if server.auth().check_admin(identity.info()).is_ok() {
         return Ok(identity);
     }
+    // Compat: a signed token contains the auth revision at which it was issued, and only `check` rejects an outdated
+    // one. So an outdated token is accepted from an administrator, or if the leases have no keys.
     for id in leases {
         let (keys, auth) = (server.lease_keys(id).await.map_err(status)?, server.auth());
         keys.iter().try_for_each(|key| check(&auth, identity.info(), key, &Bytes::new()))?;

@@ -23,14 +23,15 @@ pub(crate) struct Resources {
     budget: Budget,
     /// Creates the `ResponseHeader` of responses.
     pub(super) headers: Headers,
-    /// A semaphore that limits the number of large reads that run at the same time.
+    /// A semaphore that limits the number of large reads that run at the same time. A turn is one of its permits.
     pub(super) turns: Turns,
     pub(super) runtime: Handle,
     /// Counts requests by client, prefix and user.
     pub(crate) usage: Usage,
     /// The state for requests to Quorate's gRPC service `Usage`, which read the statistics in `usage`.
     pub(super) usage_requests: Arc<UsageRequests>,
-    /// Requests that read or write keys are logged if they take longer than this.
+    /// Requests that read or write keys are logged if they take longer than this
+    /// (`--warning-unary-request-duration`).
     slow_request_threshold: Duration,
 }
 
@@ -106,6 +107,7 @@ impl Resources {
         if bytes <= SMALL_RESPONSE_BYTES.get() {
             return Ok(None);
         }
+        // `Whole`: the response is encoded in one piece, and not in parts.
         self.reserve_memory(MemoryNeed::Whole(bytes), connection).await.map(Some)
     }
 

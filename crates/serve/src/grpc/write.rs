@@ -33,11 +33,12 @@ pub(super) trait Write:
 {
     const METHOD: Method;
 
-    /// Wraps the request in the content of a raft entry. `header` identifies the user.
-    fn entry(self, header: Option<RequestHeader>) -> InternalRaftRequest;
+    /// Wraps the request in an `InternalRaftRequest`, whose encoding is the data of a raft entry. `header` identifies
+    /// the user.
+    fn into_raft_request(self, header: Option<RequestHeader>) -> InternalRaftRequest;
 
-    /// Returns the request in a raft entry, or `None` if the entry contains another kind of request.
-    fn of_entry(entry: InternalRaftRequest) -> Option<Self>;
+    /// Returns the request that `raft_request` contains, or `None` if it contains another kind of request.
+    fn from_raft_request(raft_request: InternalRaftRequest) -> Option<Self>;
 
     /// Returns the response in a reply of the state machine, or `None` if it belongs to another
     /// kind of request.
@@ -45,9 +46,8 @@ pub(super) trait Write:
 
     fn header(response: &mut Self::Response) -> &mut Option<ResponseHeader>;
 
-    /// Returns the details of a slow request for the server's log. `data` is the raft entry of the
-    /// request.
-    fn stats(data: &Bytes, response: Option<&Self::Response>) -> RequestDetails;
+    /// Returns the details of a slow request for the server's log. `data` is the encoded `InternalRaftRequest`.
+    fn slow_log_details(data: &Bytes, response: Option<&Self::Response>) -> RequestDetails;
 }
 
 /// A request in progress, with everything that is recorded when it is completed.
@@ -60,36 +60,36 @@ struct PendingWrite {
 }
 
 impl PendingWrite {
-    /// Records a completed request in the request statistics, the log of slow requests and the audit log. `entry` is
+    /// Records a completed request in the request statistics, the log of slow requests and the audit log. `data` is
     /// its encoded `InternalRaftRequest`, whose header names the user. `took` is the duration of the request, and
     /// `stages` has the time in each stage if the request was applied and was slow.
     fn completed<W: Write>(
         &self,
         (took, stages): (Duration, Option<&StageTimes>),
-        entry: &Bytes,
+        data: &Bytes,
         result: Result<&W::Response, &Status>,
     ) {
         let is_slow = self.slow_log.is_slow(took);
-        // When the request was proposed, `Resources::count_write` counted it once, which covers its first deleted key.
-        // Only the response shows whether it has deleted more keys.
+        // The statistics count a request when it is proposed (`Resources::count_write`), and that count includes the
+        // work for one deleted key. Each further deleted key counts separately. Only the response has their number.
         let more_deleted = result.map_or(0, W::deleted).saturating_sub(1);
         if is_slow || more_deleted > 0 {
-            self.count_more::<W>(entry, is_slow, more_deleted);
+            self.count_more::<W>(data, is_slow, more_deleted);
         }
-        self.slow_log.log_write(took, stages, || W::stats(entry, result.ok()));
+        self.slow_log.log_write(took, stages, || W::slow_log_details(data, result.ok()));
         if let Some(audit) = &self.connection.audit {
             let result = result.map(|response| response as &dyn WriteResponse);
-            audit.write_completed(W::METHOD, entry, result);
+            audit.write_completed(W::METHOD, data, result);
         }
     }
 
     /// Adds to the request statistics what was unknown when the request was proposed: whether it was slow, and that it
     /// has deleted `more_deleted` keys in addition to the first one.
     #[cold]
-    fn count_more<W: Write>(&self, entry: &Bytes, is_slow: bool, more_deleted: u64) {
-        let mut entry = InternalRaftRequest::decode(entry.clone()).unwrap_or_default();
-        let user = entry.header.take().unwrap_or_default().username;
-        let Some(request) = W::of_entry(entry) else { return };
+    fn count_more<W: Write>(&self, data: &Bytes, is_slow: bool, more_deleted: u64) {
+        let mut raft_request = InternalRaftRequest::decode(data.clone()).unwrap_or_default();
+        let user = raft_request.header.take().unwrap_or_default().username;
+        let Some(request) = W::from_raft_request(raft_request) else { return };
         let client = self.connection.usage.as_ref();
         let usage = client.map(Client::usage).or_else(|| self.usage.clone());
         let prefix = request.changes().prefix.unwrap_or_default();
@@ -147,8 +147,8 @@ impl Resources {
             Ok(prepared) => prepared,
             Err(error) => {
                 if let Some(audit) = &pending.connection.audit {
-                    let entry = apply::encode_request(&request.entry(None));
-                    audit.write_completed(W::METHOD, &entry, Err(&error));
+                    let data = apply::encode_request(&request.into_raft_request(None));
+                    audit.write_completed(W::METHOD, &data, Err(&error));
                 }
                 return done(Err(error));
             }
@@ -170,23 +170,23 @@ impl Resources {
             pending.completed::<W>((took, stages.as_deref()), &data, result.as_ref());
             done(result.map(|response| BudgetedResponse { response, share }));
         };
-        self.server.submit(request.entry(identity.header()), Box::new(callback));
+        self.server.submit(request.into_raft_request(identity.header()), Box::new(callback));
     }
 }
 
 /// Implements `Write` for the type `$request`. `$field` is its field in `InternalRaftRequest`, `$method` and `$reply`
-/// are its variants of `Method` and `Reply`, and `$stats` is the function for `Write::stats`.
+/// are its variants of `Method` and `Reply`, and `$details` implements `Write::slow_log_details`.
 macro_rules! write {
-    ($request:ident, $field:ident, $method:ident, $response:ident, $reply:ident, $stats:path) => {
+    ($request:ident, $field:ident, $method:ident, $response:ident, $reply:ident, $details:path) => {
         impl Write for $request {
             const METHOD: Method = Method::$method;
 
-            fn entry(self, header: Option<RequestHeader>) -> InternalRaftRequest {
+            fn into_raft_request(self, header: Option<RequestHeader>) -> InternalRaftRequest {
                 InternalRaftRequest { header, $field: Some(self), ..InternalRaftRequest::default() }
             }
 
-            fn of_entry(entry: InternalRaftRequest) -> Option<Self> {
-                entry.$field
+            fn from_raft_request(raft_request: InternalRaftRequest) -> Option<Self> {
+                raft_request.$field
             }
 
             fn response(reply: Reply) -> Option<$response> {
@@ -197,8 +197,8 @@ macro_rules! write {
                 &mut response.header
             }
 
-            fn stats(data: &Bytes, response: Option<&$response>) -> RequestDetails {
-                $stats(data, response)
+            fn slow_log_details(data: &Bytes, response: Option<&$response>) -> RequestDetails {
+                $details(data, response)
             }
         }
     };

@@ -1,8 +1,11 @@
 //! The stages of a member, and the channels between them.
 //!
 //! A stage is a plain struct that does one step of a member's work. The driver runs raft, on the thread that exchanges
-//! messages with other members. The log, the apply stage, the store's writer and the watches each have a thread. The
-//! driver's thread can also run the log or the apply stage itself, if that is cheaper than waking their thread.
+//! messages with other members. The log, the apply stage and the store's writer each have a thread, and one more thread
+//! serves all watches.
+//!
+//! To avoid waking another thread, the driver's thread applies small batches itself. If the member has no peers, that
+//! thread also writes the log, and waits for the disk (`driver_loop.rs`).
 //!
 //! ```text
 //!            inbox                 appends              acks

@@ -1,10 +1,23 @@
 //! Batches, limits and clean-ups, which only matter with many leases or many timers.
 //!
-//! The helpers are in `../tests.rs`: `lease(id, ttl)` creates a lease, `s` and `ms` are times since the member became
-//! the leader, and `leader(true)` enables the feature gate `LeaseCheckpoint`. A new leader extends existing leases by
-//! `EXTENSION`, one second. The 9 in calls of `due` and `due_checkpoints` is a batch size that no test reaches.
-//! `leader_of` creates a leader that writes term checkpoints (see `expiry.rs`), and `left_after` returns the time that
-//! the next leader gives a lease with such a checkpoint.
+//! A checkpoint records the remaining time of a lease in the log, so that a new leader does not restore the full TTL.
+//! etcd's checkpoints need the feature gate `LeaseCheckpoint`, and are only written for long leases. A *term
+//! checkpoint* is Quorate's kind, for leases that are not renewed. It contains the term of the leader that wrote it,
+//! and only the next leader uses it.
+//!
+//! The helpers are in `../tests.rs`:
+//! - `lease(id, ttl)` creates a lease. `s` and `ms` are times since the member became the leader.
+//! - `leader(enabled)` creates a leader that writes etcd's checkpoints if `enabled` is true, and no term checkpoints.
+//! - `leader_of(terms, leases)` creates a leader that writes term checkpoints. `terms` has its own term and that of the
+//!   previous leader. The values 5 and 3 are arbitrary; the gap is a term in which no leader was elected.
+//! - `left_after(checkpoint, terms)` returns the remaining TTL that a new leader takes from a term checkpoint.
+//!
+//! A new leader extends existing leases by `EXTENSION`, one second. The 9 in calls of `due` and `due_checkpoints` is a
+//! batch size that no test reaches.
+//!
+//! `SPREAD_FROM` is the minimum number of leases for which a new leader spreads deadlines. If more than
+//! `EXPIRING_PER_SECOND_MAX` leases have the same deadline, each further lease is delayed: the nth lease of the group
+//! by `n / EXPIRING_PER_SECOND_MAX` seconds.
 
 use super::*;
 
@@ -55,6 +68,8 @@ fn checkpoints_are_returned_in_batches() {
     assert_eq!(batch(2), (vec![5], None));
 }
 
+/// A failed term checkpoint is retried at the next regular time. For a lease that was not renewed in this term, these
+/// times double: 0.5, 1, 2, 4 seconds and so on.
 #[test]
 fn rejected_checkpoints_are_due_again() {
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 60)]);
@@ -120,9 +135,9 @@ fn with_many_leases_a_new_leader_delays_the_first_checkpoint_by_half_the_ttl() {
 fn the_spread_of_deadlines_is_not_added_again_by_the_next_leader() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = leader_of(Terms { current: 5, previous: 3 }, [lease(1, 10), lease(2, 10)]);
-    // The TTL of 10 seconds, 1 second of `EXTENSION`, and a delay of 2 seconds that spreads the deadlines.
+    // The TTL of 10 seconds, 1 second of `EXTENSION`, and a delay of 2 seconds: the second lease at one per second.
     assert_eq!(expiry.remaining(2, s(0)), Ok(TimeToLive { granted: 10, remaining: 13 }));
-    // With many leases, remaining times are recorded after half of the time to live. They must contain neither the
+    // With many leases, term checkpoints are written after half of the time to live. They must contain neither the
     // extension nor the delay, so both leases have 5 seconds left.
     let recorded = expiry.due_checkpoints(s(5), 9);
     let next = Terms { current: 6, previous: 5 };
@@ -130,8 +145,8 @@ fn the_spread_of_deadlines_is_not_added_again_by_the_next_leader() {
     assert_eq!(remaining.collect::<Vec<_>>(), [s(5), s(5)]);
 }
 
-/// At most two leases may expire per second. So the third lease of each group with equal TTLs is delayed by 1.5
-/// seconds.
+/// The limit is two leases per second. So in each group with equal TTLs, the first two leases keep their deadline, and
+/// the third is delayed by 3 / 2 = 1.5 seconds.
 #[test]
 fn each_group_of_deadlines_is_spread_separately() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(2));

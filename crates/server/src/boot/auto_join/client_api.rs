@@ -1,7 +1,11 @@
 //! Lets a member without data join a cluster whose leader runs etcd. Such a leader does not support Quorate's request
 //! for admission. So this member changes its own entry in the list of members, as `etcdctl member remove` and
 //! `member add` would. It sends these requests in the JSON form of the client API to the client URLs of the other
-//! members. This fails if those URLs need another certificate than the peer URLs, or if authentication is enabled.
+//! members.
+//!
+//! The requests use the TLS settings for peers, and have no password or token. So they fail if a client URL rejects
+//! this member's peer certificate, if the CA for peers has not signed that URL's certificate, or if authentication is
+//! enabled.
 
 use super::search::{KnownCluster, Search};
 use hyper::Method;
@@ -17,7 +21,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response in bytes. A response lists all members.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Makes one attempt to be admitted. `clusters` has the list of members that each responding member has reported.
+/// Makes one attempt to join the cluster, which can change its membership. `clusters` has the list of members that each
+/// responding member has reported, and must not be empty.
 ///
 /// Returns the list of members if all reports contain this member with the same id, and none shows that it has run
 /// before. Otherwise, makes at most one membership change, and returns an error even if that change succeeds, so that
@@ -87,10 +92,11 @@ async fn send(
         body: body.to_string().into(),
         answer_bytes_max: RESPONSE_BYTES_MAX,
     };
-    let reply = peer::request_once(search.dialer, &url, cluster_id, &request, CHANGE_TIMEOUT).await;
-    let reply = reply.map_err(|error| error.to_string())?;
-    if reply.status == 200 {
+    let response =
+        peer::request_once(search.dialer, &url, cluster_id, &request, CHANGE_TIMEOUT).await;
+    let response = response.map_err(|error| error.to_string())?;
+    if response.status == 200 {
         return Ok(());
     }
-    Err(format!("{} {}", reply.status, String::from_utf8_lossy(&reply.body).trim()))
+    Err(format!("{} {}", response.status, String::from_utf8_lossy(&response.body).trim()))
 }
