@@ -1,9 +1,9 @@
 //! The [`Pin`], which keeps the store readable in its state at one moment, for hashes, exports and images. An image is
-//! a database file in etcd's format, which backups and snapshots contain.
+//! a database file in etcd's format, which backups and snapshots contain. The type is unrelated to `std::pin::Pin`.
 //!
-//! A pin keeps the store's files open, and holds the frames that were only in memory (the overlay). The compactor
-//! continues to rewrite files: those that it replaces are removed from the directory, but stay readable until the pin
-//! is dropped.
+//! The store writes its records in *frames*, usually one frame for each commit. A pin keeps the store's files open, and
+//! keeps the frames that were only in memory (the overlay). The compactor continues to rewrite files: those that it
+//! replaces are removed from the directory, but stay readable until the pin is dropped.
 
 use crate::frame::FrameScan;
 use crate::segment::{HEAD_BYTES, Segment};
@@ -28,16 +28,17 @@ impl Pin {
         Self { files, overlay: state.overlay.iter().cloned().collect() }
     }
 
-    /// Passes the record of each revision to `take`, in ascending order, after checking its CRC: the encoded revision
-    /// as the key, and the encoded `KeyValue` as the value. This includes unused revisions that are not yet removed.
+    /// Passes the record of each revision to `visit`, in ascending order, after checking its CRC: the encoded revision
+    /// as the key, and the encoded `KeyValue` as the value. This includes compacted revisions whose records are still
+    /// in the files.
     ///
     /// # Errors
-    /// Errors of `take`, [`crate::Error::Corrupt`], and disk errors.
+    /// Errors of `visit`, [`crate::Error::Corrupt`], and disk errors.
     pub fn for_each<E: From<crate::Error>>(
         &self,
-        take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.scan(&mut PinScan::default(), u64::MAX, take).map(drop)
+        self.scan(&mut PinScan::default(), u64::MAX, visit).map(drop)
     }
 
     /// Like [`Pin::for_each`], but continues at the position `scan`, and reads only about `bytes` bytes, at least one
@@ -50,12 +51,13 @@ impl Pin {
         &self,
         scan: &mut PinScan,
         bytes: u64,
-        mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<bool, E> {
         let mut remaining = bytes.max(1);
         while let Some((segment, end)) = self.files.get(scan.file) {
-            let (first, from) = (segment.name.first, scan.offset.max(HEAD_BYTES as u64));
-            let mut frames = FrameScan::new(&*segment.file, first, from, *end);
+            // A rewritten file can contain several segments. Its frames use the number of the first one.
+            let (first_segment, from) = (segment.name.first, scan.offset.max(HEAD_BYTES as u64));
+            let mut frames = FrameScan::new(&*segment.file, first_segment, from, *end);
             loop {
                 let offset = frames.offset();
                 if remaining == 0 {
@@ -63,8 +65,8 @@ impl Pin {
                     return Ok(true);
                 }
                 let Some(frame) = frames.next_written(segment)? else { break };
-                for (_, record) in frame.revisions(first) {
-                    take(record.key, record.value)?;
+                for (_, record) in frame.revisions(first_segment) {
+                    visit(record.key, record.value)?;
                 }
                 remaining = remaining.saturating_sub(frames.offset() - offset);
             }
@@ -75,7 +77,7 @@ impl Pin {
                 return Ok(true);
             }
             for (_, record) in frame.frame_ref().revisions(frame.segment) {
-                take(record.key, record.value)?;
+                visit(record.key, record.value)?;
             }
             scan.overlay_index += 1;
             remaining = remaining.saturating_sub(frame.bytes.len() as u64);

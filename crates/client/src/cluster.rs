@@ -1,4 +1,9 @@
 //! Calls that list and change the members of the cluster.
+//!
+//! The changes are not idempotent (`not_repeatable`), so the client retries them only if they certainly had no effect.
+//! After an error such as a timeout, a change may still have been applied: see `Error::is_uncertain`.
+//!
+//! `Client::caller` returns the part of the client that sends requests and retries them.
 
 use crate::method::Method;
 use crate::{Client, Result};

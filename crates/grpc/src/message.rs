@@ -49,8 +49,8 @@ impl MessageReader {
     /// Removes the next message from `data`, and returns its content, decompressed if necessary. If the message is
     /// incomplete, stores all of `data` for the next call, and returns `None`.
     ///
-    /// A message may have at most `max` bytes, both before and after decompression. `compressed` is true if the header
-    /// fields of the call announced compression; otherwise, a compressed message is invalid.
+    /// A message may have at most `max` bytes, both before and after decompression. `allows_compression` is true if the
+    /// header fields of the call announced compression; otherwise, a compressed message is invalid.
     ///
     /// # Errors
     /// The message is too large or invalid. The rest of the stream is unusable.
@@ -58,13 +58,13 @@ impl MessageReader {
     pub fn next_message(
         &mut self,
         data: &mut Bytes,
-        compressed: bool,
+        allows_compression: bool,
         max: usize,
     ) -> Result<Option<Bytes>, Status> {
         match self.split_message(data, max) {
             Ok(None) => Ok(None),
             Ok(Some(Message { flag: 0, body })) => Ok(Some(body)),
-            Ok(Some(Message { flag: 1, body })) if compressed => {
+            Ok(Some(Message { flag: 1, body })) if allows_compression => {
                 gzip::decompress(&body, max).map(Some)
             }
             Ok(Some(message)) => Err(unsupported_flag(message.flag)),
@@ -143,8 +143,10 @@ pub fn prefix(len: usize) -> Option<[u8; PREFIX_LEN]> {
     Some([0, a, b, c, d])
 }
 
-/// Returns an uncompressed message, which consists of `parts`, with its prefix. If the message is too long for gRPC,
-/// the prefix announces the maximum length, so that the receiver rejects the message.
+/// Joins `parts` to an uncompressed gRPC message, and returns it with its prefix. The result is not an HTTP/2 frame.
+///
+/// If the message is too long for gRPC, the prefix announces the maximum length, so that the receiver rejects the
+/// message.
 #[must_use]
 pub fn frame(parts: &[&[u8]]) -> Bytes {
     let len = parts.iter().map(|part| part.len()).sum();

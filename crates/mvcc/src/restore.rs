@@ -22,21 +22,26 @@ pub struct RestoredMvcc {
     pub leases: Vec<(Bytes, i64)>,
 }
 
-/// Builds the index from the content of the store.
+/// Builds the index from the content of the store. `stored_revisions` iterates over all revisions in the store.
 ///
-/// The store can still have records that a compaction made unused. They are left out of the index, and reported to the
-/// store as unused again. If a crash interrupted a compaction, [`Mvcc::compaction_step`] finishes it.
+/// The store can still have records that a compaction made unused. This function omits them from the index, and marks
+/// them as unused, because the newly opened store does not know that they are. If a crash interrupted a compaction,
+/// [`Mvcc::compaction_step`] finishes it.
 ///
 /// # Errors
 /// [`crate::Error::BadMeta`], and errors of the store.
-pub fn restore(mut restored: Restored, reader: Reader, buckets: &Buckets) -> Result<RestoredMvcc> {
+pub fn restore(
+    mut stored_revisions: Restored,
+    reader: Reader,
+    buckets: &Buckets,
+) -> Result<RestoredMvcc> {
     // The revisions of the last compaction that was finished, and of the last one that was started.
     let finished = read_meta(buckets, FINISHED)?;
     let scheduled = read_meta(buckets, SCHEDULED)?;
     let compact_revision = finished.max(scheduled);
     let mut loader = KeyLoader { compact_revision, ..KeyLoader::default() };
     // The revisions arrive sorted by key, and by revision within a key.
-    while let Some(found) = restored.next()? {
+    while let Some(found) = stored_revisions.next()? {
         if found.key != loader.key {
             loader.finish_key(&reader);
             loader.key.clear();
@@ -56,7 +61,8 @@ pub fn restore(mut restored: Restored, reader: Reader, buckets: &Buckets) -> Res
     if planted::is(Bug::RevisionFromRemainingChanges) {
         revision = max_revision.max(1);
     }
-    // Resume an interrupted compaction. Its request is already durable, so it needs no raft index to wait for.
+    // Resume an interrupted compaction. `raft_index` is the index up to which the store must be synced for the request
+    // to survive a crash. It is 0, because this request was read from the store and so is already durable.
     let compaction = (scheduled > finished)
         .then(|| Compaction::without_hash(Target { revision: scheduled, raft_index: 0 }));
     let mvcc = new_mvcc(index, (revision, compact_revision), compaction, reader);
@@ -72,11 +78,11 @@ impl Mvcc {
     /// The same as [`restore`]. After an error, nothing has changed.
     pub fn replace(
         &mut self,
-        restored: Restored,
+        stored_revisions: Restored,
         reader: Reader,
         buckets: &Buckets,
     ) -> Result<Vec<(Bytes, i64)>> {
-        let RestoredMvcc { mvcc, leases, .. } = restore(restored, reader, buckets)?;
+        let RestoredMvcc { mvcc, leases, .. } = restore(stored_revisions, reader, buckets)?;
         *self = Self { views: self.views.clone(), ..mvcc };
         self.views.publish(self.snapshot());
         Ok(leases)
@@ -89,10 +95,12 @@ fn new_mvcc(
     compaction: Option<Compaction>,
     reader: Reader,
 ) -> Mvcc {
-    // The store's compactor may remove the records of a compaction only after the store is synced up to
+    // To *prune* is to remove compacted revisions from the index, which `restore` has done up to `compact_revision`.
+    // The store's compactor may delete their records from the files only after the store is synced up to
     // `pruned_raft_index`. A store that was just opened is completely synced, including its last compaction, so this
-    // index is 0.
+    // raft index is 0.
     let (pruned_raft_index, pruned_revision) = (0, compact_revision);
+    // This `Snapshot` is the state that views read. It is unrelated to raft snapshots.
     let snapshot = Snapshot {
         index: index.clone(),
         revision,

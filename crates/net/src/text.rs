@@ -9,8 +9,9 @@ use std::borrow::Cow;
 /// Decodes a file to text, without its byte-order mark.
 ///
 /// # Errors
-/// If the file is UTF-32, invalid UTF-16 or invalid UTF-8, or contains a zero character. The message says how to
-/// correct the file. In the last two cases, it also has the invalid byte and its line.
+/// A message that explains how to correct the file:
+/// - if the file is UTF-32 or invalid UTF-16;
+/// - if the file is invalid UTF-8 or contains a zero character. This message includes the invalid byte and its line.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let bytes = decode_bom(bytes)?;
     let invalid_at = match std::str::from_utf8(&bytes) {
@@ -29,8 +30,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
 
 const ADVICE: &str = "save the file as UTF-8";
 
-/// Removes the byte-order mark of a file, and converts UTF-16 to UTF-8. Does not check that other files are valid
-/// UTF-8, because a certificate file can contain text in any encoding around its PEM blocks.
+/// Returns the content of a file without its byte-order mark, converted to UTF-8 if the mark indicates UTF-16. Does not
+/// check that other files are valid UTF-8, because a certificate file can contain text in any encoding around its PEM
+/// blocks.
 ///
 /// # Errors
 /// If the file is UTF-32 or invalid UTF-16. The message says how to correct the file.

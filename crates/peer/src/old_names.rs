@@ -23,15 +23,14 @@ pub type AskError = RequestError;
 #[deprecated(note = "use `MemberResponse`")]
 pub type Answer = MemberResponse;
 
-/// The old name of [`OnRuntime`].
+/// The old name of [`OnRuntime`], a wrapper that runs a handler on the runtime on which the wrapper was created.
 #[deprecated(note = "use `OnRuntime`")]
 pub type Elsewhere<H> = OnRuntime<H>;
 
 /// The old name of [`request_once`](crate::request_once).
 ///
 /// # Errors
-/// [`GetError`], which this function shares with `get`. The variant `GetError::Status` does not occur, because a
-/// response with any HTTP status is returned.
+/// [`GetError`], but never `GetError::Status`: the function returns the response whatever its HTTP status is.
 #[deprecated(note = "use `request_once`")]
 pub async fn ask_apart(
     dialer: &Dialer,

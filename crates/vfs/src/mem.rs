@@ -71,8 +71,8 @@ impl MemFs {
         self.lock().recording = Some(Vec::new());
     }
 
-    /// Returns the operations on files since the last call, or since [`MemFs::record`]. Without `record`, there are
-    /// none.
+    /// Removes and returns the operations on files that were recorded since the last call, or since [`MemFs::record`].
+    /// Without `record`, there are none.
     #[must_use]
     pub fn recorded(&self) -> Vec<FileAccess> {
         self.lock().recording.as_mut().map(std::mem::take).unwrap_or_default()
@@ -100,7 +100,7 @@ impl MemFs {
     }
 
     /// Simulates a power failure after `n` more counted operations: all later ones fail. If the first failing operation
-    /// is a write, its data can be partially or completely present after [`MemFs::crash`].
+    /// writes to an open file or changes its length, this change can partially or completely survive [`MemFs::crash`].
     pub fn fail_power_after(&self, n: u64) {
         let mut disk = self.lock();
         disk.fault = Fault::PowerFailure { after: disk.operations + n };
@@ -111,13 +111,13 @@ impl MemFs {
     pub fn crash(&self, seed: u64) -> Self {
         let mut random = Random::new(seed);
         // Some crashes lose all pending changes, some lose none, and most lose a part. The extremes find different
-        // bugs. A change survives with the probability `odds` / 256.
-        let odds = [0, 256, 128, 230, 26][random.below(5)];
+        // bugs. A change survives with the probability `survival_per_256` / 256.
+        let survival_per_256 = [0, 256, 128, 230, 26][random.below(5)];
         let disk = self.lock();
         let nodes = disk
             .nodes
             .iter()
-            .map(|(id, node)| (*id, node.after_crash(odds, &mut random)))
+            .map(|(id, node)| (*id, node.after_crash(survival_per_256, &mut random)))
             .collect();
         Self::with_nodes(nodes, disk.next)
     }
@@ -180,7 +180,7 @@ impl Fs for MemFs {
             id,
             path: path.to_owned(),
             read_only: mode == OpenMode::Read,
-            has_lock: Mutex::new(false),
+            owns_file_lock: Mutex::new(false),
         }))
     }
 
@@ -282,7 +282,8 @@ struct MemFile {
     id: NodeId,
     path: PathBuf,
     read_only: bool,
-    has_lock: Mutex<bool>,
+    /// Whether this handle has locked the file with `try_lock`.
+    owns_file_lock: Mutex<bool>,
 }
 
 impl MemFile {
@@ -314,7 +315,7 @@ impl MemFile {
                 bytes.truncate(bytes.len() / 2);
                 disk.file(self.id).change(Change::Write(offset, bytes));
             }
-            // This is the write during which the power failed. Later ones do not reach the disk.
+            // This is the change during which the power failed. Later ones do not reach the disk.
             (false, change, Fault::PowerFailure { after }) if disk.operations == after + 1 => {
                 disk.file(self.id).change(change);
             }
@@ -338,7 +339,7 @@ impl File for MemFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
-        self.record_access(Operation::Read, (index(offset), buffer.len()));
+        self.record_access(Operation::Read, (to_usize(offset), buffer.len()));
         let mut disk = self.fs.lock();
         let file = disk.file(self.id);
         if file.unreadable {
@@ -346,23 +347,23 @@ impl File for MemFile {
             return Err(Error::new(Operation::Read, &self.path, source));
         }
         let live = &file.live;
-        let from = index(offset).min(live.len());
+        let from = to_usize(offset).min(live.len());
         let read = buffer.len().min(live.len() - from);
         buffer[..read].copy_from_slice(&live[from..from + read]);
         Ok(read)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
-        self.change(Operation::Write, Change::Write(index(offset), bytes.to_vec()))
+        self.change(Operation::Write, Change::Write(to_usize(offset), bytes.to_vec()))
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.change(Operation::SetLen, Change::SetLen(index(len)))
+        self.change(Operation::SetLen, Change::SetLen(to_usize(len)))
     }
 
     fn allocate(&self, len: u64) -> Result<()> {
         let new_len = self.len()?.max(len);
-        self.change(Operation::Allocate, Change::SetLen(index(new_len)))
+        self.change(Operation::Allocate, Change::SetLen(to_usize(new_len)))
     }
 
     fn sync_data(&self) -> Result<()> {
@@ -374,19 +375,21 @@ impl File for MemFile {
     }
 
     fn try_lock(&self) -> Result<()> {
-        let mut has_lock = self.has_lock.lock().expect("no thread panics while it has the lock");
+        let mut owns_file_lock =
+            self.owns_file_lock.lock().expect("no thread panics while it has the lock");
         let mut disk = self.fs.lock();
+        // `has_locks` is false if the file system does not support file locks, see `fail_locks`.
         if !disk.has_locks {
             let kind = io::ErrorKind::Unsupported;
             return Err(Error::new(Operation::Lock, &self.path, kind.into()));
         }
         let file = disk.file(self.id);
-        if file.locked && !*has_lock {
+        if file.locked && !*owns_file_lock {
             let kind = io::ErrorKind::WouldBlock;
             return Err(Error::new(Operation::Lock, &self.path, kind.into()));
         }
         file.locked = true;
-        *has_lock = true;
+        *owns_file_lock = true;
         Ok(())
     }
 
@@ -395,6 +398,7 @@ impl File for MemFile {
     /// file has its content again.
     fn free(&self) {
         let mut disk = self.fs.lock();
+        // The file was removed if it is no longer reachable from the root directory.
         if !disk.has_name(ROOT, self.id) {
             disk.file(self.id).live = Vec::new();
         }
@@ -403,14 +407,14 @@ impl File for MemFile {
 
 impl Drop for MemFile {
     fn drop(&mut self) {
-        if *self.has_lock.get_mut().expect("no thread panics while it has the lock") {
+        if *self.owns_file_lock.get_mut().expect("no thread panics while it has the lock") {
             self.fs.lock().file(self.id).locked = false;
         }
     }
 }
 
 /// Converts an offset or a length to a `usize`.
-fn index(offset: u64) -> usize {
+fn to_usize(offset: u64) -> usize {
     usize::try_from(offset).expect("a disk in memory is smaller than memory")
 }
 

@@ -1,5 +1,5 @@
-//! Planted bugs: deliberate mistakes that a test can enable, and that the simulator (`tests/sim`) must then find. Each
-//! of them is a mistake that a project has made, or almost made.
+//! Planted bugs: deliberate mistakes that a test can enable, and that the simulator (`tests/sim`) must then find. They
+//! are modeled on real mistakes that were made, or almost made, in such code.
 //!
 //! The macro generates `plant(bug)`, which enables one bug for the calling thread, and `is(bug)`, which returns true if
 //! that bug is enabled. Without the feature `planted-bugs`, `is` is always false, and the compiler removes the bugs.
@@ -15,7 +15,7 @@ failpoint::planted_bugs! {
         CrcNotChained,
         /// A finished segment is not synced before the next one starts.
         CutWithoutSync,
-        /// Remains of torn writes after the end of the log are not overwritten with zeros.
+        /// The bytes that torn writes have left after the end of the log are not overwritten with zeros.
         RemainsKept,
         /// A repair does not truncate the segment.
         RepairDoesNotTruncate,
@@ -25,10 +25,11 @@ failpoint::planted_bugs! {
         SnapshotNotSynced,
         /// The record of a snapshot is written before the name of its file is durable.
         SnapshotNameNotSynced,
-        /// When the log is read, an entry at or before the snapshot's index does not discard the entries with higher
-        /// indexes that were written earlier.
+        /// Replaced entries reappear when the log is read. An entry replaces all previously written entries from its
+        /// index on. With this bug, it replaces nothing if its index is at most the snapshot's index.
         ReplacedEntriesReturn,
-        /// When the log is read, a snapshot from a leader does not discard the earlier written entries after its index.
+        /// A snapshot from a leader replaces the whole log. With this bug, the replaced entries above the snapshot's
+        /// index reappear when the log is read.
         ReceivedSnapshotKeepsLog,
     }
 }

@@ -48,7 +48,8 @@ fn an_import_writes_a_part_when_it_reaches_the_size_limit() {
     let (small, large) = (record_bytes(5), record_bytes(30));
     let (file, _) = database(&[5, 30, 5, 30, 5]);
     let database = Reader::open(&file[..]).expect("the file is a valid database");
-    // The size of a part in bytes, and the number of complete parts. `copy_database` does not write an incomplete part.
+    // The size of a part in bytes, and the number of complete parts. `copy_database` calls `write` only for complete
+    // parts. In a real import, its caller writes the remainder.
     for (part, expected) in [(1, 5), (small + large, 2), (small + large + 1, 1), (999, 0)] {
         let mut into = open(&Arc::new(MemFs::new()));
         let mut parts = 0;
@@ -56,7 +57,7 @@ fn an_import_writes_a_part_when_it_reaches_the_size_limit() {
             parts += 1;
             Ok(())
         };
-        // `(0, 0)`: the store gets the index and the term of the database.
+        // `(0, 0)` is the minimum index and term, so the store gets the values that the database contains.
         copy_database(&database, &mut into.store, (0, 0), (part, &mut write))
             .expect("the import succeeds");
         assert_eq!(parts, expected, "parts of {part} bytes");
@@ -88,8 +89,9 @@ fn an_import_fails_if_the_disk_fails() {
     let (file, _) = database(&[5, 0, 3000, 1, 700]);
     let database = Reader::open(&file[..]).expect("the file is a valid database");
     for seed in 0..40 {
-        // `limits::draw` gives all limits random values. With some of them, the store writes each part immediately. The
-        // write of the first part then fails, and the import notices this when it sends the next part to the writer.
+        // `limits::draw` gives all limits random values. With some of them, the store writes each part immediately, so
+        // the disk failure below occurs during the copy. The import notices it when it sends the next part to the
+        // writer.
         let _limits = (limits::draw(seed), IMPORT_PART_BYTES.set(25));
         let successful_operations = seed % 4;
         let disk = Arc::new(MemFs::new());
@@ -100,7 +102,8 @@ fn an_import_fails_if_the_disk_fails() {
     }
 }
 
-/// The source of a database with one item: the name of the bucket, the key, and the value.
+/// A `Source` from which `write_image` writes a database with one item. The fields are the name of the bucket, the key,
+/// and the value.
 struct OneItem(&'static [u8], &'static [u8], &'static [u8]);
 
 impl Source for OneItem {
@@ -256,9 +259,12 @@ fn imported_checkpoint(remaining_ttl: i64, term: u64) -> i64 {
     restored.machine.lessor().get(7).expect("lease 7 was imported").remaining_ttl
 }
 
-/// An import removes the lease checkpoints that another cluster has written: all of them if the database's term is 1,
-/// as after a restore, and otherwise those of later terms. If they remained, a leader of the restored cluster could
-/// mistake one for a checkpoint of its predecessor, and the lease would expire although its client has renewed it.
+/// An import removes the lease checkpoints that another cluster has written. If they remained, a leader of the restored
+/// cluster could mistake one for a checkpoint of its predecessor, and the lease would expire although its client has
+/// renewed it.
+///
+/// If the `term` of the import is 1, as after a restore, all checkpoints are removed. Otherwise, only checkpoints whose
+/// own term is higher than `term` are removed.
 #[test]
 fn an_import_removes_the_lease_checkpoints_of_another_cluster() {
     // Quorate's checkpoints are negated numbers: the low 40 bits are the remaining milliseconds, and the higher bits

@@ -9,13 +9,14 @@ use client::{Client, Error, EtcdError};
 pub(crate) async fn enable(call: &mut Call) -> Result<(), Exit> {
     no_arguments(call, "auth enable command does not accept any arguments")?;
     let client = call.connect().await?;
-    enable_for_root(&client, is_etcd_program(call.program)).await?;
+    // `is_etcd_program` is true if this program was started as `etcdctl`.
+    enable_with_root_role(&client, is_etcd_program(call.program)).await?;
     call.io.print("Authentication Enabled\n")
 }
 
 /// Enables authentication. If the user `root` lacks the role `root`, creates and grants the role, and retries once.
 /// Compat: etcdctl fails if the role exists but is not granted. `fails_if_role_exists` selects this behaviour.
-async fn enable_for_root(client: &Client, fails_if_role_exists: bool) -> Result<(), Exit> {
+async fn enable_with_root_role(client: &Client, fails_if_role_exists: bool) -> Result<(), Exit> {
     let mut enabled = client.auth_enable().await;
     if matches!(enabled, Err(Error::Refused(EtcdError::RootRoleNotExist))) {
         // The server also returns this error if the role exists, but the user `root` lacks it.
@@ -53,7 +54,7 @@ pub(crate) async fn init(call: &mut Call) -> Result<(), Exit> {
         }
         added => drop(added?),
     }
-    enable_for_root(&client, false).await?;
+    enable_with_root_role(&client, false).await?;
     call.io.print("Authentication Enabled\n")
 }
 
@@ -71,7 +72,7 @@ pub(crate) async fn status(call: &mut Call) -> Result<(), Exit> {
     call.show(&Preformatted { text, response, has_hex_ids: false })
 }
 
-/// `user add`. The argument is split into `name:password` only without `--no-password` and `--new-user-password`.
+/// `user add`. If neither `--no-password` nor `--new-user-password` is set, the argument can be `name:password`.
 pub(crate) async fn add(call: &mut Call) -> Result<(), Exit> {
     let argument =
         utf8_name(one_argument(call, "user add command requires user name as its argument")?)?;
@@ -162,6 +163,7 @@ pub(crate) async fn list(call: &mut Call) -> Result<(), Exit> {
     call.show(&Preformatted { text, response, has_hex_ids: false })
 }
 
+/// `user passwd`: changes the password of a user.
 pub(crate) async fn password(call: &mut Call) -> Result<(), Exit> {
     let user =
         utf8_name(one_argument(call, "user passwd command requires user name as its argument")?)?;
@@ -268,7 +270,7 @@ mod tests {
         assert_eq!(output, "Authentication was enabled already\n");
         assert_eq!(server.requests::<AuthUserAddRequest>("UserAdd").len(), 2);
 
-        let ended = test_server.run(&["auth", "init", "--user", "ann"], "");
-        assert!(ended.code == 128 && ended.errors.contains("requires --user root"), "{ended:?}");
+        let result = test_server.run(&["auth", "init", "--user", "ann"], "");
+        assert!(result.code == 128 && result.errors.contains("requires --user root"), "{result:?}");
     }
 }

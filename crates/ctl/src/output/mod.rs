@@ -55,14 +55,15 @@ impl Format {
         (Format::Table, "table"),
     ];
 
-    /// Returns the format with this name.
+    /// Parses the value of `--write-out`. Returns `None` if no format has this name.
     #[must_use]
     pub fn of(name: &str) -> Option<Format> {
         Format::ALL.iter().find(|(_, known)| *known == name).map(|(format, _)| *format)
     }
 
     /// Returns the formatted response without printing it, or an error if the response does not support this format.
-    /// `out` must be empty, and has the options `hex` and `values_only`.
+    ///
+    /// `out` provides the options `hex` and `values_only`. Its text must be empty.
     pub(crate) fn render(
         self,
         response: &impl Printable,
@@ -140,7 +141,7 @@ impl TextOutput {
         self.text.push(b'\n');
     }
 
-    /// Writes text without adding a newline.
+    /// Writes a part of a line: unlike `line`, adds no newline.
     pub fn part(&mut self, part: Arguments<'_>) {
         self.text.write_fmt(part).expect("writing to memory does not fail");
     }

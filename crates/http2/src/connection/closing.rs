@@ -20,8 +20,8 @@ pub(super) struct ClosingStreams {
     half_closed: VecDeque<HalfClosed>,
     /// The ids of the streams that the server has reset, the oldest first.
     reset: VecDeque<u32>,
-    /// The greatest id that was removed from `reset` because the list was full. Frames of all closed streams up to this
-    /// id are ignored, because any of them may be a stream whose reset the client has not received yet.
+    /// The greatest id that was removed from `reset` because the list was full. The server no longer knows which of the
+    /// closed streams up to this id it has reset. So it ignores the frames of all these streams.
     ignored_up_to: u32,
 }
 
@@ -86,12 +86,15 @@ impl<T: StreamData> Connection<T> {
         });
     }
 
-    /// Drops a DATA frame of a stream that is half-closed or closed. Resets the stream if the client has sent too much,
-    /// or if it must have known that the stream is closed. The caller updates the connection's window.
+    /// Drops a DATA frame of a stream that is half-closed or closed. The caller updates the connection's window.
+    ///
+    /// Resets a half-closed stream if the client has sent too much. Resets a closed stream if the client must have
+    /// known that the stream was closed when it sent the frame.
     pub(super) fn late_data(&mut self, head: FrameHead) -> Result<(), Violation> {
         let id = head.id;
         let Some(mut stream) = self.closing.take_half_closed(id) else {
-            // The frame has no effect. Too many such frames close the connection.
+            // An "idle frame" is a frame without effect, unrelated to the stream state "idle" of the RFC. Too many such
+            // frames close the connection.
             self.flood.record_idle_frame(self.now)?;
             if self.shutdown.accepts(id) && !self.closing.ignores(id) {
                 self.put_reset(id, Reason::STREAM_CLOSED);
@@ -138,6 +141,7 @@ impl<T: StreamData> Connection<T> {
     }
 }
 
+// `random_min` is the lowest value that a test may draw for the limit from its seed.
 limits::limit! {
     /// Maximum length of each of the two lists in `ClosingStreams`. It bounds the memory that a client can occupy. If a
     /// list is full, its first entry is removed; a stream that is removed from `half_closed` is reset.

@@ -10,7 +10,8 @@
 pub(crate) struct Keys {
     /// The keys, one after the other.
     bytes: Vec<u8>,
-    /// Three columns of equal length, one after the other: all heads, all ends, all key numbers. See [`Columns`].
+    /// Three columns of equal length, one after the other: the heads, the ends, and the numbers that the owner has
+    /// stored with the keys. See [`Columns`].
     table: Vec<u32>,
     /// Length of the common prefix of all keys.
     prefix_len: usize,
@@ -186,12 +187,9 @@ impl Keys {
         let (len, other_len) = (self.len(), other.len());
         let column = |column: usize, add: u32| {
             let (own, other) = (&self.table[column * len..], &other.table[column * other_len..]);
-            own[..len]
-                .iter()
-                .copied()
-                .chain(other[..other_len].iter().map(move |number| number + add))
+            own[..len].iter().copied().chain(other[..other_len].iter().map(move |cell| cell + add))
         };
-        // Join each column: the heads (0), the ends (1), which move by `start`, and the key numbers (2).
+        // Join each column: the heads (0), the ends (1), which move by `start`, and the stored numbers (2).
         self.table = column(0, 0).chain(column(1, start)).chain(column(2, number_offset)).collect();
         // The appended heads were computed for another prefix. This value makes `update_prefix`
         // compute all heads again.
@@ -199,8 +197,9 @@ impl Keys {
         self.update_prefix();
     }
 
-    /// Computes the common prefix after the first or last key has changed, and all heads if its length has changed. The
-    /// keys are sorted, so a prefix of the first and the last key is also a prefix of all keys between them.
+    /// Updates `prefix_len` after the first or last key has changed. If `prefix_len` changes, recomputes all heads.
+    ///
+    /// The keys are sorted, so a prefix of the first and the last key is also a prefix of all keys between them.
     fn update_prefix(&mut self) {
         let prefix_len = match self.len().checked_sub(1) {
             None => 0,

@@ -34,7 +34,7 @@ pub(crate) struct Process {
 pub(crate) struct Memory {
     pub virtual_size: u64,
     pub resident: u64,
-    /// Resident anonymous memory (`RssAnon`): memory that the process has allocated and that is in RAM.
+    /// Memory that the process has allocated and that is in RAM (`RssAnon`). It is roughly the resident part of `data`.
     pub resident_private: u64,
     /// Private writable memory (`VmData`): memory that the process has allocated, whether or not it is in RAM.
     pub data: u64,
@@ -52,16 +52,19 @@ impl Process {
     /// Reads the current values from `/proc`. This is usually fast, but uses blocking I/O.
     pub(crate) fn read() -> Self {
         let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
-        let (stat, status, limits) = (read("self/stat"), read("self/status"), read("self/limits"));
+        let (self_stat, status, limits) =
+            (read("self/stat"), read("self/status"), read("self/limits"));
         let bytes = |name: &str| number(value_of(&status, name)) * KIB;
-        // The second field of `stat` is the name of the program in parentheses, which can contain
+        // The second field of `self_stat` is the name of the program in parentheses, which can contain
         // any character. So `fields` starts after the last parenthesis, with the third field.
-        let fields: Vec<&str> =
-            stat.rsplit_once(')').map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
+        let fields: Vec<&str> = self_stat
+            .rsplit_once(')')
+            .map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
         // The indexes 11, 12 and 19 are the user time, the system time and the time from the boot
         // to the start of the process: fields 14, 15 and 22 in proc(5).
         let seconds =
             |index: usize| fields.get(index).map_or(0.0, |ticks| float(ticks)) / TICKS_PER_SECOND;
+        // `/proc/stat` describes the whole system. `btime` is the time of its boot, in seconds since the Unix epoch.
         let boot_seconds = float(value_of(&read("stat"), "btime "));
         let files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         Self {

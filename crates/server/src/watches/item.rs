@@ -73,19 +73,19 @@ impl WatchEvents {
     }
 }
 
-/// A response on a watch stream.
+/// An item in the outbox of a watch stream: one response to the client.
 #[derive(Debug, Clone)]
 pub enum WatchItem {
     /// A watcher was created.
     Created {
         /// The id of the watcher.
         watch_id: i64,
-        /// The present revision.
+        /// The current revision.
         revision: i64,
     },
     /// A watcher was not created.
     Refused {
-        /// The present revision.
+        /// The current revision.
         revision: i64,
         /// The reason that is reported to the client.
         reason: &'static str,
@@ -105,23 +105,24 @@ pub enum WatchItem {
     Canceled {
         /// The id of the watcher.
         watch_id: i64,
-        /// The present revision if the client canceled the watcher; 0 if its next events are compacted or unreadable.
+        /// The current revision if the client canceled the watcher; 0 if its next events are compacted or unreadable.
         revision: i64,
         /// 0 if the client canceled the watcher. If its next events are compacted or unreadable, this is the compact
-        /// revision, but at least 1.
+        /// revision. It is then at least 1, even if the store was never compacted, so that the client can distinguish
+        /// the two cases.
         compact_revision: i64,
     },
     /// A progress notification: all events up to `revision` have been sent.
     Progress {
         /// The id of the watcher, or -1 for all watchers of the stream.
         watch_id: i64,
-        /// The present revision.
+        /// The current revision.
         revision: i64,
     },
 }
 
 impl WatchItem {
-    /// Returns the number of events.
+    /// Returns the number of events in this response, which is 0 for all variants except `Events`.
     #[must_use]
     pub fn events(&self) -> usize {
         if let Self::Events { events, .. } = self { events.list().len() } else { 0 }
@@ -141,7 +142,7 @@ impl WatchItem {
 /// client that does not read its responses, as etcd does. With gRPC, that code keeps the flow-control window of the
 /// stream closed.
 pub trait WatchOutbox: Send {
-    /// Returns true if there is space for a response.
+    /// Returns true if the outbox has space for another response.
     fn has_room(&self) -> bool;
 
     /// Accepts a response, or returns it if there is no space. Never blocks.

@@ -58,7 +58,10 @@ fn a_revert_restores_the_previous_value() {
     let value = || test_server.succeed(&["get", "a", "--print-value-only"], "");
     // Without an argument, `revert` undoes the last change, which can be an earlier revert. With a revision as the
     // argument, it restores the state at that revision.
-    // Revisions: 2 puts "1", 3 deletes the key, 4 restores "1", 5 puts "2", 6 restores "1", and 7 restores "2".
+    //
+    // revision:  2    3       4       5    6       7       8
+    // command:   put  revert  revert  put  revert  revert  revert
+    // value:     "1"  none    "1"     "2"  "1"     "2"     none
     server.put("a", "1");
     assert_eq!(revert(&[]), "Deleted the key, because it did not exist before\n");
     assert_eq!((revert(&[]), value()), ("Restored the value of revision 2\n".into(), "1\n".into()));
@@ -69,9 +72,10 @@ fn a_revert_restores_the_previous_value() {
         ("Restored the value of revision 5\n".into(), "2\n".into())
     );
     assert_eq!(revert(&["3"]), "Deleted the key, because it did not exist before\n");
+    // The key exists neither now nor at revision 1, so `revert` changes nothing.
     assert_eq!(revert(&["1"]), "The key does not exist, as at this revision\n");
     server.put("a", "3");
-    // `put` returns its revision, so the compaction removes all earlier values.
+    // Compact at the revision that this `put` returns. This removes all earlier values.
     server.compact(server.put("a", "4"));
     let result = test_server.run(&["revert", "a"], "");
     assert_eq!(result.errors, "Error: no earlier value of the key is available\n");

@@ -1,7 +1,9 @@
 //! Tests a connection's task with a transport that accepts or returns only a part of the data at a time.
 //!
-//! The arguments of `frame` are the type, the flags, the stream id and the payload. `driver.stream.space` is the number
-//! of bytes that the transport still accepts: `Some(0)` is a client that does not read, and `None` is no limit.
+//! The arguments of `frame` are the type, the flags, the stream id and the payload.
+//!
+//! `driver.stream` is the transport, not an HTTP/2 stream. Its field `space` is the number of bytes that it still
+//! accepts: `Some(0)` is a client that does not read, and `None` is no limit.
 
 use super::*;
 
@@ -57,6 +59,7 @@ async fn an_incomplete_frame_is_kept_while_the_connection_is_idle() {
     let (first, second) = ping.split_at(12);
     let mut driver = driver([[&preface(), &ignored, first].concat()]);
     poll_once(&mut driver).await;
+    // `read_bytes` is the space that the task reserves in its buffer for a read.
     assert!(driver.read_bytes > 100, "the buffer has grown");
     written(&mut driver.stream);
     driver.stream.input.push_back(second.to_vec());
@@ -80,6 +83,7 @@ async fn end_of_input_within_a_frame_is_an_error() {
 async fn a_blocked_flush_is_retried_after_the_response_has_ended() {
     let mut driver = driver([]);
     let responder = start_call(&mut driver).await;
+    // `is_blocked` blocks only flushes. Writes still succeed.
     driver.stream.is_blocked = true;
     responder.send_last(b"x"[..].into());
     poll_once(&mut driver).await;
@@ -143,6 +147,7 @@ async fn a_window_is_reopened_in_the_poll_that_sends_all_unread_responses() {
     poll_once(&mut driver).await;
     let frames = written(&mut driver.stream);
     let update = frames.iter().find(|frame| (frame.kind, frame.id) == (WINDOW_UPDATE, 1));
+    // `number(0)` is the `u32` at offset 0 of the payload: the increment of the window.
     assert_eq!(update.map(|frame| frame.number(0)), Some(30));
 }
 

@@ -9,8 +9,8 @@
 //! that case, this member waits a few ticks before it fails the proposals.
 
 limits::limit! {
-    /// Ticks in which a deposed leader may forward its proposals to the next one, before their clients get an error. A
-    /// message takes less than one tick.
+    /// Ticks in which a deposed leader may forward its proposals to the next one, before their clients get an error.
+    /// The value assumes that a message between members takes less than one tick.
     pub(super) const FORWARDING_TICKS: u64 = 3, random_min 1;
 }
 
@@ -52,6 +52,7 @@ impl LostProposals {
     }
 
     /// Returns true if proposals were accepted before a change of the leader, and `take_lost` has not reported them.
+    /// This is also true if all of them already have results, because this type does not track results.
     pub(super) fn has_unresolved(&self) -> bool {
         self.unresolved.is_some()
     }

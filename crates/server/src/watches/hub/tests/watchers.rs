@@ -1,8 +1,9 @@
 //! Tests the options and ids of watchers, the sharing of events, and the cleanup after watchers have ended. In calls of
 //! `Hub::command`, the first argument is the id of a stream; `Watching::start` opens the stream 1.
 //!
-//! The store of `Watching` starts at revision 1, so the first write has revision 2. `Watching::settle` runs the watch
-//! stage until it has no work left. `Watching::items` does the same, and returns the new responses of stream 1.
+//! `Watching` is the test fixture: a watch stage and its store. The store starts at revision 1, so the first write has
+//! revision 2. `Watching::settle` runs the watch stage until it has no work left. `Watching::items` does the same, and
+//! returns the new responses of stream 1.
 
 use super::*;
 
@@ -72,9 +73,11 @@ fn watchers_of_a_range_share_their_changes_and_events() {
         watching.create(WatchOptions { prev_kv, range_end: "z".into(), ..watch("a") });
     }
     watching.create(watch("b"));
+    // Put three keys in one transaction, each with a value of 1 byte. The hub receives the changes only with `send`.
     let changes = watching.write(&[("b", 1), ("c", 1), ("d", 1)]);
     let matches = watching.stage.hub.matches(&changes);
-    // The lists have indexes of changes. There is one list for the key `b`, and one for all four watchers of the range.
+    // `matches.lists` has one list for the watcher of the key `b`, and one for all four watchers of the range. Each
+    // list contains the indexes of the matching changes.
     assert_eq!(matches.lists, [vec![0], vec![0, 1, 2]]);
     watching.send(changes);
     let events = watching.items().into_iter().map(|item| match item {
@@ -116,6 +119,7 @@ fn watchers_that_resume_at_the_same_revision_share_their_events() {
         Arc::ptr_eq(&events[&0][0], &events[&1][0]),
         "the second watcher shares the events of the first"
     );
+    // `past` caches the batch of past events that was read last. `flush` clears this cache if no watcher lags.
     assert!(watching.stage.hub.past.is_some());
     watching.stage.hub.flush();
     assert!(watching.stage.hub.past.is_none(), "past events are dropped once no watcher lags");
