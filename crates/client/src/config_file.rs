@@ -1,7 +1,7 @@
-//! Reads the settings of a client from a YAML file with the same keys as for etcd's Go client.
+//! Reads the settings of a client from a YAML file in the format of etcd's Go client.
 //!
-//! Keys are case-insensitive. Settings that have no effect in this client are accepted, with a line in the log. Unknown
-//! keys are ignored with a warning.
+//! The YAML keys are case-insensitive. Settings that have no effect in this client are accepted, with a line in the
+//! log. Unknown YAML keys are ignored with a warning.
 //!
 //! Source: etcd `client/v3/yaml/config.go`, `client/v3/config.go`.
 
@@ -21,7 +21,8 @@ const IGNORED_KEYS: [&str; 5] = [
 
 impl Config {
     /// Reads the settings from a file in the format of etcd's clients: YAML, which includes JSON. Endpoints without a
-    /// scheme use TLS, unless the file contains `insecure-transport: true`.
+    /// scheme use TLS, unless the file contains `insecure-transport: true`. That setting also discards the file's TLS
+    /// settings, even for `https://` endpoints.
     ///
     /// ```yaml
     /// endpoints: ["https://etcd-1:2379", "https://etcd-2:2379"]
@@ -34,8 +35,8 @@ impl Config {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Invalid`], if the file cannot be read or is invalid. The text contains the path, and the key of an
-    /// invalid value.
+    /// [`Error::Invalid`], if the file cannot be read or is invalid. The error message contains the file's path. For
+    /// an invalid value, it also names the setting.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Config> {
         let path = path.as_ref();
         let invalid = |reason: String| Error::Invalid(format!("{}: {reason}", path.display()));

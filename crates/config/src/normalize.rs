@@ -1,4 +1,4 @@
-//! Normalizes values that users type: removes surrounding spaces and quotes and empty list items, and
+//! Normalizes values that users type. Removes the spaces and quotes around a value, omits empty list items, and
 //! replaces `~` with the home directory.
 //!
 //! `docker run --env-file` keeps the quotes around a value, and word processors and web pages insert
@@ -63,8 +63,8 @@ pub(super) fn url(text: &str) -> String {
     }
 }
 
-/// Returns a note for the log if a path was typed with quotes, spaces or `~`. `used` is the result of `path`, which the
-/// member uses.
+/// Returns a note for the log if a path was typed with quotes, spaces or `~`. `used` is the path that the member uses:
+/// the result of `path(typed)`.
 pub(super) fn note_path(flag: &str, typed: &str, used: &str) -> Option<Note> {
     if typed != used {
         let reason = format!("{typed:?} is read as {used:?}");

@@ -25,13 +25,15 @@ limits::limit! {
 /// A published state of the keys. It is unrelated to raft's snapshots.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
+    /// The key index.
     pub index: Index,
     pub revision: i64,
+    /// The revision of the last requested compaction, which may still be in progress.
     pub compact_revision: i64,
-    /// The raft index up to which the store must be synced before the records that compactions have removed from
-    /// `index` may be deleted. See `Mvcc::pruned_raft_index`.
+    /// A position in the raft log. Compactions remove revisions from the key index, but their records may be deleted
+    /// only after the store is synced up to this position. See `Mvcc::pruned_raft_index`.
     pub pruned_raft_index: u64,
-    /// The revision of the last finished compaction.
+    /// The revision of the last finished compaction. It is below `compact_revision` while a compaction is in progress.
     pub pruned_revision: i64,
     /// The store with the records.
     pub reader: Reader,
@@ -195,10 +197,12 @@ pub struct LiveRevisions {
 }
 
 impl Liveness for LiveRevisions {
+    /// Returns a raft index, which is unrelated to the key index in `Snapshot::index`.
     fn index(&self) -> u64 {
         self.snapshot.pruned_raft_index
     }
 
+    /// Returns the revision of the last finished compaction, not the compact revision.
     fn compacted_to(&self) -> i64 {
         self.snapshot.pruned_revision
     }
@@ -239,6 +243,7 @@ mod tests {
         member.put("a", "2");
         let view = member.mvcc.views().latest();
         let removed = backend::Error::Compacted { segment: 0, offset: 0 };
+        // Any other error of the store would do. This one reports a file in a newer format.
         let unrelated = backend::Error::Later { path: "/store/1.seg".into() };
         let are_compacted = || {
             let errors = [&removed, &unrelated].map(|error| view.read_error(error.clone().into()));

@@ -88,7 +88,7 @@ fn write_object(
 
 /// Returns true if the value is omitted, because it is the default of its field.
 fn is_default(field: &Field, value: WireValue<'_>) -> bool {
-    // In a single field outside of a oneof, protobuf does not distinguish the default value from an unset field.
+    // In a singular field outside of a oneof, protobuf does not distinguish the default value from an unset field.
     let omits_default = !field.repeated && field.oneof.is_none();
     match value {
         WireValue::Number(value) => omits_default && value == 0,

@@ -1,14 +1,16 @@
 //! The write-ahead log and snapshot files, in etcd's format.
 //!
-//! The crate owns the directory `member/wal`, and everything in `member/snap` except etcd's database `db`. A member
-//! appends to its log in `crates/server/src/stages/log.rs`. The crate uses raft's messages, but not the
-//! raft algorithm. etcd can open the files written here, and the reverse. `docs/formats/wal.md` and
-//! `docs/formats/snap.md` describe both formats and list the checks that are stricter than etcd's. Start reading at
-//! [`Wal`].
+//! The crate owns the directory `member/wal`, and everything in `member/snap` except etcd's database `db`. It uses
+//! raft's messages, but not the raft algorithm. etcd can open the files written here, and the reverse.
+//! `docs/formats/wal.md` and `docs/formats/snap.md` describe both formats and list the checks that are stricter than
+//! etcd's. Start reading at [`Wal`].
 //!
-//! A member starts as follows: it calls [`valid_snapshot_entries`], selects the newest of these snapshots that it can
-//! use, and passes it to [`Wal::open`]. If a crash has left the end of the log incomplete ([`Error::Torn`]), the member
-//! calls [`repair`] and opens the log again.
+//! The module `stage` implements group commit: it combines waiting appends into one write and one sync. A member
+//! appends to its log through this module, in `crates/server/src/stages/log.rs`.
+//!
+//! When a member starts, it calls [`valid_snapshot_entries`], which lists the snapshots that the log records. The
+//! member selects the newest one that it can use, and passes it to [`Wal::open`]. If a crash has left the end of the
+//! log incomplete ([`Error::Torn`]), the member calls [`repair`] and opens the log again.
 
 mod error;
 #[cfg(feature = "planted-bugs")]

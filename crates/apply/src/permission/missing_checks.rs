@@ -19,6 +19,7 @@ fn machine_with_guest() -> StateMachine {
         permit("guests", Type::Readwrite, "b", ""),
         request!(lease_grant: LeaseGrantRequest { ttl: 60, id: 1 }),
         request!(lease_grant: LeaseGrantRequest { ttl: 60, id: 2 }),
+        // The second argument of `put` is the id of a lease.
         put("a", 1),
         put("b", 2),
     ])

@@ -17,7 +17,8 @@ fn read_key(key: &'static str) -> RequestOp {
 }
 
 /// The estimate of a response's size needs a lookup for each key. To avoid these lookups, it ignores reads of single
-/// keys if no branch has more than `UNCOUNTED_READS_MAX` operations.
+/// keys in a small transaction: one without nested transactions, and with at most `UNCOUNTED_READS_MAX` operations in
+/// each branch. A put with `prev_kv` is also a read of a single key.
 #[test]
 fn the_response_size_estimate_ignores_a_few_single_key_reads() {
     let _limit = UNCOUNTED_READS_MAX.set(2);
@@ -49,7 +50,8 @@ fn operations_without_a_request_have_an_empty_response() {
     assert!(applied.responses[1].response.is_some());
     let read_view = |txn| read(&views.latest(), txn, &mut Operations::default());
     assert_eq!(read_view(&txn).expect("the read from the view succeeds"), applied);
-    // A view cannot be changed, so operations that write are not executed.
+    // A view cannot be changed, so operations that write are not executed. They are not checked either: lease 9 does
+    // not exist, but causes no error. The server calls `read` only if `is_read_only` returns true.
     let put = PutRequest { key: "a".into(), lease: 9, ..PutRequest::default() };
     let put = RequestOp { request: Some(Request::RequestPut(put)) };
     let txn = TxnRequest { success: vec![put, read_key("a")], ..TxnRequest::default() };

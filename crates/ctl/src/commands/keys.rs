@@ -95,7 +95,8 @@ pub(super) fn is_serializable(call: &Call) -> Result<bool, Exit> {
         "s" => Ok(true),
         "l" => Ok(false),
         invalid => {
-            // Compat: etcdctl's `member list` reports `l`, the default of `get`, instead of the invalid value.
+            // Compat: this copies a bug of etcdctl. Its error for `member list` does not name the invalid value, but
+            // `l`, which is the default of the same flag of `get`.
             // `call.path` starts with the root command, so its length is 2 for `get`, and 3 for `member list`.
             let is_member_list = call.path.len() > 2;
             let reported = if is_member_list { "l" } else { invalid };
@@ -210,7 +211,7 @@ pub(crate) async fn del(call: &mut Call) -> Result<(), Exit> {
     call.show(&response)
 }
 
-/// Returns the request of `del`, and a warning if a second argument makes it delete a range without `--range`.
+/// Returns the request of `del`. Also returns a warning if the user has given a range end without `--range`.
 pub(super) fn delete_request(
     call: &Call,
 ) -> Result<(pb::DeleteRangeRequest, Option<String>), Exit> {

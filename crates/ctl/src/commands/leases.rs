@@ -75,9 +75,11 @@ pub(crate) async fn keep_alive(call: &mut Call) -> Result<(), Exit> {
 /// The pause after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Renews a lease until the server no longer finds it, or a renewal fails. After an error with an unknown outcome, such
-/// as a timeout, retries until the TTL of the last successful renewal has passed. Any error of the first renewal is
-/// returned at once, because no TTL is known yet.
+/// Renews a lease until the server no longer finds it.
+///
+/// A renewal with an unknown outcome, such as a timeout, is retried until the TTL of the last successful renewal has
+/// passed. Then its error is returned. Other errors are returned at once. The first renewal is never retried, because
+/// no TTL is known yet.
 async fn renew_until_expired(call: &mut Call, client: &Client, id: i64) -> Result<(), Exit> {
     let mut expires_at = Instant::now();
     loop {
@@ -142,9 +144,9 @@ mod tests {
         ] {
             let failure = Outcome::Fail(EtcdError::PermissionDenied);
             test_server.server.set_next_outcome(method, failure);
-            let ended = test_server.run(words, "");
+            let output = test_server.run(words, "");
             let error = "Error: etcdserver: permission denied\n";
-            assert_eq!((ended.code, &*ended.errors), (2, error), "{words:?}");
+            assert_eq!((output.code, &*output.errors), (2, error), "{words:?}");
         }
     }
 
@@ -176,8 +178,8 @@ mod tests {
             }
             let (mut call, _) = crate::testing::call("lease keep-alive 7");
             let client = connect(&server);
-            let ended = timeout(2 * MINUTE, renew_until_expired(&mut call, &client, 7)).await;
-            let error = ended.expect("the renewals stop").expect_err("the lease is lost");
+            let result = timeout(2 * MINUTE, renew_until_expired(&mut call, &client, 7)).await;
+            let error = result.expect("the renewals stop").expect_err("the lease is lost");
             assert_eq!(error.code, 2, "{error:?}");
             let sent: Vec<LeaseKeepAliveRequest> = server.requests("LeaseKeepAlive");
             assert_eq!(sent.len(), 2, "{outcome:?}");

@@ -136,7 +136,7 @@ const fn short_code_table() -> [u16; 1 << SHORT_BITS] {
         let mut offset = 0;
         while offset < code.count[len as usize] {
             let symbol = code.sorted[(code.shorter_codes[len as usize] + offset) as usize];
-            // The code has an entry for each value of the bits that follow it.
+            // Any bits can follow this symbol's code in the input, so fill all entries whose index starts with it.
             let following_bits = SHORT_BITS - len;
             let mut index = (code.first[len as usize] + offset) << following_bits;
             let end = index + (1 << following_bits);

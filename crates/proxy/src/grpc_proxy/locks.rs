@@ -1,9 +1,9 @@
 //! etcd's lock and election services, restricted to the namespace of the proxy.
 //!
 //! etcd's proxy ignores its namespace for these services, which has two effects. A client receives the key of its lock,
-//! but cannot read that key through the proxy. And it can read keys outside its namespace, by requesting the leader of
-//! an election with their prefix as its name. So this proxy adds its prefix to the names and keys in requests, and
-//! removes it from responses.
+//! but cannot read that key through the proxy. A client can also read keys outside the namespace: a `Leader` request
+//! for the election `x` returns the oldest key that starts with `x/`. So this proxy adds the namespace as a prefix to
+//! the names and keys in requests, and removes it from responses.
 
 use super::call::{self, Sent, member_gone};
 use super::members::Members;
@@ -118,7 +118,7 @@ impl Call<'_> {
         Q: Message + Default,
         A: Message + Default,
     {
-        let Call { members, request, mut to, .. } = self;
+        let Call { members, request, to: mut responder, .. } = self;
         let (mut head, body) = request.into_parts();
         // The prefix changes the length of the message.
         head.headers.remove(header::CONTENT_LENGTH);
@@ -129,15 +129,15 @@ impl Call<'_> {
         head.headers.remove("grpc-encoding");
         let mut message: Q = match messages.one().await {
             Ok(message) => message,
-            Err(status) => return messages::respond(to, Err(status)).await,
+            Err(status) => return messages::respond(responder, Err(status)).await,
         };
         convert_request(&mut message);
         // `false`: the headers do not end the stream, because the message follows.
         let sent = call::send(members, head, false).await;
-        // `_call` counts the call as active until this function returns, so that the proxy pings the member.
-        let Sent { response, mut body, call: _call } = match sent {
+        // `_activity_guard` counts the call as active until this function returns, so that the proxy pings the member.
+        let Sent { response, mut body, call: _activity_guard } = match sent {
             Ok(sent) => sent,
-            Err(status) => return messages::reject(&mut to, &status),
+            Err(status) => return messages::reject(&mut responder, &status),
         };
         // An error can be ignored here: if the member has disconnected, `response` fails below.
         drop(body.send_data(frame(&message), true));
@@ -145,15 +145,16 @@ impl Call<'_> {
             response = response => response,
             // The client has canceled the call. Returning cancels it at the member too. Otherwise,
             // the client could acquire a lock without knowing it.
-            _ = poll_fn(|context| to.poll_reset(context)) => return,
+            _ = poll_fn(|context| responder.poll_reset(context)) => return,
         };
         let Ok(response) = response else {
-            return messages::reject(&mut to, &member_gone());
+            return messages::reject(&mut responder, &member_gone());
         };
         let (head, body) = response.into_parts();
         let is_end_stream = body.is_end_stream();
         let mut responses = Messages::new(&head.headers, body);
-        let Ok(mut stream) = to.send_response(Response::from_parts(head, ()), is_end_stream) else {
+        let Ok(mut stream) = responder.send_response(Response::from_parts(head, ()), is_end_stream)
+        else {
             return;
         };
         // A response with only headers already contains the status.

@@ -35,7 +35,7 @@ pub(super) struct Buffer {
     /// Whether changes are rejected now.
     is_rejecting: AtomicBool,
     /// The number of lines that were lost since the start, for metrics.
-    lost: AtomicU64,
+    lost_total: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -44,8 +44,8 @@ struct State {
     lines: Vec<u8>,
     /// Formats the fields with which each line starts: the time and the member.
     line_start: LineStart,
-    /// The number of lines that were lost since the last line was added.
-    lost: u64,
+    /// The number of lines that were lost since the last line was added. The next `lost` line reports them.
+    lost_unreported: u64,
     /// The error of the last write; `None` if it succeeded.
     error: Option<String>,
     is_closed: bool,
@@ -54,7 +54,7 @@ struct State {
 impl State {
     fn new(member: &str) -> Self {
         let line_start = LineStart::new(member);
-        Self { lines: Vec::new(), line_start, lost: 0, error: None, is_closed: false }
+        Self { lines: Vec::new(), line_start, lost_unreported: 0, error: None, is_closed: false }
     }
 
     fn add_line(&mut self, fill: impl FnOnce(&mut Fields<'_>)) {
@@ -75,8 +75,8 @@ impl State {
     }
 }
 
-/// The importance of a line, which decides whether a full buffer drops it if `rejects_on_error` is set. Without that
-/// setting, a full buffer drops every line.
+/// The importance of a line. If `rejects_on_error` is set, a full buffer drops only new lines of low importance.
+/// Otherwise, it drops all new lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Importance {
     /// The start or stop of the member, or a client's change that has or may have taken effect. Never dropped if
@@ -94,7 +94,7 @@ impl Buffer {
             changed: Condvar::new(),
             rejects_on_error,
             is_rejecting: AtomicBool::new(false),
-            lost: AtomicU64::new(0),
+            lost_total: AtomicU64::new(0),
         }
     }
 
@@ -116,13 +116,14 @@ impl Buffer {
         if old_len >= max {
             self.is_rejecting.store(self.rejects_on_error, Ordering::Relaxed);
             if importance == Importance::Low || !self.rejects_on_error {
-                state.lost += 1;
-                self.lost.fetch_add(1, Ordering::Relaxed);
+                state.lost_unreported += 1;
+                self.lost_total.fetch_add(1, Ordering::Relaxed);
                 return;
             }
         }
-        if state.lost > 0 {
-            let lost = i64::try_from(std::mem::take(&mut state.lost)).unwrap_or(i64::MAX);
+        if state.lost_unreported > 0 {
+            let lost =
+                i64::try_from(std::mem::take(&mut state.lost_unreported)).unwrap_or(i64::MAX);
             state.add_line(|fields| {
                 fields.text("event", "lost").number("lines", lost);
             });
@@ -135,7 +136,7 @@ impl Buffer {
     }
 
     /// Returns an error while changes are rejected: `rejects_on_error` is set, and the last write has failed or the
-    /// buffer is full.
+    /// buffer is full. A full buffer is noticed only when a further line is added, or a write ends.
     pub(super) fn check(&self) -> Result<(), Status> {
         if !self.is_rejecting.load(Ordering::Relaxed) {
             return Ok(());
@@ -149,15 +150,17 @@ impl Buffer {
 
     /// Returns the number of lines that were lost since the start.
     pub(super) fn lost(&self) -> u64 {
-        self.lost.load(Ordering::Relaxed)
+        self.lost_total.load(Ordering::Relaxed)
     }
 
-    /// Waits until lines must be written, and moves them to `lines`. If `lines` still contains the rest of a failed
-    /// write, only waits until the retry is due, and leaves newer lines in the buffer. Returns false if the buffer is
-    /// closed and there are no more lines.
-    pub(super) fn take(&self, lines: &mut Vec<u8>) -> bool {
+    /// Waits until lines must be written, and moves them to `batch`. Returns false if the buffer is closed and there
+    /// are no more lines.
+    ///
+    /// If `batch` still contains the rest of a failed write, this function waits until the retry is due, and moves
+    /// nothing. Newer lines stay in the buffer.
+    pub(super) fn take(&self, batch: &mut Vec<u8>) -> bool {
         let mut state = self.lock();
-        if lines.is_empty() {
+        if batch.is_empty() {
             let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed;
             state = self.changed.wait_while(state, is_idle).unwrap_or_else(PoisonError::into_inner);
         }
@@ -166,11 +169,11 @@ impl Buffer {
             let waited = self.changed.wait_timeout(state, time);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        if lines.is_empty() {
-            std::mem::swap(lines, &mut state.lines);
+        if batch.is_empty() {
+            std::mem::swap(batch, &mut state.lines);
             self.update_rejection(&state);
         }
-        !lines.is_empty()
+        !batch.is_empty()
     }
 
     /// Removes and returns the waiting lines, without waiting for the write period.
@@ -194,7 +197,8 @@ impl Buffer {
         self.is_rejecting.store(is_rejecting, Ordering::Relaxed);
     }
 
-    /// Adds the `stop` line. Lines that are added later are ignored.
+    /// Adds the `stop` line. Lines that are added later are ignored. Without `rejects_on_error`, a full buffer drops
+    /// the `stop` line too.
     pub(super) fn close(&self) {
         let mut state = self.lock();
         if !state.is_closed {

@@ -41,8 +41,8 @@ impl<'a> UserAndKey<'a> {
     }
 }
 
-/// Returns the content of the first field of a message, which must be length-delimited, and the other fields. Returns
-/// `None` if the message does not start with `tag`.
+/// Splits a message into the content of its first field and the remaining fields. `tag` must be the tag of a
+/// length-delimited field. Returns `None` if the message does not start with `tag`, or if the field is incomplete.
 fn split_field<const N: usize>(message: &[u8], tag: [u8; N]) -> Option<(&[u8], &[u8])> {
     let mut message = message.strip_prefix(&tag)?;
     let len = decode_varint(&mut message).ok()?;

@@ -41,6 +41,7 @@ pub(crate) fn decode(path: &Path, file: &[u8]) -> Result<raftpb::Snapshot> {
         found,
     };
     let malformed = |what: &str| corrupt(0, "a snapshot envelope", what.to_owned());
+    // `Fields` rejects fields that are repeated or out of order.
     let mut fields = Fields::new(file);
     let mut crc = 0;
     let mut data = 0..0;

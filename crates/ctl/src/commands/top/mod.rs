@@ -1,9 +1,10 @@
-//! `top`: shows which clients, prefixes and users cause the load of the members. The load estimates their work: a put
-//! of a small value counts as 1. A figure is a rate per second, such as the load or the number of reads.
+//! `top`: shows which clients, prefixes and users cause the load of the members. The load is an estimate of the work
+//! that the members do, in which a put of a small value counts as 1. The load, the reads and the other numbers are
+//! shown as rates per second.
 //!
-//! The module `members` requests the figures, `rows` adds them up, and `prefixes` merges prefixes with little load into
-//! their parents. `table` formats the result, and `live` updates it on a terminal. `lease` implements `top --lease`,
-//! which lists the clients of a lease instead.
+//! The module `members` requests the rates, `rows` adds them up, and `prefixes` merges prefixes with little load into
+//! their parents. `figures` defines the columns, `table` formats the result, and `live` updates it on a terminal.
+//! `lease` implements `top --lease`, which lists the clients of a lease instead.
 
 mod figures;
 mod lease;
@@ -31,7 +32,7 @@ use rows::Snapshot;
 use std::time::Duration;
 use table::Table;
 
-/// The shortest time between two updates. The figures of a shorter period would be too inaccurate.
+/// The shortest time between two updates. The rates of a shorter period would be too inaccurate.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The longest period that members accept.
@@ -114,31 +115,31 @@ pub(crate) async fn top(call: &mut Call) -> Result<(), Exit> {
     once(call, &members, options, terminal).await
 }
 
-/// Prints the load of one interval. Fails if no member returns its figures.
+/// Prints the load of one interval. Fails if no member returns its rates.
 async fn once(
     call: &mut Call,
-    members: &[(String, Client)],
+    member_clients: &[(String, Client)],
     options: Options,
     terminal: Option<Size>,
 ) -> Result<(), Exit> {
     let Options { group, sort, interval, limit } = options;
-    let replies = all_replies(members, group, interval).await;
-    let snapshot = Snapshot::new(group, sort, &replies);
-    // `snapshot.members` counts the members that have returned figures. JSON is printed even if there are none, because
-    // it includes the errors.
-    if snapshot.members > 0 || call.is_format(Format::Json) {
+    let replies = all_replies(member_clients, group, interval).await;
+    let load = Snapshot::new(group, sort, &replies);
+    // `load.members` is the number of members that have returned rates. JSON is printed even if it is 0, because the
+    // JSON includes the errors.
+    if load.members > 0 || call.is_format(Format::Json) {
         let width = terminal.map(|size| size.columns);
-        call.show(&Table { snapshot: &snapshot, group, sort, limit, width })?;
+        call.show(&Table { snapshot: &load, group, sort, limit, width })?;
     }
     if !call.is_format(Format::Json) {
-        if snapshot.members > 0 && snapshot.rows.is_empty() {
+        if load.members > 0 && load.rows.is_empty() {
             call.io.print_error(&format!("Note: {}", no_rows_text(group)));
         }
-        for (endpoint, why) in &snapshot.missing {
+        for (endpoint, why) in &load.missing {
             call.io.print_error(&message_text(&format!("Note: {endpoint}: {why}")));
         }
     }
-    match snapshot.members {
+    match load.members {
         0 => Err(Exit::error("no member returned usage statistics")),
         _ => Ok(()),
     }

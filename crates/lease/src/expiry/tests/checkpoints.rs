@@ -3,6 +3,10 @@
 //!
 //! `s` and `ms` create times, and `lease(id, ttl)` creates a lease. The 9 in `due_checkpoints` is the maximum number of
 //! results. `left_after` returns the time that the next leader gives a lease with a term checkpoint.
+//!
+//! If a lease was granted or renewed in the current term, its first term checkpoint is due after half of its TTL.
+//! Otherwise, it is due 500 ms after the start of the term, unless there are many leases (`SPREAD_FROM`). `leader_of`
+//! creates leases of an earlier term.
 
 use super::*;
 
@@ -11,7 +15,9 @@ const TERMS: Terms = Terms { current: 5, previous: 3 };
 /// The terms after the next election.
 const NEXT: Terms = Terms { current: 6, previous: 5 };
 
-/// The interval of etcd's checkpoints is 300 s. A lease of at most 300 s gets a term checkpoint after half of its time.
+/// The interval of etcd's checkpoints is 300 s, so a lease of at most 300 s gets a term checkpoint instead. That
+/// checkpoint is due after half of the TTL, because the lease is granted in the current term.
+///
 /// Each row has the TTL, the time of the first checkpoint, and the recorded seconds (`None` for a term checkpoint).
 #[test]
 fn only_leases_longer_than_the_interval_get_etcds_checkpoints() {
@@ -22,17 +28,17 @@ fn only_leases_longer_than_the_interval_get_etcds_checkpoints() {
         expiry.grant(lease(1, ttl), s(0));
         assert_eq!(expiry.next_checkpoint(), Some(at), "{ttl}");
         let due = expiry.due_checkpoints(at, 9);
-        let [(1, remaining_ttl)] = due[..] else { panic!("{ttl}: {due:?}") };
+        let [(1, checkpoint)] = due[..] else { panic!("{ttl}: {due:?}") };
         match recorded {
-            Some(recorded) => assert_eq!(remaining_ttl, recorded),
-            // A term checkpoint contains the other half of the time.
-            None => assert_eq!(left_after(remaining_ttl, NEXT), at),
+            Some(recorded) => assert_eq!(checkpoint, recorded),
+            // A term checkpoint encodes the term and the other half of the TTL. `left_after` decodes it.
+            None => assert_eq!(left_after(checkpoint, NEXT), at),
         }
     }
 }
 
 /// Two members lead in turn. A lease whose client has failed needs a checkpoint in each term, or it would never expire.
-/// So a grant or a renewal in term 5 does not count in term 7, where both leases get a checkpoint after 500 ms.
+/// So a grant or a renewal in term 5 must not delay the first checkpoint of term 7: it is due after 500 ms.
 #[test]
 fn renewals_of_an_earlier_term_do_not_delay_the_first_checkpoint() {
     let mut expiry = leader_of(TERMS, [lease(1, 60)]);
@@ -55,25 +61,27 @@ fn a_checkpoint_after_a_renewal_does_not_subtract_the_extension() {
     assert_eq!(expiry.remaining(2, s(0)), Ok(TimeToLive { granted: 10, remaining: 13 }));
     assert_eq!(expiry.renew(2, s(1)), Ok(Renewal::Renewed(10)));
     let due = expiry.due_checkpoints(s(6), 9);
-    let [(1, _), (2, remaining_ttl)] = due[..] else { panic!("{due:?}") };
-    assert_eq!(left_after(remaining_ttl, NEXT), s(5));
+    let [(1, _), (2, checkpoint)] = due[..] else { panic!("{due:?}") };
+    assert_eq!(left_after(checkpoint, NEXT), s(5));
 }
 
-/// A renewal that must first remove a checkpoint also ends the extension. It moves the deadline to 6 s + 10 s, so 2 s
-/// remain at 14 s.
+/// A lease's checkpoint must be removed before a renewal, because the next leader would otherwise use the old, shorter
+/// time. The attempt that returns `RemoveCheckpointFirst` already ends the extension. It moves the deadline to
+/// 6 s + 10 s, so 2 s remain at 14 s.
 #[test]
 fn a_checkpoint_after_a_checkpoint_removal_does_not_subtract_the_extension() {
     let _limits = (SPREAD_FROM.set(1), EXPIRING_PER_SECOND_MAX.set(1));
     let mut expiry = leader_of(TERMS, [lease(1, 10), lease(2, 10)]);
-    for (id, remaining_ttl) in expiry.due_checkpoints(s(5), 9) {
-        expiry.checkpoint_applied(id, remaining_ttl, s(5));
+    for (id, checkpoint) in expiry.due_checkpoints(s(5), 9) {
+        expiry.checkpoint_applied(id, checkpoint, s(5));
     }
     assert_eq!(expiry.renew(2, s(6)), Ok(Renewal::RemoveCheckpointFirst));
-    // The client does not wait for the removal, and does not renew the lease again.
+    // Normally, `renew` is called again after the removal, which also ends the extension. The test omits that call, as
+    // if the client had disconnected, so that it checks the effect of the first attempt alone.
     expiry.checkpoint_applied(2, 0, s(7));
     let due = expiry.due_checkpoints(s(14), 9);
-    let [(2, remaining_ttl)] = due[..] else { panic!("{due:?}") };
-    assert_eq!(left_after(remaining_ttl, NEXT), s(2));
+    let [(2, checkpoint)] = due[..] else { panic!("{due:?}") };
+    assert_eq!(left_after(checkpoint, NEXT), s(2));
 }
 
 /// The last checkpoint of the earlier term may not have entered the log.

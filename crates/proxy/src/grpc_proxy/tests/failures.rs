@@ -1,4 +1,5 @@
-//! Tests of clients and members that disconnect or send invalid data.
+//! Tests of clients and members that disconnect or send invalid data. The last tests cover the health check with
+//! authentication, requests that a leasing proxy rejects, and the log of connection errors.
 
 use super::*;
 use crate::grpc_proxy::accept::accept;
@@ -81,7 +82,8 @@ pub(super) async fn call(proxy: &Arc<Proxy>, path: &str, data: &[u8]) -> (Bytes,
     read(response).await
 }
 
-/// Returns a proxy in front of `server`. An empty `namespace` means that the proxy has none.
+/// Returns a proxy in front of `server` whose namespace setting is `namespace`. Tests pass `""` to get a proxy without
+/// a namespace.
 pub(super) fn with_namespace(server: &FakeServer, namespace: &str) -> Arc<Proxy> {
     proxy(dial(server), |proxy| proxy.keys.namespace = namespace.to_owned())
 }
@@ -103,6 +105,7 @@ async fn malformed_requests_are_rejected() {
         ] {
             let (_, status) = call(&proxy, path, data).await;
             if path == watch && data.is_empty() {
+                // A watch stream that ends without any request is valid.
                 assert_eq!(status.code, grpc::Code::Ok, "a client may request no watch");
                 continue;
             }
@@ -140,7 +143,8 @@ async fn clients_with_a_namespace_receive_the_errors_of_the_members() {
     }
     let error = stream.next().await.expect_err("the request has an empty key");
     assert!(matches!(error, Error::Refused(EtcdError::EmptyKey)), "{error}");
-    // Election messages without the field `leader` contain no name or key to which the namespace applies.
+    // In a `CampaignResponse` and a `ResignRequest`, the namespace applies only to the field `leader`. If that field is
+    // missing, the proxy forwards the message unchanged.
     let empty = CampaignResponse::default();
     server.set_next_outcome("Campaign", Outcome::message(&empty));
     let response: CampaignResponse =
@@ -206,13 +210,13 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
     };
     for namespace in ["", "ns/"] {
         let server = FakeServer::default();
-        let server_proxy = with_namespace(&server, namespace);
+        let proxy_to_fake = with_namespace(&server, namespace);
         // The member closes the connection when it receives the call.
         server.set_next_outcome("Lock", Outcome::LoseRequest);
-        let (_, status) = call(&server_proxy, LOCK, &frame(&LockRequest::default())).await;
+        let (_, status) = call(&proxy_to_fake, LOCK, &frame(&LockRequest::default())).await;
         assert!(is_member_gone(&status), "{namespace:?}: {status:?}");
         server.stop();
-        let (_, status) = call(&server_proxy, LOCK, &frame(&LockRequest::default())).await;
+        let (_, status) = call(&proxy_to_fake, LOCK, &frame(&LockRequest::default())).await;
         assert_eq!(status.code, grpc::Code::Unavailable, "{namespace:?}: {status:?}");
         for disconnects in [true, false] {
             let part = frame(&LeaderResponse::default());
@@ -222,6 +226,7 @@ async fn calls_are_unavailable_after_their_member_has_disconnected() {
                 tokio::spawn(incomplete_member(far, sent.clone(), disconnects));
                 near
             };
+            // The member behind this proxy is `incomplete_member`, not `server`.
             let proxy = proxy(dial, |proxy| proxy.keys.namespace = namespace.to_owned());
             if namespace.is_empty() && !disconnects {
                 // The proxy forwards the response as it is, and the client notices that the status is missing.

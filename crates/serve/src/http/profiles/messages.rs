@@ -121,8 +121,8 @@ impl StringTable {
     }
 }
 
-/// Encodes the samples that a profiler has collected during a run of length `time`.
-pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
+/// Encodes the samples that a profiler has collected during a run of length `duration`.
+pub(super) fn encode(report: &Report, duration: Duration) -> Vec<u8> {
     let mut strings = StringTable::default();
     // The format requires an empty string at the start of the table.
     strings.index_of("");
@@ -180,7 +180,7 @@ pub(super) fn encode(report: &Report, time: Duration) -> Vec<u8> {
         function: functions,
         string_table: strings.all,
         time_nanos: nanos(start_time),
-        duration_nanos: nanos(time),
+        duration_nanos: nanos(duration),
         period_type: Some(cpu),
         period,
     };
