@@ -35,12 +35,13 @@ pub struct Client(Arc<Inner>);
 struct Inner {
     config: Config,
     caller: Caller,
+    /// Multiplexes all watches of the client on one stream.
     watches: Hub,
     renewals: Renewals,
-    /// The client that started the task `follow_members`, which stops when that client is dropped. A client from
-    /// [`Client::with_token`] uses the same endpoints, and keeps the task running with this reference. `None` in all
-    /// other clients, and without `Config::sync_every`.
-    endpoint_updater: Option<Client>,
+    /// The original client, if this client comes from [`Client::with_token`] and `Config::sync_every` was called. Both
+    /// clients share their endpoints, which the task `follow_members` updates. That task stops when the original client
+    /// is dropped, so this reference keeps it running.
+    sync_task_owner: Option<Client>,
 }
 
 impl Client {
@@ -56,6 +57,7 @@ impl Client {
     pub(crate) fn new(config: Config) -> Result<Client> {
         let caller = Caller::new(&config)?;
         let client = Client::from_parts(config, caller, None);
+        // `sync_interval` is the value that the builder method `Config::sync_every` has set.
         if let Some(interval) = client.0.config.sync_interval {
             let runtime = tokio::runtime::Handle::try_current().map_err(|_| {
                 Error::Invalid("with `sync_every`, connect within a Tokio runtime".to_owned())
@@ -66,10 +68,10 @@ impl Client {
     }
 
     /// Creates a client without a task that updates the endpoints.
-    fn from_parts(config: Config, caller: Caller, endpoint_updater: Option<Client>) -> Client {
+    fn from_parts(config: Config, caller: Caller, sync_task_owner: Option<Client>) -> Client {
         let watches = Hub::new(caller.clone());
         let renewals = Renewals::new(caller.clone());
-        Client(Arc::new(Inner { config, caller, watches, renewals, endpoint_updater }))
+        Client(Arc::new(Inner { config, caller, watches, renewals, sync_task_owner }))
     }
 
     pub(crate) fn caller(&self) -> &Caller {
@@ -151,9 +153,9 @@ impl Client {
         let caller = self.0.caller.with_login(&config)?;
         // The new client refers to the client whose task updates the endpoints, which need not be `self`. If it always
         // referred to `self`, the chain of clients would grow with each new token.
-        let updater = self.0.endpoint_updater.as_ref().unwrap_or(self);
-        let endpoint_updater = config.sync_interval.is_some().then(|| updater.clone());
-        Ok(Client::from_parts(config, caller, endpoint_updater))
+        let owner = self.0.sync_task_owner.as_ref().unwrap_or(self);
+        let sync_task_owner = config.sync_interval.is_some().then(|| owner.clone());
+        Ok(Client::from_parts(config, caller, sync_task_owner))
     }
 
     /// Returns a client with the same settings and a single endpoint, for requests about one member, such as

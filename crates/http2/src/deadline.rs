@@ -13,7 +13,8 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     heap: BinaryHeap<Reverse<(Instant, Key)>>,
-    /// Number of deadlines that belong to open calls. A call can have several.
+    /// Number of deadlines that belong to open calls. A call can have two: one for the client's timeout, and one for
+    /// sending a response in parts.
     live: usize,
 }
 
@@ -40,8 +41,8 @@ impl Deadlines {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
 
-    /// Removes a deadline that has expired, and returns its call. The call can have ended already. If
-    /// it is open, the caller ends it, and calls [`Deadlines::release_deadline`].
+    /// Removes a deadline that has expired, and returns its call. The call can have ended already. If it is open, the
+    /// caller ends it, and calls [`Deadlines::release_deadline`] for this deadline and for any other of that call.
     pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<Key> {
         if self.next()? > now {
             return None;
@@ -50,9 +51,11 @@ impl Deadlines {
     }
 }
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
-    /// Maximum number by which the deadlines of ended calls (stale deadlines) may outnumber the deadlines of open
-    /// calls. A lower limit would make a connection with few open calls search the whole heap more often.
+    /// Allowance for stale deadlines, which belong to ended calls. A connection keeps one stale deadline for each
+    /// deadline of an open call, plus this number. If it has more, it removes all stale deadlines. A lower limit would
+    /// make a connection with few open calls search the whole heap more often.
     pub(crate) const STALE_DEADLINES_MAX: usize = 64, random_min 1;
 }
 

@@ -18,6 +18,9 @@ pub trait ResponseMessage: Send + 'static {
 /// A message that is produced in parts while the client reads it. Only the part that is being sent
 /// is in memory, so a large message needs no more memory than a small one.
 ///
+/// The length of the whole message is passed to `Responder::send_in_parts` together with this value. The message ends
+/// when its parts have reached that length.
+///
 /// The connection's task calls [`Parts::next`] after the previous part was sent. Connections share
 /// a limited number of permits to produce a part ([`crate::Turns`]), so `next` must not block for
 /// long. The task drops this value after the last part, or as soon as the call has ended. If a

@@ -26,7 +26,7 @@ impl Turns {
         Self(Arc::new(Semaphore::new(turns_max)))
     }
 
-    /// Waits for a turn.
+    /// Acquires a turn, like `Semaphore::acquire`: waits until one is free. Dropping the result releases it.
     ///
     /// # Panics
     /// Never: the semaphore is not closed.

@@ -20,12 +20,12 @@ pub(crate) struct Transfer {
 
 impl Transfer {
     pub(crate) fn sending(raft: &Arc<dyn Raft>, peer: u64) -> Self {
-        let end_event = |took, good| Traffic::SnapshotSent { took, good };
+        let end_event = |took, succeeded| Traffic::SnapshotSent { took, good: succeeded };
         Self::begin(raft, peer, Traffic::SnapshotSending, end_event)
     }
 
     pub(crate) fn receiving(raft: &Arc<dyn Raft>, peer: u64) -> Self {
-        let end_event = |took, good| Traffic::SnapshotReceived { took, good };
+        let end_event = |took, succeeded| Traffic::SnapshotReceived { took, good: succeeded };
         Self::begin(raft, peer, Traffic::SnapshotReceiving, end_event)
     }
 
@@ -35,6 +35,7 @@ impl Transfer {
         start_event: Traffic,
         end_event: fn(Duration, bool) -> Traffic,
     ) -> Self {
+        // `note` records an event in the metrics.
         raft.note(peer, start_event);
         Self {
             raft: Arc::clone(raft),

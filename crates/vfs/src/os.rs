@@ -62,6 +62,7 @@ impl Fs for OsFs {
         Ok(names)
     }
 
+    // `clippy.toml` bans `std::fs::rename` in favour of this function, which also syncs the directories.
     #[expect(clippy::disallowed_methods, reason = "this is the durable rename the ban points to")]
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         fs::rename(from, to).map_err(|e| Error::new(Operation::Rename, from, e))?;
@@ -119,6 +120,7 @@ struct OsFile {
     is_locked: AtomicBool,
 }
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Bytes of free disk space that `allocate` leaves unreserved, so that writes to files without reserved space can
     /// still succeed.
@@ -227,8 +229,8 @@ impl File for OsFile {
         if len == 0 {
             return Ok(());
         }
-        // Check the free space first. A `fallocate` that fails would use all free space for a
-        // moment, and writes to other files would fail.
+        // Check the available space of the disk (`free_bytes`) first. A `fallocate` that fails would use all of it for
+        // a moment, and writes to other files would fail.
         let missing = len.saturating_sub(self.len()?);
         if free::free_bytes(&self.file).is_ok_and(|free_bytes| !may_reserve(missing, free_bytes)) {
             return Err(self.failed(Operation::Allocate, Errno::ENOSPC));
@@ -269,6 +271,7 @@ impl File for OsFile {
         })
     }
 
+    /// Releases the disk space of a large, removed file in the background (`os/free.rs`).
     fn free(&self) {
         free::free(&self.file);
     }

@@ -46,15 +46,16 @@ pub struct Options {
 /// etcd's `SegmentSizeBytes`.
 pub const SEGMENT_BYTES: u64 = LOG_SEGMENT_BYTES.in_release();
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Size of a log segment in bytes, as in etcd. A starting member opens all segments that it needs at once, so
     /// smaller segments would need more file descriptors.
     const LOG_SEGMENT_BYTES: u64 = 64_000_000, random_min 64 << 10;
-    /// After a failure to create the next log segment, the log tries again once it has written the size of a segment
-    /// divided by this number. A higher number would mean more attempts, which slow down writes on a full disk.
+    /// Divisor for the delay after a failure to create the next log segment. With 16, the log tries again after it has
+    /// grown by 1/16 of a segment. A higher number would mean more attempts, which slow down writes on a full disk.
     const SEGMENT_RETRY_PARTS: u64 = 16, random_min 1;
-    /// Number of bytes after the end of the log that are checked when the log is opened. If one is not zero, the
-    /// segment is copied to a `.broken` file. In either case, all bytes after the end are then erased.
+    /// Number of bytes after the last record that are checked for trailing data when the log is opened. If one is not
+    /// zero, the segment is copied to a `.broken` file. In either case, all bytes after the record are then erased.
     const LOG_REMAINS_BYTES: usize = 256 << 10, random_min 1;
 }
 
@@ -107,10 +108,10 @@ pub struct Locked {
 }
 
 impl Locked {
-    /// Reads the log and opens it for appending, like [`Wal::open`]. The caller has already applied the entries up to
-    /// `applied`. To save memory, the oldest of these are returned without their data if the data of all entries
-    /// exceeds `REPLAYED_BYTES_MAX`. Small entries and configuration changes keep their data. The third value is the
-    /// index up to which data can be missing.
+    /// Reads the log and opens it for appending, like [`Wal::open`]. Returns the log, its contents, and the index up to
+    /// which entries can lack their data. If the entries have more than `REPLAYED_BYTES_MAX` bytes of data, the oldest
+    /// ones lose their data to save memory. This affects only entries up to `applied`, which the caller has already
+    /// applied. Small entries and configuration changes always keep their data.
     ///
     /// # Errors
     /// The same as [`Wal::open`], except [`Error::Locked`].
@@ -125,7 +126,7 @@ impl Locked {
         let last_entry = contents.entries.last().filter(|entry| entry.index() == last_index);
         let last_term = last_entry.map_or(0, Entry::term);
         let tail = &segments[segments.len() - 1];
-        if has_remains(&*tail.file, offset)? {
+        if has_trailing_data(&*tail.file, offset)? {
             let path = tail.name.path(&dir);
             tracing::warn!(path = %path.display(), offset, "found data after the end of the log");
             keep_copy(&*fs, &dir, &path, &*tail.file)?;
@@ -196,7 +197,7 @@ impl Wal {
 
     /// Opens the log in `dir` for appending, and returns its contents after the snapshot `start`. `start` is one of
     /// [`crate::valid_snapshot_entries`], or index 0 and term 0 for the start of the log. All segments from there on
-    /// are locked. Remains of torn writes after the end of the log are overwritten with zeros.
+    /// are locked. Data that torn writes have left after the last record is erased.
     ///
     /// # Errors
     /// After [`Error::Torn`], the caller should call [`crate::repair`] and try again. [`Error::Locked`] means that a
@@ -268,6 +269,7 @@ impl Wal {
     }
 
     /// Writes all staged data at once, syncs it if `sync` is true, and starts a new segment if the current one is full.
+    /// This is a commit of the write buffer, as in group commit. It is unrelated to raft's commit index.
     ///
     /// # Errors
     /// [`Error::Disk`], which is final.
@@ -475,7 +477,8 @@ impl Wal {
         if self.prepared.is_some() {
             return Ok(());
         }
-        // Do not reuse the name of the file that was renamed last, which can still be open elsewhere.
+        // The names alternate as in etcd, which prepares a file while the previous one still has its temporary name.
+        // Here, the previous file is already renamed, so both names are free.
         let path = self.dir.join(format!("{}.tmp", self.prepared_count % 2));
         let file = create_locked_file(&*self.fs, &path)?;
         match reservation {
@@ -538,8 +541,7 @@ enum Reservation {
 }
 
 fn create_locked_file(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
-    // If a crash interrupted an earlier cut, the file exists and can contain the first records of a segment. So it is
-    // truncated.
+    // Truncate the file: if a crash interrupted a cut, it exists and can contain the first records of a segment.
     let file = fs.open(path, OpenMode::Truncate)?;
     segment::lock(&*file, path)?;
     Ok(file)
@@ -572,16 +574,16 @@ fn remove_old_temporary_dir(fs: &dyn Fs, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns true if there are bytes other than zeros shortly after the end of the log. They are remains of writes that a
-/// power failure interrupted, or records after a sector that the disk has lost.
-fn has_remains(file: &dyn File, offset: u64) -> Result<bool> {
+/// Returns true if there are bytes other than zeros shortly after the end of the log. They come from writes that a
+/// power failure interrupted, or are records after a sector that the disk has lost.
+fn has_trailing_data(file: &dyn File, offset: u64) -> Result<bool> {
     let mut next = vec![0; LOG_REMAINS_BYTES.get()];
     let read = file.read_at(&mut next, offset)?;
     Ok(next[..read].iter().any(|byte| *byte != 0))
 }
 
-/// Overwrites the remains of torn writes after `offset` with zeros, and reserves the space of a whole segment. Without
-/// the zeros, a reader that reaches the end of newer records would decode the remains as records. Unlike etcd, this
+/// Erases the data after `offset`: truncates the file there, and reserves the space of a whole segment, which reads as
+/// zeros. A reader would otherwise decode the data of torn writes as records that follow newer ones. Unlike etcd, this
 /// syncs at once. Otherwise, the old bytes could reappear after another crash, directly after a new torn record, and be
 /// read as the rest of that record.
 fn zero_after(file: &dyn File, offset: u64, segment_bytes: u64) -> Result<()> {

@@ -6,20 +6,26 @@ use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// Dimensions in pixels. `SQUARE` is the side of a square, and `ROW_GAP` the space between two rows of charts.
+// All dimensions are in pixels.
+
+/// The side of a square.
 const SQUARE: f64 = 46.0;
 const LEFT_MARGIN: f64 = 70.0;
 const TOP_MARGIN: f64 = 70.0;
+/// The space between two rows of charts.
 const ROW_GAP: f64 = 60.0;
 const HEADING_WIDTH: f64 = 230.0;
 
 /// The number of charts in a row, if no tables are compared.
 const CHARTS_PER_ROW: usize = 4;
 
-/// Colours as `[red, green, blue]`. The first two are for charts of rates, and the others for charts of changes. People
-/// with colour blindness can distinguish them.
+// Colours are `[red, green, blue]`. People with colour blindness can distinguish them.
+
+// Colours for charts of rates.
 const LOW_RATE: [f64; 3] = [237.0, 246.0, 251.0];
 const HIGH_RATE: [f64; 3] = [8.0, 64.0, 129.0];
+
+// Colours for charts of changes.
 const DECREASE: [f64; 3] = [179.0, 88.0, 6.0];
 const UNCHANGED: [f64; 3] = [250.0, 250.0, 250.0];
 const INCREASE: [f64; 3] = [33.0, 102.0, 172.0];
@@ -33,7 +39,8 @@ struct Chart {
     is_change: bool,
 }
 
-/// Draws the operations per second as an SVG image. `operation` is 0 for reads and 1 for writes.
+/// Draws the operations per second as an SVG image. `operation` is an index into the rates of a cell, which are
+/// `[reads, writes]`: 0 draws the reads, and 1 the writes.
 ///
 /// `tables` has one or two tables. With two, also draws the change from the first to the second. If `zero_centered` is
 /// set, a change of zero is white. Otherwise, the colours range from the lowest to the highest change in the chart.

@@ -41,7 +41,7 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
                         consistency: Consistency::L,
                         rw_ratio: *ratio,
                     };
-                    // Runs the load of `txn-mixed` on new connections, and adds `[reads, writes]` per second.
+                    // Runs the load of `txn-mixed` on new connections. The result is `[reads, writes]` per second.
                     rates.push(txn::measure_mixed_rates(
                         Bench::start("rw-heatmaps", &common)?,
                         &mixed,
@@ -49,6 +49,7 @@ pub(super) fn run(common: &Common, flags: &RwHeatmaps) -> Result<Table> {
                 }
                 let (connections, value_size) = (*connections as u64, *value_size as u64);
                 let cell = Cell { ratio: *ratio, connections, value_size, rates };
+                // `mean(0)` is the mean rate of reads, and `mean(1)` is the mean rate of writes.
                 println!(
                     "{} of {combinations}: {ratio:.4} reads per write, {connections} connections, values of \
                      {value_size} bytes: {:.0} reads and {:.0} writes per second",

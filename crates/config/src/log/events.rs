@@ -45,8 +45,8 @@ impl Subscriber for Events {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        // The hint must be the most detailed level of any target. `HEADER_FIELDS` has that level: it starts with
-        // `quorate`, so it has at least the configured level.
+        // The hint must be the most detailed level of any target. No target is more detailed than the one for header
+        // fields, `quorate_http2::header_fields`: it has the configured level like all of Quorate's targets, or trace.
         Some(self.max_level(http2::HEADER_FIELDS))
     }
 

@@ -83,7 +83,9 @@ pub struct RotatingFile {
     file: File,
     /// The size of `file`.
     bytes: u64,
-    /// Whether the file is empty or ends with a line break. `append` keeps this up to date, and `write` does not.
+    /// Whether the file is empty or ends with a line break. Only the methods in `rotate/append.rs` use this field, for
+    /// the audit log. `write`, for the server's log, neither reads nor updates it. So a file must be written either
+    /// with `append` or with `write`, never with both.
     ends_with_line: bool,
     /// Wakes the thread that compresses and removes rotated files. The thread exits when this is dropped.
     cleaner: SyncSender<()>,

@@ -28,7 +28,7 @@ pub(super) static REVERT: Command = Command::leaf(
      command changes nothing and fails.",
 )
 .examples(&[
-    "revert greeting # undoes the last change; a second revert undoes the first one",
+    "revert greeting # undoes the last change; a second revert restores that change",
     "revert greeting 7 # restores the value at revision 7",
 ])
 .only_in_quorate();

@@ -114,7 +114,8 @@ impl FakeStore {
         self.change(|state| state.failure = Some(error));
     }
 
-    /// Waits until watches have found no new event and blocked `count` times in total, since the store was created.
+    /// Waits until `count` waits have started since the store was created. A watch starts a wait each time it finds no
+    /// new event, so one watch can count several times.
     pub async fn wait_for_idle_watches(&self, count: usize) {
         let mut waits = self.0.waits.subscribe();
         waits.wait_for(|waits| *waits >= count).await.unwrap();

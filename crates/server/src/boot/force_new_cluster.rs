@@ -8,9 +8,11 @@
 //! This is not safe while other members run: they have the same cluster id, and may have acknowledged entries that this
 //! member never received.
 //!
-//! Source: etcd `server/etcdserver/bootstrap.go: bootstrapWALFromSnapshot`. Compat: in etcd, a learner that is listed
-//! in a snapshot remains a member, and a learner that is started with this flag does not become a voter. Quorate
-//! removes the former and promotes the latter.
+//! Source: etcd `server/etcdserver/bootstrap.go: bootstrapWALFromSnapshot`.
+//!
+//! Compat: Quorate differs from etcd for learners.
+//! - If another member is a learner, Quorate removes it. etcd keeps it if a snapshot lists it.
+//! - If this member is a learner, Quorate promotes it to a voter. etcd does not.
 
 use crate::{Config, Fatal};
 use apply::StateMachine;
@@ -148,6 +150,8 @@ mod tests {
             let data = Some(change(kind, id, Bytes::new()).encode_to_vec().into());
             Entry { data, ..Entry::default() }
         });
+        // The first entry is a copy of `changes[7]`, which removes this member. Its index is `applied`, so `members_at`
+        // must ignore it. The invalid entry and the eight changes follow.
         let entries: Vec<Entry> = (applied..)
             .zip([changes[7].clone(), invalid].into_iter().chain(changes))
             .map(|(index, entry)| Entry {
@@ -157,8 +161,7 @@ mod tests {
             })
             .collect();
         single.member.with_machine(|machine| {
-            // The entry at `applied` would remove this member, but counts as already applied. The invalid entry and the
-            // eight changes follow. So `applied + 8` excludes only the last change, which removes this member.
+            // `applied + 8` excludes only the last change, which removes this member.
             let members = members_at(machine, &entries, applied + 8);
             assert_eq!(members, BTreeMap::from([(own, false), (3, false), (4, true)]));
             let members = members_at(machine, &entries, applied + 9);

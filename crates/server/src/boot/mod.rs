@@ -6,8 +6,10 @@ pub(crate) mod dirs;
 pub(crate) mod etcd_directory;
 pub(crate) mod force_new_cluster;
 pub(crate) mod initial_members;
+// Replaces the store with a database that another member sent.
 pub(crate) mod install;
 pub(crate) mod join;
 pub(crate) mod peer_urls;
 pub(crate) mod recover;
+// Renames the directories of a member that was removed from its cluster.
 pub(crate) mod removed_data;

@@ -2,8 +2,9 @@
 //! changes between the two. Reads see the live state. A sync makes the pending changes durable, and a simulated crash
 //! keeps a random part of them.
 //!
-//! Invariant: the live state is the durable state plus the pending changes, except for files that
-//! [`File::free`](crate::File::free) has emptied.
+//! Invariant: the live state is the durable state plus the pending changes. The exception is a removed file after
+//! [`File::free`](crate::File::free), which releases the file's space: its live content is then empty, but its durable
+//! content and its pending changes stay, because a crash can undo the removal.
 
 use super::SECTOR_BYTES;
 use super::random::Random;
@@ -25,7 +26,7 @@ pub(super) struct Disk {
     /// Number of counted operations, see [`super::MemFs::operations`].
     pub(super) operations: u64,
     pub(super) fault: Fault,
-    /// False if all attempts to lock a file fail.
+    /// Whether the file system supports locks. If not, all attempts to lock a file fail.
     pub(super) has_locks: bool,
     /// Operations on files that `MemFs::recorded` has not returned yet; `None` if no recording is active.
     pub(super) recording: Option<Vec<FileAccess>>,
@@ -156,11 +157,11 @@ pub(super) enum Node {
 }
 
 impl Node {
-    /// Returns the node after a crash. `odds` / 256 is the probability that a pending change reaches the disk.
-    pub(super) fn after_crash(&self, odds: usize, random: &mut Random) -> Self {
+    /// Returns the node after a crash. `chance` / 256 is the probability that a pending change reaches the disk.
+    pub(super) fn after_crash(&self, chance: usize, random: &mut Random) -> Self {
         match self {
-            Self::File(file) => Self::File(file.after_crash(odds, random)),
-            Self::Dir(dir) => Self::Dir(dir.after_crash(odds, random)),
+            Self::File(file) => Self::File(file.after_crash(chance, random)),
+            Self::Dir(dir) => Self::Dir(dir.after_crash(chance, random)),
         }
     }
 
@@ -210,21 +211,21 @@ impl FileNode {
     }
 
     /// Returns the file after a crash. Each sector that a pending write touches reaches the disk with the probability
-    /// `odds` / 256. The whole sector is then stored as it was right after that write, so it includes earlier pending
+    /// `chance` / 256. The whole sector is then stored as it was right after that write, so it includes earlier pending
     /// changes of the sector. A change of the length reaches the disk with the same probability.
-    pub(super) fn after_crash(&self, odds: usize, random: &mut Random) -> Self {
+    pub(super) fn after_crash(&self, chance: usize, random: &mut Random) -> Self {
         let mut on_disk = self.durable.clone();
         let mut in_memory = self.durable.clone();
         for change in &self.pending {
             change.apply(&mut in_memory);
             match change {
-                Change::SetLen(len) if random.happens(odds) => on_disk.resize(*len, 0),
+                Change::SetLen(len) if random.happens(chance) => on_disk.resize(*len, 0),
                 Change::SetLen(_) => {}
                 Change::Write(offset, bytes) => {
                     let first = offset / SECTOR_BYTES;
                     let end = (offset + bytes.len()).div_ceil(SECTOR_BYTES);
                     for at in (first..end).map(|sector| sector * SECTOR_BYTES) {
-                        if random.happens(odds) {
+                        if random.happens(chance) {
                             write(
                                 &mut on_disk,
                                 at,
@@ -287,9 +288,9 @@ impl DirNode {
     }
 
     /// Returns the directory after a crash. It has all changes up to some point, and none after it.
-    pub(super) fn after_crash(&self, odds: usize, random: &mut Random) -> Self {
+    pub(super) fn after_crash(&self, chance: usize, random: &mut Random) -> Self {
         let mut entries = self.durable.clone();
-        for change in self.pending.iter().take_while(|_| random.happens(odds)) {
+        for change in self.pending.iter().take_while(|_| random.happens(chance)) {
             change.apply(&mut entries);
         }
         Self::synced(entries)

@@ -15,6 +15,7 @@ use grpc::{Code, Status};
 use mvcc::{KeyRanges, PageLimits, Read as _, SearchQuery, SearchText};
 use std::sync::Arc;
 
+// `random_min` is the lowest value that tests with random limits use (crate `limits`).
 limits::limit! {
     /// Maximum size in bytes of the text of a search. Each key is compared with each word of the text, so a search with
     /// thousands of words would delay other large reads for a long time.
@@ -91,10 +92,11 @@ impl Search {
         let ReadResult { view, result: step, bytes, share } = reading.await?;
         let searched_in_step = u64::try_from(step.searched).unwrap_or_default();
         let (query, _) = &*self.query_and_ranges;
-        // Add the step to the usage statistics.
+        // `count` records the keys and bytes of this step in the usage statistics.
         self.reader.count(&query.prefix, searched_in_step, bytes);
         if let Some(share) = &share {
-            // The response is ready. From now on, the budget may close the connection if its client does not read.
+            // The response is ready, so the client must now read it. If it reads nothing while other responses wait for
+            // memory, the server closes its connection to release the share (`budget.rs`).
             share.mark_prepared();
         }
         self.share = share;

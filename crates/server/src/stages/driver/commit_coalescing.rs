@@ -19,7 +19,8 @@ use std::collections::VecDeque;
 pub(super) struct CommitCoalescing {
     /// Term and vote of the last hard state that was submitted to the log. The write may still be in progress.
     term_and_vote: (u64, u64),
-    /// The last hard state, if the log lacks its commit index.
+    /// The hard state of a skipped append, with a commit index that is not yet submitted to the log. `None` if the
+    /// latest commit index was submitted.
     unwritten: Option<HardState>,
     /// The responses of skipped appends, each with the value that `completed` must reach before they are delivered.
     responses: VecDeque<(u64, Vec<Message>)>,
@@ -36,7 +37,8 @@ impl CommitCoalescing {
     }
 
     /// Accepts an append from raft, and returns it for the log. Returns `None` to skip an append that has no entries,
-    /// no snapshot, and no new term or vote. A returned append that had no hard state gets the unwritten one.
+    /// no snapshot, and no new term or vote. The hard state of a skipped append is kept, and is added to the next
+    /// returned append unless that append has its own.
     pub(super) fn filter(&mut self, mut append: Message) -> Option<Message> {
         // Raft sets `term` only in appends that carry a hard state.
         let state = append.term.map(|_| HardState {
