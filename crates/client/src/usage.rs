@@ -5,6 +5,7 @@ use crate::method::Method;
 use crate::{Client, Result};
 use api::quoratepb as pb;
 
+// These calls only read, so they are safe to retry (`repeatable`).
 const ACTIVITY: Method = Method::repeatable("/quoratepb.Usage/Activity");
 const LEASE_CLIENTS: Method = Method::repeatable("/quoratepb.Usage/LeaseClients");
 const STORAGE: Method = Method::repeatable("/quoratepb.Usage/Storage");

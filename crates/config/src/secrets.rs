@@ -34,7 +34,7 @@ pub(crate) fn redact<'a>(flag: &str, value: &'a str) -> Cow<'a, str> {
             };
             value.split(',').enumerate().map(option).collect::<Vec<_>>().join(",").into()
         }
-        _ => hide_user_info(value),
+        _ => hide_user_info_ignoring_quotes(value),
     }
 }
 
@@ -54,7 +54,7 @@ pub fn redact_args(args: impl IntoIterator<Item = OsString>) -> Vec<String> {
                 let value_start = arg.len() - value.len();
                 format!("{}{}", &arg[..value_start], redact(name, value))
             }
-            _ => hide_user_info(&arg).into_owned(),
+            _ => hide_user_info_ignoring_quotes(&arg).into_owned(),
         };
         if is_flag {
             pending_flag = SECRET_FLAGS.into_iter().find(|secret| *secret == name);
@@ -75,10 +75,10 @@ const SECRET_FLAGS: [&str; 5] = [
 
 /// Replaces the names and passwords in the URLs of a text: `http://name:password@host` becomes `http://(hidden)@host`.
 ///
-/// A password can contain any character, so `http://h:1/a b@c` can have the password `1/a b`. A URL that may have a
-/// password is therefore hidden up to the last `@` of the text. If the URL is in double quotes, only the text up to the
-/// closing quote counts, so JSON stays valid. Pass unrelated texts separately, so that no more than necessary is
-/// hidden.
+/// A password can contain any character. For example, `http://a:1/x y@b` looks like a URL with the host `a` and the
+/// port 1, but can also mean the user `a`, the password `1/x y` and the host `b`. A URL that may have a password is
+/// therefore hidden up to the last `@` of the text. If the URL is in double quotes, only the text up to the closing
+/// quote counts, so JSON stays valid. Pass unrelated texts separately, so that no more than necessary is hidden.
 #[must_use]
 pub fn without_user_info(text: &str) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
@@ -92,10 +92,10 @@ pub fn without_user_info(text: &str) -> Cow<'_, str> {
         if !is_quoted && part.contains("://") {
             break;
         }
-        redacted.push_str(&hide_user_info(part));
+        redacted.push_str(&hide_user_info_ignoring_quotes(part));
         (rest, is_quoted) = (after, !is_quoted);
     }
-    redacted.push_str(&hide_user_info(rest));
+    redacted.push_str(&hide_user_info_ignoring_quotes(rest));
     redacted.into()
 }
 
@@ -112,7 +112,7 @@ fn find_unescaped_quote(text: &str) -> Option<usize> {
 }
 
 /// Replaces the user information in the URLs of a text. Unlike in `without_user_info`, a quote does not end a URL.
-fn hide_user_info(text: &str) -> Cow<'_, str> {
+fn hide_user_info_ignoring_quotes(text: &str) -> Cow<'_, str> {
     let Some(last_at) = text.rfind('@') else { return text.into() };
     let (mut rest, end) = text.split_at(last_at + 1);
     let mut redacted = String::new();

@@ -6,13 +6,16 @@
 //!
 //! A term checkpoint is stored in etcd's lease checkpoint, as a negative `remaining_ttl` that contains the term and the
 //! remaining milliseconds: `-(term << MILLIS_BITS | millis)`. Members that run etcd store this number, but ignore
-//! it and give the lease its full time. They must not receive a positive number: without the feature gate
-//! `LeaseCheckpoint` they never remove it, and each renewal would then extend the lease only by the recorded time.
+//! it and give the lease its full time. A positive number would be harmful: etcd uses it instead of the lease's full
+//! time, also for renewals. Without the feature gate `LeaseCheckpoint`, etcd never removes the number, so every later
+//! renewal would be too short.
 //!
-//! Invariant: a term checkpoint is only valid for the next leader after the one that wrote it. So a leader only has to
-//! remove its own term checkpoint of a lease before it renews the lease, and it does this through the log. A leader
-//! that runs etcd renews leases without removing term checkpoints. This is safe: an earlier leader wrote these
-//! checkpoints, so the successor of the etcd leader ignores them.
+//! Invariant: a term checkpoint is valid only for the next leader after the one that wrote it. A new leader knows the
+//! term of its predecessor from the last log entry before its own term (`Terms::previous`).
+//!
+//! Before a leader renews a lease, it removes its own term checkpoint of that lease with a log entry. It need not
+//! remove the checkpoints of earlier leaders, because its successor ignores them. For the same reason, it is safe that
+//! a leader that runs etcd renews leases without removing any term checkpoint.
 
 use std::time::Duration;
 

@@ -17,8 +17,8 @@ pub struct Downgrade {
     pub target: Option<Version>,
 }
 
-/// The error if the target of the current downgrade is not allowed. Members check a target before they propose a
-/// downgrade, so this error is not expected.
+/// The target version of the current downgrade is not allowed. Members check a target before they propose a downgrade,
+/// so this error is not expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid downgrade target")]
 pub struct InvalidDowngradeTarget;

@@ -70,7 +70,8 @@ pub fn parse_v2_store(json: &[u8]) -> Result<Cluster, Error> {
     let mut members = Vec::new();
     for (id, node) in children_of("members") {
         let id = id_of(id)?;
-        // Each of the two leaves has some fields of the member as JSON. `parse_context` accepts missing fields.
+        // Each of the two leaves has some fields of the member as JSON. The `context` of a raft `ConfChange` has the
+        // same format, so its parser is used here. That parser accepts missing fields.
         let parse_leaf = |name: &str| {
             let json =
                 text(node, &format!("/Children/{name}/Value")).unwrap_or_else(|| "{}".to_owned());

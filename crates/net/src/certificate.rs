@@ -31,7 +31,8 @@ pub(crate) struct Certificate {
     /// The names of the subject and of the issuer, in DER.
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
-    /// The last common name of the subject; empty if there is none.
+    /// The last common name of the subject. It is empty if there is none, or if its string type is not supported
+    /// (such as `T61String` and `BMPString`).
     pub(crate) common_name: String,
     /// The serial number without leading zeros.
     pub(crate) serial: Vec<u8>,
@@ -48,7 +49,7 @@ pub(crate) struct Certificate {
     pub(crate) purposes: Option<Purposes>,
     pub(crate) dns_names: Vec<String>,
     pub(crate) ip_addresses: Vec<IpAddr>,
-    /// Whether the certificate restricts the names in the certificates that it issues.
+    /// Whether the certificate has name constraints, which restrict the names in the certificates that it issues.
     pub(crate) has_constraints: bool,
     /// Whether the certificate has a critical extension that is not supported here.
     pub(crate) unhandled_critical: bool,
@@ -190,7 +191,8 @@ fn parse_ip(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 16]>::try_from(bytes).ok().map(|bytes| IpAddr::from(bytes).to_canonical())
 }
 
-/// PEM block types that contain a certificate. The block of a DER file has an empty type.
+/// The labels of PEM blocks that contain a certificate. The empty label is for a DER file, which `pem_blocks` returns
+/// as a single block without a label.
 const CERTIFICATE_LABELS: [&str; 3] = ["CERTIFICATE", "X509 CERTIFICATE", ""];
 
 /// Returns the certificates in a file, at least one.

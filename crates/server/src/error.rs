@@ -10,8 +10,8 @@ pub enum Error {
     /// An error of the client API.
     #[error(transparent)]
     Api(#[from] api::Error),
-    /// An error that etcd's client API does not define. As from etcd, clients receive the text with the gRPC code
-    /// `Unknown`.
+    /// An error that etcd's client API does not define. Clients receive the text with the gRPC code `Unknown`, which
+    /// etcd also uses for such errors.
     #[error("{0}")]
     Other(String),
 }
@@ -50,7 +50,7 @@ pub enum Fatal {
     /// The content of the store is invalid.
     #[error("stored state")]
     Restore(#[from] apply::RestoreError),
-    /// A database in etcd's format is invalid.
+    /// A database file in etcd's format, also called an *image*, is invalid.
     #[error("database {path}")]
     Image {
         /// The file.
@@ -77,7 +77,7 @@ pub enum Fatal {
         /// The error, and how to correct it.
         reason: String,
     },
-    /// A part of the data directory is missing, or does not match the other parts.
+    /// The member has lost a part of its data directory, or one part does not match the others.
     #[error(
         "{path}: {reason}. If the cluster has other members, replace this one: `etcdctl member \
          remove`, `etcdctl member add`, then start it with an empty data directory and \
@@ -96,7 +96,8 @@ pub enum Fatal {
         /// The member's id, in hexadecimal.
         member: String,
     },
-    /// The member has already run in this cluster, but its data directory has no log.
+    /// The member has lost its whole log, and so its votes: the cluster reports that the member has run before, but its
+    /// data directory has no log.
     #[error(
         "member {id:x} has already been bootstrapped, but {path} contains no log: without the votes \
          and entries that it has acknowledged, the member could cause a loss of data, so it cannot \

@@ -23,7 +23,7 @@ pub(crate) fn run(mut bench: Bench, flags: &Put) -> Result<()> {
     let requests = flags.total.div_ceil(flags.batch);
     let mut compactions =
         Compactions { delta: flags.compact_index_delta, compacting: HashSet::new() };
-    // The second argument of `Call::new` is an index into this array.
+    // Each request selects its recorder by an index into this array: 0 for `Puts`, and 1 for `Compactions`.
     let mut recorders = [bench.recorder("put"), bench.recorder("compact")];
     let mut groups = vec![bench.group(&mut puts, requests, flags.rate)];
     let has_compactions = !flags.compact_interval.is_zero();
@@ -38,10 +38,11 @@ pub(crate) fn run(mut bench: Bench, flags: &Put) -> Result<()> {
         });
     }
     let run_length = bench.run_length();
-    // The compactions have no total, so the run ends when group 0, which sends the puts, is complete.
+    // `length` is the condition that ends the run. With `Length::Totals`, each group must complete its `total` number
+    // of operations. The compactions have no total, so wait only for group 0, which sends the puts.
     let length = match run_length.length {
         Length::Totals => Length::Group(0),
-        length => length,
+        other => other,
     };
     let outcome = bench.run(&mut groups, RunLength { length, ..run_length }, &mut recorders)?;
     for recorder in &recorders[..if has_compactions { 2 } else { 1 }] {

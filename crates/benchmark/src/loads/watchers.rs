@@ -43,8 +43,8 @@ struct NewStream {
 /// number, starting at 0. `recorder` receives the latency of each creation. Returns the number of watch events that
 /// have arrived before the function returns. These events are discarded.
 ///
-/// The streams stay open. Their tokens, which identify them in the events of the connection pool, start at
-/// [`FIRST_STREAM_TOKEN`].
+/// The streams stay open. The connection pool identifies each stream by a number, its token. The tokens of these
+/// streams start at [`FIRST_STREAM_TOKEN`].
 pub(crate) fn create(
     bench: &mut Bench,
     layout: WatcherLayout,
@@ -71,7 +71,7 @@ pub(crate) fn create(
             watch_events: 0,
         });
     }
-    // The messages and ends of gRPC calls. These are not watch events.
+    // A call event is a received message or the end of a gRPC call. One message can contain many watch events.
     let mut call_events = Events::default();
     while streams.iter().any(|stream| stream.created < layout.per_stream) {
         pool.flush();
@@ -100,6 +100,7 @@ pub(crate) fn create(
                             pool.send(state.stream, &next_request());
                         }
                     }
+                    // Only calls that discard their messages report a byte count. Watch streams keep their messages.
                     EventKind::Counted(_) => {}
                     EventKind::Ended(Ok(())) => bail!("the server ended a watch stream"),
                     EventKind::Ended(Err(error)) => bail!("a watch stream failed: {error}"),

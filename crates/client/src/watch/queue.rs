@@ -13,9 +13,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
-    /// Maximum bytes of events that are added to the queue of a watch without the queue becoming empty. If this is
-    /// exceeded, the hub cancels the watch at the server until the reader has emptied the queue.
+    /// Maximum bytes of events in the queue of a watch. Events that were read still count until the queue is empty.
+    /// Above this limit, the hub cancels the watch at the server until the reader has emptied the queue.
     pub(super) const UNREAD_EVENTS_BYTES: usize = 64 << 20, random_min 1;
 }
 
@@ -43,7 +44,7 @@ struct State {
     started: bool,
     responses: VecDeque<WatchResponse>,
     /// The size of all responses that were added since the queue was last empty.
-    unread_bytes: usize,
+    bytes_since_empty: usize,
     /// The hub has canceled the watch until the queue is empty.
     paused: bool,
     /// The error that has ended the watch. The reader receives it after the remaining responses.
@@ -84,9 +85,9 @@ impl ResponseQueue {
     /// Adds a response. `bytes` is its size, which counts towards [`UNREAD_EVENTS_BYTES`].
     pub(super) fn push(&self, response: WatchResponse, bytes: usize) -> Push {
         self.update(|state| {
-            state.unread_bytes += bytes;
+            state.bytes_since_empty += bytes;
             state.responses.push_back(response);
-            state.paused = state.unread_bytes > UNREAD_EVENTS_BYTES.get();
+            state.paused = state.bytes_since_empty > UNREAD_EVENTS_BYTES.get();
             if state.paused { Push::Full } else { Push::Queued }
         })
     }
@@ -141,7 +142,7 @@ impl Reader {
             return Poll::Pending;
         };
         if state.responses.is_empty() {
-            state.unread_bytes = 0;
+            state.bytes_since_empty = 0;
             if std::mem::take(&mut state.paused) {
                 self.commands.push(Command::Resume(self.number));
             }

@@ -36,7 +36,7 @@ pub struct KeyEntry {
     /// Number of times that the key was put since its creation, or 0 for a deletion.
     pub version: i64,
     /// Size of the value in bytes, or 0 for a deletion. It is derived from the length of the record, which includes the
-    /// lease id. So for a key with a lease, it is up to 12 bytes too high.
+    /// lease id. So for a key with a lease, it is up to 11 bytes too high.
     pub value_bytes: u64,
     /// True for a deletion.
     pub is_deleted: bool,
@@ -95,6 +95,7 @@ impl KeyEntry {
         let value_bytes = if item.is_tombstone() { 0 } else { value_bytes(&key, item) };
         Self {
             create_revision: item.create_revision(),
+            // The main revision is the revision of the transaction.
             mod_revision: item.main(),
             version: item.version(),
             value_bytes,
@@ -109,11 +110,12 @@ impl KeyEntry {
 fn value_bytes(key: &[u8], item: &Item) -> u64 {
     // The record is a protobuf `KeyValue`. The index contains all its fields except the value and the lease.
     let known_bytes = key_value(key, item).encoded_len();
-    // `value_len` is the size of the whole `KeyValue`. The remaining bytes are the field of the value (a tag of 1 byte,
-    // the length as a varint, and the value itself), and the field of the lease, if there is one.
+    // The remaining bytes are the field of the value (a tag of 1 byte, the length as a varint, and the value itself),
+    // and the field of the lease, if there is one. `Location::value_len` is the size of the whole `KeyValue`.
     let remaining = item.location().value_len().saturating_sub(known_bytes) as u64;
     let varint_bytes = |number: u64| u64::from((64 - (number | 1).leading_zeros()).div_ceil(7));
     // The varint encodes the length that is being computed. `remaining - 2` estimates it, as if the varint had 1 byte.
+    // So the result is 1 too low for a few lengths just below those that need a longer varint, such as 16,383.
     remaining.saturating_sub(1 + varint_bytes(remaining.saturating_sub(2)))
 }
 
@@ -165,7 +167,7 @@ impl<'a> Selection<'a> {
             if !self.with_deleted {
                 return self.index.visit_live(range, self.at, &mut skip, &mut take);
             }
-            // With `since` 0, the index skips no keys because of their age.
+            // The second argument lets the index skip keys that have not changed since a revision. 0 visits all keys.
             self.index.visit(range, 0, |key, history| {
                 // A compaction removes the deletions before its revision, one key after another. Hide all of them, so
                 // that the result does not depend on how far a running compaction has progressed.

@@ -36,18 +36,18 @@ pub(crate) struct StageClock {
     /// The duration in nanoseconds above which a write is slow.
     threshold: AtomicU64,
     /// For each batch of proposals, the id of its last request, and the time on the member's clock when raft received
-    /// the batch.
+    /// the batch. The member's clock is `Shared::now`. It is independent of `origin`.
     proposals: Batches,
-    /// For each write to the log, the index of its last entry, and the duration of the write.
+    /// For each batch of entries that was appended to the log, its last index, and the duration of the append.
     log: Batches,
     /// The first index of the last applied batch. The apply stage completes the requests of a batch before it applies
-    /// the next one, so this is the batch of the write whose times are requested.
+    /// the next one, so this batch contains the request that is passed to `times`.
     applied_first: AtomicU64,
     /// The time that it took to apply this batch, in nanoseconds.
     apply_nanos: AtomicU64,
     /// The time at which applying this batch ended, in nanoseconds since `origin`.
     applied_at: AtomicU64,
-    /// The time at which this struct was created.
+    /// The time at which this struct was created. Only `applied_at` is relative to it.
     origin: Instant,
 }
 
@@ -110,9 +110,9 @@ impl StageClock {
         let applied_at = self.applied_at.load(Ordering::Relaxed);
         let response = part(nanos(self.origin.elapsed()).saturating_sub(applied_at));
         let apply = part(self.apply_nanos.load(Ordering::Relaxed));
-        // The entries of the applied batch can have reached the log in several writes. They were applied together, so
-        // all of them waited for the slowest of these writes. The last index of the batch is not recorded, so later
-        // writes to the log count too.
+        // The applied batch can span several appends to the log. Its entries were applied together, so all of them
+        // waited for the slowest of these appends. The result can be too high: the last index of the batch is not
+        // recorded, so the search also includes the appends of later entries.
         let log = part(self.log.longest_from(self.applied_first.load(Ordering::Relaxed)));
         StageTimes { queue, log, raft: Duration::from_nanos(rest), apply, response }
     }

@@ -21,7 +21,8 @@ static RENAME: Mutex<()> = Mutex::new(());
 
 impl Snapshotter {
     /// Receives the database of the snapshot at `index` from `reader`, and returns its size in bytes. If the database
-    /// for `index` already exists, it is kept, and the received copy is discarded.
+    /// for `index` already exists, it is kept, and the received copy is discarded. The content is not checked: if a
+    /// transfer is cut off, `reader` must return an error instead of the end of the input.
     ///
     /// # Errors
     /// [`Error::Receive`] if the reader fails, and [`Error::Disk`]. The temporary file is removed if possible.
@@ -105,6 +106,7 @@ impl Snapshotter {
     }
 }
 
+// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Bytes of a received database that are written at once. A higher limit would only use more memory.
     const DATABASE_COPY_BYTES: usize = 256 << 10, random_min 1;

@@ -1,5 +1,6 @@
-//! Appends many lines at once to a rotating file, for the audit log. Unlike [`RotatingFile::write`], `append` lets the
-//! caller continue without a loss after the disk was full, and notices that another program has renamed the file.
+//! Appends many lines at once to a rotating file, for the audit log. Unlike [`RotatingFile::write`], `append` returns
+//! how many bytes it wrote before an error. So if the disk was full, the caller can write the remaining bytes later,
+//! and no line is lost. `append` also notices that another program has renamed the file.
 
 use super::{RotatingFile, compressed_name, folder_prefix_suffix, open_file, rotated_files};
 use chrono::Local;
@@ -59,7 +60,8 @@ impl RotatingFile {
         (written, Ok(()))
     }
 
-    /// Returns true if the file is empty or ends with a line break. After a crash, it can end within a line.
+    /// Returns true if the file is empty or ends with a line break. After a crash, it can end within a line. If
+    /// `append` has opened a new file within a line, the result stays false until that line is complete.
     #[must_use]
     pub fn ends_with_line(&self) -> bool {
         self.ends_with_line
@@ -67,10 +69,10 @@ impl RotatingFile {
 
     /// Returns the last `count` bytes of this file or, if it is empty, of the newest rotated file. A compressed file is
     /// decompressed. Returns `None` if this file is empty and there is no rotated file. Returns an empty vector if
-    /// the compressed file is damaged.
+    /// the decompression fails, for example because the compressed file is damaged.
     ///
     /// # Errors
-    /// If the file cannot be read.
+    /// If a file cannot be opened, or an uncompressed file cannot be read.
     pub fn last_bytes(&self, count: usize) -> io::Result<Option<Vec<u8>>> {
         if self.bytes > 0 {
             return last_bytes(&self.path, count).map(Some);
@@ -90,8 +92,8 @@ impl RotatingFile {
     }
 
     /// Returns the number of bytes at the start of `lines` that belong in the current file: the whole lines that fit,
-    /// or 0 if a new file is needed. A line is never split between files. So the rest of an incomplete line, and the
-    /// first line of an empty file, belong in the current file even if they exceed the size limit.
+    /// or 0 if a new file is needed. The size limit never splits a line. So the rest of an incomplete line, and the
+    /// first line of an empty file, belong in the current file even if they exceed the limit.
     fn fitting_len(&self, lines: &[u8]) -> usize {
         let space = usize::try_from(self.rotation.max_bytes.saturating_sub(self.bytes));
         let space = space.unwrap_or(usize::MAX);
@@ -213,7 +215,8 @@ mod tests {
         let mut file = RotatingFile::open(&folder.path().join("a"), rotation(9))
             .expect("the file can be opened");
         let normal = std::mem::replace(&mut file.file, full);
-        // Within a line, `append` does not check before the write whether the file was moved, so it uses `/dev/full`.
+        // The handle no longer matches the path, so `append` would treat the file as moved, and open the path again.
+        // Pretend that a line is incomplete: `append` then skips that check, and writes to `/dev/full`.
         file.ends_with_line = false;
         let (written, result) = file.append(b"a\n");
         assert_eq!(

@@ -19,7 +19,8 @@ const FIRST_PERIOD_MAX: Duration = Duration::from_secs(1);
 
 const HELP: &str = "group by: c client, p prefix, u user   sort: < >   quit: q";
 
-/// Shows the load until the user quits with a key or a signal. `members` has each endpoint with a client for it.
+/// Shows the load until the user quits with a key or a signal. Each item of `members` is a pair: the endpoint of a
+/// member, and a client for that endpoint.
 pub(super) async fn run(
     call: &mut Call,
     members: Vec<(String, Client)>,

@@ -59,7 +59,7 @@ async fn a_message_of_4_gib_resets_its_stream() {
 }
 
 #[tokio::test]
-async fn a_message_in_parts_of_4_gib_resets_its_stream() {
+async fn a_message_of_4_gib_in_small_parts_resets_its_stream() {
     let mut client = Client::open(Options::default()).await;
     // The arguments of `request` are the length of the response, the size of its parts, and the offset of a failure.
     // An offset that equals the length means no failure.
@@ -69,8 +69,9 @@ async fn a_message_in_parts_of_4_gib_resets_its_stream() {
     assert_eq!(Reason(frames[0].number(0)), Reason::INTERNAL_ERROR);
 }
 
-/// Timeouts of `Duration::MAX` must neither expire nor overflow when they are added to a time. A message in parts gets
-/// extra time for its length. At a minimum rate of 1 byte per second, that extra time is not zero even for 100 bytes.
+/// Timeouts of `Duration::MAX` must neither expire nor overflow when they are added to a time. For a message in parts,
+/// the server also adds extra time to the timeout, depending on the length, and this sum must not overflow either. The
+/// test lowers the minimum rate to 1 byte per second, so that even 100 bytes get extra time.
 #[tokio::test(start_paused = true)]
 async fn all_timeouts_can_be_disabled() {
     let _limit = RESPONSE_BYTES_PER_SECOND_MIN.set(1);

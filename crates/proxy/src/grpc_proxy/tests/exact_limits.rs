@@ -14,6 +14,7 @@ const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// The opening timeout limits the wait for the first bytes of a new connection.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_sends_nothing_is_disconnected_at_the_opening_timeout() {
     let _limit = PROXY_OPENING_TIMEOUT.set(millis(70));
@@ -41,6 +42,7 @@ async fn health_and_metrics_requests_fail_at_their_timeouts() {
     server.pause();
     for (path, limit) in [("/health", 70), ("/metrics", 90)] {
         let start = Instant::now();
+        // `page` returns the proxy's response to an HTTP request.
         assert!(proxy.page(&Method::GET, path).await.status().is_server_error());
         assert_eq!(start.elapsed(), millis(limit), "{path}");
     }
