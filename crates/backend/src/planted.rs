@@ -3,7 +3,8 @@
 failpoint::planted_bugs! {
     cfg(feature = "planted-bugs"),
     pub enum Bug {
-        /// A rewritten file replaces the old ones before it is synced (etcd issue 14685).
+        /// The new file of a rewrite (`compact.rs`) replaces the old files before it is synced. A rewrite corresponds
+        /// to etcd's defragmentation. In etcd issue 14685, a crash during a defragmentation changed the revision.
         RewriteNotSynced,
     }
 }

@@ -27,8 +27,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 limits::limit! {
-    /// Time limit of the first renewal of a lease whose time to live is not known yet, as in etcd's clients. For
-    /// every lease, the client waits at most half of this time for the first response before it opens another stream.
+    /// Time limit of the first renewal of a lease whose time to live is not known yet, as in etcd's clients. Half
+    /// of this time is a second limit, which also applies if the time to live is known: if the first renewal of a lease
+    /// has no response by then, the client opens another stream.
     const FIRST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(5), random_min Duration::from_secs(2);
 
     /// Pause before renewals continue at the next member after a stream has ended. It is short compared with a time to
@@ -149,8 +150,8 @@ impl Renewals {
     /// start of the call.
     pub(crate) fn add_grant(&self, response: &LeaseGrantResponse, sent_at: Instant) {
         let time_to_live = Duration::from_secs(u64::try_from(response.ttl).unwrap_or_default());
-        // After a long call with retries, the lease may be much younger than `sent_at`, and the computed expiry would
-        // be too early. It is then not recorded.
+        // If the call was long because of retries, the server may have created the lease long after `sent_at`. The
+        // computed expiry would then be too early, so the grant is not recorded.
         if sent_at.elapsed() < time_to_live / 3 {
             let mut grants = self.grants();
             grants.truncate(GRANTS_MAX - 1);
@@ -188,8 +189,9 @@ impl Renewals {
 struct LeaseEntry {
     /// The channels to the [`KeepAlive`] values. The lease is renewed until all of them are closed.
     subscribers: Vec<watch::Sender<LeaseState>>,
-    /// The time of the next renewal. While a renewal has no response, the time at which another stream is opened.
-    next_renewal: Instant,
+    /// The time of the next attempt to renew the lease. If the previous attempt has no response by then, the client
+    /// opens another stream for the new attempt.
+    next_attempt: Instant,
     /// The time at which the lease counts as lost.
     deadline: Instant,
     /// Whether there was a response to a renewal.
@@ -253,7 +255,7 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
                     streams.remove(0);
                 }
                 streams.push(Stream { call, sent: HashMap::new() });
-                leases.schedule_all_now(&HashMap::new());
+                leases.schedule_all_now_except(&HashMap::new());
                 continue;
             }
             Event::Message(index, Ok(Some(response))) => {
@@ -263,7 +265,7 @@ async fn run(caller: Caller, commands: CommandQueue<Command>) {
                     // This stream works, so close the other streams. The responses on those are then lost, so renew all
                     // leases again, except those that wait for a response on this stream.
                     streams.clear();
-                    leases.schedule_all_now(&stream.sent);
+                    leases.schedule_all_now_except(&stream.sent);
                 }
                 streams.push(stream);
                 (opening, leases.needs_new_stream) = (None, false);
@@ -316,8 +318,8 @@ async fn next_message(streams: &mut [Stream]) -> (usize, Result<Option<LeaseKeep
 impl Leases {
     fn schedule(&mut self, lease: i64, next: Instant, deadline: Instant) {
         let entry = self.entries.get_mut(&lease).expect("only existing leases are renewed");
-        self.due.remove(&(entry.next_renewal.min(entry.deadline), lease));
-        (entry.next_renewal, entry.deadline) = (next, deadline);
+        self.due.remove(&(entry.next_attempt.min(entry.deadline), lease));
+        (entry.next_attempt, entry.deadline) = (next, deadline);
         self.due.insert((next.min(deadline), lease));
     }
 
@@ -338,7 +340,7 @@ impl Leases {
                 None => {
                     let entry = LeaseEntry {
                         subscribers: vec![subscriber],
-                        next_renewal: now,
+                        next_attempt: now,
                         deadline,
                         is_renewed: false,
                     };
@@ -358,7 +360,7 @@ impl Leases {
 
     fn remove(&mut self, lease: i64) -> Option<LeaseEntry> {
         let entry = self.entries.remove(&lease)?;
-        self.due.remove(&(entry.next_renewal.min(entry.deadline), lease));
+        self.due.remove(&(entry.next_attempt.min(entry.deadline), lease));
         Some(entry)
     }
 
@@ -395,7 +397,8 @@ impl Leases {
                     Entry::Vacant(entry) => {
                         entry.insert(now);
                         let frame = encode(&LeaseKeepAliveRequest { id: lease });
-                        // If sending fails, the stream has ended, and the next read returns the reason.
+                        // If sending fails, the stream has ended, and the next read returns the reason. The log line
+                        // reports only the attempt; `handle_response` processes the result.
                         let is_sent = frame.map(|frame| call.send(frame, false).is_ok());
                         tracing::trace!(lease, ?is_sent, "renewed a lease");
                     }
@@ -415,7 +418,7 @@ impl Leases {
     }
 
     /// Makes the renewal of all leases due now, except for those in `sent`, whose responses can still arrive.
-    fn schedule_all_now(&mut self, sent: &HashMap<i64, Instant>) {
+    fn schedule_all_now_except(&mut self, sent: &HashMap<i64, Instant>) {
         let now = Instant::now();
         let all = self.entries.iter().filter(|(lease, _)| !sent.contains_key(lease));
         let all: Vec<_> = all.map(|(lease, entry)| (*lease, entry.deadline)).collect();

@@ -15,7 +15,7 @@ const CONSOLE_FIELD: HeaderName = HeaderName::from_static("x-quorate-console");
 /// The rules for the requests of a port.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    /// The host names by which browsers may open the console, in lower case, in addition to `localhost` and IP addresses.
+    /// The host names by which browsers may open the console, in lower case, besides `localhost` and IP addresses.
     pub hosts: BTreeSet<String>,
     /// Whether the port uses TLS.
     pub secure: bool,
@@ -30,8 +30,8 @@ pub enum Rejection {
     OtherSite,
     /// The method of an API call is not `POST`.
     Method,
-    /// The console is closed for other machines, because authentication is disabled and `--console-allow-without-auth`
-    /// is not set.
+    /// The port is reachable from other machines, authentication is disabled, and `--console-allow-without-auth` is
+    /// not set.
     NoAuthentication,
 }
 

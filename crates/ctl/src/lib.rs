@@ -1,8 +1,9 @@
 //! `quoratectl`: a command line with all commands of etcdctl 3.7 and some more, built on the client in `crates/client`.
 //! It does not depend on the server's code.
 //!
-//! Under the name `etcdctl`, its output equals that of etcdctl byte for byte, with two exceptions: the help pages have
-//! their own text, and `tests/commands`, which runs both programs, lists a few differences with their reasons.
+//! Under the name `etcdctl`, its output equals that of etcdctl byte for byte, apart from a few differences. For
+//! example, the help pages have their own text, and lines that start with `Note:` replace the log lines of Go's client.
+//! The tests in `tests/commands` run both programs, and list the differences with their reasons.
 //!
 //! Other programs have their own tables of commands and run them with [`Program`] too: `quorateutl`, the proxies, and
 //! the sub-commands of `quorate`.
@@ -113,17 +114,17 @@ impl Program {
     /// Errors are not printed, as they would disturb the prompt.
     fn complete(
         self,
-        program: &'static str,
+        shown_name: &'static str,
         words: &[Vec<u8>],
         env: Vec<(String, String)>,
         mut io: Io,
     ) -> u8 {
-        let suggestions = commands::completion::complete(program, self.root, words);
-        let result = match commands::completion::command_with_key(program, self.root, words) {
+        let suggestions = commands::completion::complete(shown_name, self.root, words);
+        let result = match commands::completion::command_with_key(shown_name, self.root, words) {
             Some(parsed) if suggestions.is_empty() => {
                 io.errors = Box::new(std::io::sink());
                 let typed = words.last().map_or(&[][..], |word| word);
-                commands::complete_key(&mut Call::new(program, parsed, env, io), typed)
+                commands::complete_key(&mut Call::new(shown_name, parsed, env, io), typed)
             }
             _ => io.print(suggestions.iter().map(|line| format!("{line}\n")).collect::<String>()),
         };
@@ -144,31 +145,32 @@ impl Program {
         non_utf8_variables: Vec<String>,
         mut io: Io,
     ) -> u8 {
-        let program =
+        // The name that appears in messages. It also determines whether the program behaves like etcd's.
+        let shown_name =
             if command_line.program == self.etcd_name { self.etcd_name } else { self.name };
         let first_and_rest = command_line.words.split_first().map(|(word, rest)| (&word[..], rest));
         if let Some((COMPLETE, words)) = first_and_rest {
-            return self.complete(program, words, command_line.env, io);
+            return self.complete(shown_name, words, command_line.env, io);
         }
-        let result = match parse::parse(program, self.root, &command_line.words) {
+        let result = match parse::parse(shown_name, self.root, &command_line.words) {
             Parsed::Run(parsed) => {
                 parsed.warnings().iter().for_each(|text| io.print_error(&format!("Note: {text}")));
                 let run = parsed.path.last().and_then(|command| command.run);
-                let mut call = Call::new(program, parsed, command_line.env, io);
+                let mut call = Call::new(shown_name, parsed, command_line.env, io);
                 call.non_utf8_variables = non_utf8_variables;
                 let result = run.map_or(Ok(()), |run| run(&mut call));
                 io = call.io;
                 result
             }
-            Parsed::Help(path) => io.print(help::page(program, &path)),
+            Parsed::Help(path) => io.print(help::page(shown_name, &path)),
             Parsed::UnknownCommand(text) => {
-                Err(Exit::error(format!("{text}\nRun '{program} --help' for usage.")))
+                Err(Exit::error(format!("{text}\nRun '{shown_name} --help' for usage.")))
             }
-            Parsed::InvalidArguments(path, text) if command::is_etcd_program(program) => {
-                Err(Exit::error(format!("{text}\n{}", help::usage(program, &path))))
+            Parsed::InvalidArguments(path, text) if command::is_etcd_program(shown_name) => {
+                Err(Exit::error(format!("{text}\n{}", help::usage(shown_name, &path))))
             }
             Parsed::InvalidArguments(path, text) => {
-                let name = command::full_name(program, &path);
+                let name = command::full_name(shown_name, &path);
                 Err(Exit::error(format!(
                     "{text}\nRun '{name} --help' for the flags and arguments of the command."
                 )))

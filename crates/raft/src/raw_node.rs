@@ -55,13 +55,13 @@ impl<S: Storage> RawNode<S> {
     /// Starts a new cluster by appending the initial configuration to the empty log, as committed entries. All members
     /// must be started with the same `peers`, in the same order.
     ///
-    /// The peers are added one by one. A peer with the id 0 gets an entry, but does not become a member, because
-    /// membership changes ignore this id. The first peer must not have the id 0, because every configuration needs a
-    /// voter.
+    /// Each peer gets one entry, which adds it as a voter. Membership changes ignore the id 0, so a peer with this id
+    /// does not become a member.
     ///
     /// # Errors
     /// [`Error::Malformed`] if there are no peers or the log is not empty;
-    /// [`Error::Change`] if the peers do not form a valid configuration. After an error, the node is unchanged.
+    /// [`Error::Change`] if the first peer has the id 0, because the configuration after the first entry would have no
+    /// voter. After an error, the node is unchanged.
     pub fn bootstrap(&mut self, peers: &[Peer]) -> Result<(), Error> {
         if peers.is_empty() {
             return Err(Error::Malformed { what: "a bootstrap without peers" });
@@ -163,7 +163,8 @@ impl<S: Storage> RawNode<S> {
     /// # Errors
     /// [`Error::StepLocalMsg`] or [`Error::Malformed`] for a message that a correct peer does not send;
     /// [`Error::StepPeerNotFound`] for a response from a node that is not in the configuration;
-    /// [`Error::ProposalDropped`] for a proposal that cannot be accepted now. No error changes the node's state.
+    /// [`Error::ProposalDropped`] for a proposal that cannot be accepted now. After an error, the node is unchanged,
+    /// except that it adopts the higher term of a dropped proposal. A correct peer sends proposals without a term.
     pub fn step(&mut self, message: Message) -> Result<(), Error> {
         let kind = check_message(&message)?;
         let from_thread = is_local_target(message.from());
@@ -280,9 +281,9 @@ impl<S: Storage> RawNode<S> {
     ///
     /// A new leader can replace entries, and a later leader can append the same entries again. The response to their
     /// first write must not be mistaken for the response to their second write (an ABA problem). So a response contains
-    /// the current term, and acknowledges no entries after the term has changed. No acknowledgement is lost in this
-    /// way: each response names the *last* unstable entry, even if an earlier `Ready` contained it, and so also covers
-    /// all earlier writes.
+    /// the current term. If the node has a higher term when the response arrives, it ignores the acknowledgement of the
+    /// entries. A later response replaces the ignored one: each response names the *last* unstable entry, even if an
+    /// earlier `Ready` contained it, and so also covers all earlier writes.
     fn append_response(&self, ready: &Ready) -> Option<Message> {
         let raft = &self.raft;
         let has_unstable_entries = raft.log.unstable.len() > 0;
@@ -432,6 +433,8 @@ impl<S: Storage> RawNode<S> {
 
     /// Processes a message from this node itself, of a type that is never rejected.
     fn step_local(&mut self, mut message: Message) {
+        // Leaves the field unset in a request without a sender, such as `MsgReadIndex`. This does not affect how raft
+        // processes the message, because `from()` returns 0 in both cases.
         if message.from() == crate::NONE {
             message.from = None;
         }
@@ -490,8 +493,8 @@ fn local(kind: MessageType, from: u64) -> Message {
     Message { r#type: Some(kind.into()), from: Some(from), ..Message::default() }
 }
 
-/// Checks that all fields that the message's type requires are set and valid, so that later code can rely on them.
-/// Returns the type.
+/// Checks that the fields that the message's type requires are set and valid, so that later code can rely on them.
+/// Returns the type. The entries of a `MsgReadIndexResp` are checked later, in `receive_read_index`.
 fn check_message(message: &Message) -> Result<MessageType, Error> {
     let malformed = |what| Err(Error::Malformed { what });
     let Ok(kind) = MessageType::try_from(message.r#type.unwrap_or_default()) else {
@@ -538,6 +541,7 @@ fn check_message(message: &Message) -> Result<MessageType, Error> {
         return malformed("a message without a term");
     }
     match kind {
+        // The error text mentions only a gap, but is also used for entries with invalid terms.
         MessageType::MsgApp if !has_valid_entries(message) => malformed("an append with a gap"),
         MessageType::MsgSnap if message.snapshot.as_ref().is_none_or(|s| s.is_empty()) => {
             malformed("a snapshot message without a snapshot")

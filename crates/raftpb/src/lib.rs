@@ -45,7 +45,7 @@ mod tests {
     use std::fmt::Debug;
 
     /// Checks that the generated names and numbers of an enumeration's values are those in `raft.proto`. The names
-    /// matter because they appear in log lines and scripts.
+    /// matter because they appear in log lines and in the scripts of raft's tests (`tests/raft-scripts`).
     fn check_names<T: TryFrom<i32, Error: Debug> + Into<i32>>(
         enumeration: &str,
         parse: fn(&str) -> Option<T>,

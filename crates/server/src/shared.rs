@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub inbox: Inbox,
     /// The queue of the apply stage for requests other than entries.
     pub apply: WakingSender<ApplyRequest>,
-    /// The keys, as last applied.
+    /// The source of read-only views of the keys. A new view shows the last applied state.
     pub views: mvcc::Views,
     /// Reads the files of the store. It is replaced when this member installs a snapshot from the leader.
     pub reader: RwLock<backend::Reader>,
@@ -55,10 +55,12 @@ pub(crate) struct Shared {
     pub installed: AtomicU64,
     /// The leader's id; 0 if there is none.
     pub lead: watch::Sender<u64>,
-    /// True while the store may contain writes that the other members rejected. The member serves no clients until it
-    /// has compared its keys with theirs (`corruption/unchecked.rs`).
+    /// True while the store may contain writes that were applied without a permission check. The first version of
+    /// Quorate applied such writes, while the other members rejected them. The member serves no clients until it has
+    /// compared its keys with theirs (`corruption/unchecked.rs`).
     pub unchecked: watch::Sender<bool>,
-    /// Whether the member has published its name and URLs through the log since it started (`Server::ready`).
+    /// Whether the member has announced its name and URLs to the cluster in a log entry since it started
+    /// (`Server::ready`). Unrelated to `PublishedRaftState`.
     pub published: watch::Sender<bool>,
     /// The revision of the last complete compaction; -1 while the member completes a compaction that its last stop or
     /// crash interrupted.
@@ -114,15 +116,17 @@ pub(crate) enum Clock {
     Simulated(Arc<AtomicU64>),
 }
 
-/// The state of raft that the driver publishes.
+/// The state of raft that the driver shares with the member's other stages and tasks.
 #[derive(Debug, Default)]
 pub(crate) struct PublishedRaftState {
     pub term: AtomicU64,
     pub committed: AtomicU64,
     pub last_index: AtomicU64,
+    /// Whether this member is the leader. `Shared::lead` has the leader's id.
     pub leads: AtomicBool,
     /// Whether this member is the leader and the only member, and has applied all entries that were committed in
     /// earlier terms or while there were other members. A linearizable read then needs no read index.
+    /// Unlike `RawNode::is_single_voter_leader`, this flag is false if the cluster has a learner.
     pub is_single_voter_leader: AtomicBool,
 }
 
@@ -210,7 +214,8 @@ impl Shared {
         }
     }
 
-    /// Waits until the entry with this index is applied and visible.
+    /// Waits until the entry with this index is applied and visible. The wait continues after the member has stopped,
+    /// so the caller needs a timeout.
     pub(crate) async fn wait_applied(&self, index: u64) {
         // This cannot fail, because the sender lives as long as the member.
         let _ = self.applied.subscribe().wait_for(|applied| *applied >= index).await;

@@ -40,7 +40,8 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i128> {
 }
 
 /// Decodes base64. Compat: like Go, accepts the standard and the URL-safe alphabet, and skips line breaks. If the
-/// length of the text, including line breaks, is a multiple of 4, the text must be padded. Otherwise, it must not be.
+/// length of the text, including line breaks, is a multiple of 4, an incomplete last group must be padded with `=`.
+/// With any other length, the text must not contain `=`.
 pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
     let is_url_safe = text.iter().any(|byte| b"-_".contains(byte));
     let padding = match text.len() % 4 {

@@ -1,4 +1,7 @@
 //! Tests the cache after a lost connection and after the compaction of events that it has not received.
+//!
+//! A *load* copies all keys of the cache from the server (`copy_keys`). Each call of `set_next_outcome` appends an
+//! outcome to a queue of the fake server, and each outcome applies to one request.
 
 use super::*;
 use crate::pb::watch_request::RequestUnion;
@@ -25,7 +28,7 @@ async fn stored_keys(client: &Client, prefix: &str) -> Vec<KeyValue> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_are_copied_again_after_a_compaction() {
+async fn keys_are_loaded_again_after_a_compaction() {
     let server = FakeServer::default();
     for key in ["k/a", "k/b"] {
         server.put(key, "1");
@@ -58,7 +61,8 @@ async fn a_cache_equals_the_store_at_each_revision_for_which_a_caller_waits() {
             let revision = match random.below(8) {
                 0 | 1 => server.delete(&key),
                 // The key is outside the prefix, so the cache learns of this revision only from a progress response.
-                // The server ignores one progress request, so the cache must repeat it.
+                // The server ignores the next progress request, so the cache must repeat it. If this step does not wait
+                // for the cache, that request belongs to a later step.
                 2 => {
                     server.set_next_outcome("Progress", Outcome::Ignore);
                     server.put("other", "")
@@ -141,10 +145,11 @@ async fn a_cache_cancels_its_watch_when_its_last_clone_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_copy_is_repeated_after_a_pause() {
+async fn a_failed_load_is_repeated_after_a_pause() {
     let _limit = CACHE_RETRY_DELAY.set(millis(70));
     let server = FakeServer::default();
     let cache = Cache::new(connect(&server), "k/").await.expect("the server responds");
+    // `FakeServer::times` returns the arrival time of each request, so this is the number of requests so far.
     let before = server.times("Range").len();
     server.stop();
     server.put("k/a", "1");
@@ -155,9 +160,9 @@ async fn a_failed_copy_is_repeated_after_a_pause() {
         server.set_next_outcome("Range", Outcome::Fail(EtcdError::PermissionDenied));
     }
     wait_for(&cache, revision).await;
-    let first = server.times("Range")[before];
-    // The times in milliseconds of the three failed attempts and of the successful one.
-    assert_eq!(times(&server, "Range", first)[before..][..4], [0, 70, 140, 210]);
+    let first_attempt_at = server.times("Range")[before];
+    // The milliseconds from the first attempt to each of the three failed attempts and to the successful one.
+    assert_eq!(times(&server, "Range", first_attempt_at)[before..][..4], [0, 70, 140, 210]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,7 +181,7 @@ async fn wait_for_sends_a_progress_request_after_each_interval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch() {
+async fn a_cache_that_is_dropped_while_it_loads_the_keys_again_starts_no_watch() {
     let server = FakeServer::default();
     server.put("k/a", "1");
     let cache = Cache::new(connect(&server), "k/").await.expect("the server responds");
@@ -185,8 +190,8 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
     server.compact(server.put("k/a", "3"));
     server.resume();
     server.set_next_outcome("Range", Outcome::Delay(millis(2000)));
-    // The watch fails because of the compaction. The second copy starts after the retry delay and takes two seconds, so
-    // this sleep ends during that copy.
+    // The watch fails because of the compaction. The second load starts after the retry delay and takes two seconds, so
+    // this sleep ends during that load.
     sleep(CACHE_RETRY_DELAY.get() + millis(1000)).await;
     cache.revision().expect_err("the copy is not complete");
     drop(cache);
@@ -197,10 +202,10 @@ async fn a_cache_that_is_dropped_while_it_copies_the_keys_again_starts_no_watch(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_initial_copy_restarts_after_a_compaction_and_fails_on_other_errors() {
+async fn the_initial_load_restarts_after_a_compaction_and_fails_on_other_errors() {
     let server = FakeServer::default();
     server.put("k/a", "1");
-    // A copy first sends a range request for the current revision. That request must succeed, so that the error
+    // A load first sends a range request for the current revision. That request must succeed, so that the error
     // affects the request for the first page.
     let succeed = || Outcome::Delay(Duration::ZERO);
     for outcome in [succeed(), Outcome::Fail(EtcdError::Compacted)] {
@@ -217,10 +222,10 @@ async fn the_initial_copy_restarts_after_a_compaction_and_fails_on_other_errors(
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_that_are_deleted_during_an_interrupted_copy_are_not_in_the_cache() {
+async fn keys_that_are_deleted_during_an_interrupted_load_are_not_in_the_cache() {
     let server = FakeServer::default();
     server.put("k/b", "1");
-    // The first page has a key that does not exist any more when the copy starts again.
+    // The first page has a key that does not exist any more when the load starts again.
     let kvs = vec![KeyValue { key: "k/a".into(), ..KeyValue::default() }];
     let page = RangeResponse { kvs, more: true, ..RangeResponse::default() };
     // The outcomes of the request for the current revision, of the first page, and of the second page.

@@ -15,7 +15,8 @@ pub struct PriorityQueue<K> {
 }
 
 impl<K: Kv> PriorityQueue<K> {
-    /// Returns the queue with this name.
+    /// Returns the queue with this name. The queue treats all keys that start with `<name>/` as its items, so the queue
+    /// `a` also removes the items of a queue `a/b`.
     pub fn new(store: K, name: impl AsRef<[u8]>) -> PriorityQueue<K> {
         PriorityQueue { store, prefix: [name.as_ref(), b"/"].concat() }
     }

@@ -24,7 +24,8 @@ pub struct Json {
 /// A value that can be written as JSON.
 pub trait Value {
     /// Returns true if this is a zero value in Go's sense, such as 0, `false` or an empty string or list.
-    /// `Object::omit_empty` omits such values.
+    /// `Object::omit_empty` omits such values. A message is never zero, even if all its fields are, because Go omits
+    /// only a nil pointer. An absent message is `None`, which is zero.
     fn is_zero(&self) -> bool {
         false
     }

@@ -37,7 +37,8 @@ pub enum ListEntry {
     Folder {
         /// The common prefix of its keys, which ends with a slash.
         prefix: Bytes,
-        /// The number of its keys in the `ranges` of `View::list`. Deleted keys are never counted, so it can be 0.
+        /// The number of its live keys in the `ranges` of `View::list`. With `ListQuery::with_deleted`, a folder that
+        /// has only deleted keys is listed too, and this number is 0.
         keys: i64,
     },
 }
@@ -93,7 +94,8 @@ impl ListQuery {
                 Some(slash) => after_folder(&self.after[..=self.prefix.len() + slash]),
                 None => next_key(&self.after),
             },
-            // `after` lacks the prefix. If it is below the prefix, start at the prefix; otherwise the page is empty.
+            // `after` does not start with the prefix. If it sorts before the prefix, start at the prefix. Otherwise, it
+            // sorts after all keys with the prefix, and the page is empty.
             None => (&self.after).max(&self.prefix).to_vec(),
         }
     }

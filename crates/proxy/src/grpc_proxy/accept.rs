@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
+// `random_min` is the lowest value that a test build can choose at random for a limit.
 limits::limit! {
     /// Time that a client has to send its first bytes, which distinguish HTTP/1 from HTTP/2. Without this limit, unused
     /// connections would occupy the proxy's file descriptors.
@@ -34,7 +35,7 @@ pub(super) async fn accept(listener: Listener, proxy: Arc<Proxy>, port: Port) {
         };
         let proxy = Arc::clone(&proxy);
         tokio::spawn(async move {
-            // `open` performs the TLS handshake, if the port uses TLS.
+            // `open` performs the TLS handshake, if the port uses TLS. It has a timeout, and logs a failed handshake.
             if let Ok(stream) = incoming.open().await
                 && let Err(error) = serve(stream, proxy, port).await
             {
@@ -49,8 +50,7 @@ pub(super) async fn serve(mut stream: Stream, proxy: Arc<Proxy>, port: Port) -> 
     let first_bytes = timeout(PROXY_OPENING_TIMEOUT.get(), read_preface(&mut stream));
     let first_bytes = first_bytes.await.map_err(|_| io::ErrorKind::TimedOut)??;
     let is_http2 = first_bytes == PREFACE[..];
-    // `Rewound` returns the bytes that `read_preface` has consumed again, because the servers for HTTP/1 and HTTP/2
-    // both need them.
+    // `Rewound` replays the bytes that `read_preface` has consumed. Both the HTTP/1 and the HTTP/2 server need them.
     let stream = Rewound::new(first_bytes, stream);
     if !is_http2 {
         return http::serve(stream, proxy, port).await.map_err(io::Error::other);

@@ -5,9 +5,9 @@
 //! The algorithms use the code of the client library (`client::concurrency`), and therefore the same keys. So clients
 //! that use the services share locks with clients that use the library. The services have no state between calls.
 //!
-//! Invariant: `lock` and `campaign` create a key and then wait for their turn. Their futures must not be dropped when
-//! the client disconnects, because they must then delete that key. Instead, the caller passes the future `canceled`,
-//! which completes when the client has disconnected.
+//! Invariant: `lock` and `campaign` create a key and then wait for their turn. If the client disconnects, they must
+//! delete that key, which a dropped future cannot do. So the caller must run their futures to completion. It reports
+//! the disconnection through the argument `canceled`, a future that completes when the client has disconnected.
 
 mod election;
 #[cfg(test)]

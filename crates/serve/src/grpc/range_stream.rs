@@ -27,6 +27,7 @@ pub(crate) async fn range_stream(
     }
     let identity = server.identify(&caller.credentials).await.map_err(status)?;
     server.auth().check_read(identity.info(), &request.key, &request.range_end)?;
+    // As in etcd, the first chunk normally has ten keys. The size of later chunks is adjusted towards `chunk_bytes`.
     let chunk_bytes = server.config().max_request_bytes;
     let mut chunks = server.view().stream(apply::range_query(&request), chunk_bytes);
     // Read the first chunk now, so that an error such as a compacted revision fails the call before a stream exists.
@@ -34,7 +35,8 @@ pub(crate) async fn range_stream(
     let first = chunks.next_chunk().map_err(|error| read_status(&error))?;
     let (resources, connection) = (call.resources().clone(), Arc::clone(&caller.connection));
     let prefix = request.key.slice_ref(range_prefix(&request));
-    // Count one read with 0 keys and 0 bytes. `ChunkStream::next` adds the keys and bytes of each chunk.
+    // Record one read with 0 keys and 0 bytes in the request statistics, for the client and the user that `sender`
+    // returns. `ChunkStream::next` adds the keys and bytes of each chunk.
     resources.usage.read(sender(&connection, &identity), &prefix, 0, 0);
     let state = ChunkStream { resources, identity, connection, prefix, chunks, first, share };
     let responses = stream::unfold(Some(state), |state| async {
@@ -80,8 +82,9 @@ impl ChunkStream {
         };
         if let Some(Chunk { records, .. }) = &chunk {
             let bytes = records.iter().map(Bytes::len).sum::<usize>() as u64;
-            let sender = sender(&self.connection, &self.identity);
-            self.resources.usage.read_more(sender, &self.prefix, records.len() as u64, bytes);
+            // Add the chunk to the request statistics.
+            let requester = sender(&self.connection, &self.identity);
+            self.resources.usage.read_more(requester, &self.prefix, records.len() as u64, bytes);
         }
         if let Some(share) = &self.share {
             // The chunk is ready. From now on, the budget may close the connection if its client does not read.
@@ -125,7 +128,7 @@ mod tests {
         // The budget is 1 KiB and no chunk counts as small, so each chunk needs the whole budget.
         let _limits = [RESPONSE_BUDGET_KIB.set(1), SMALL_RESPONSE_BYTES.set(1)];
         let member = Member::start().await;
-        // The first chunk has ten keys, so eleven keys need a second chunk.
+        // The first chunk has ten keys (`FIRST_CHUNK` in `mvcc`), so eleven keys need a second chunk.
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {
             member.put(key, 1).await;
         }
@@ -150,7 +153,7 @@ mod tests {
     async fn a_change_of_permissions_ends_the_stream() {
         let config = Config { client_cert_auth: true, bcrypt_cost: 4, ..Config::default() };
         let member = Member::start_with(config).await;
-        // The first chunk has ten keys.
+        // The first chunk has ten keys (`FIRST_CHUNK` in `mvcc`).
         for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"] {
             member.put(key, 1).await;
         }

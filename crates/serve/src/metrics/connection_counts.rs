@@ -26,7 +26,7 @@ impl SingleWriterCounter {
     }
 }
 
-/// The counts of a connection.
+/// The counts of a connection. The functions that count calls or messages panic if `method` is not a fast method.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionCounts {
     methods: [MethodCounters; FAST_METHODS],
@@ -34,9 +34,9 @@ pub(super) struct ConnectionCounts {
     sent_bytes: SingleWriterCounter,
     /// The `VersionId` of the connection's first request, plus one; 0 before that request.
     version_plus_one: AtomicU64,
-    /// Unary calls with this version.
+    /// Unary calls with the API version of the first request.
     unary: SingleWriterCounter,
-    /// Streaming calls with this version.
+    /// Streaming calls with the API version of the first request.
     stream: SingleWriterCounter,
 }
 
@@ -93,7 +93,8 @@ pub(super) struct MethodTotals {
     pub received: u64,
     /// Sent messages. The page uses this number only for streaming methods.
     pub sent: u64,
-    /// Successful calls. Always 0 if the duration of calls is measured, because `RequestMetrics` then counts them.
+    /// Successful calls. Always 0 if the duration of calls is measured: `RequestMetrics::finished` then records both
+    /// the duration and the success of each call, in the metrics that all connections share.
     pub ok: u64,
 }
 

@@ -5,7 +5,7 @@
 //! an error, such as a timeout.
 //!
 //! The *driver* (`stages/driver`) is the stage that runs raft. A *waiter* (`waiters.rs`) is the callback that receives
-//! the result of a request.
+//! the `Outcome` of a request. The field `Outcome::answer` is the request's *result*: a `Reply` or an error.
 
 mod older_members;
 
@@ -48,6 +48,7 @@ impl Server {
     /// Like [`Server::propose`], but does not wait. The waiter is called with the result, possibly before this function
     /// returns.
     pub fn submit(&self, request: InternalRaftRequest, waiter: Waiter) {
+        // Members with a version before etcd 3.7 may accept a request that this member rejects, or the reverse.
         if self.older_members_may_differ(&request) {
             return self.submit_with_older_members(request, waiter);
         }
@@ -59,7 +60,7 @@ impl Server {
         self.shared.send_to_driver(input)
     }
 
-    /// Passes an input to the driver, and waits for the result of the request with this id.
+    /// Registers a waiter for the request `id`, passes `input` to the driver, and waits for the request's result.
     pub(crate) async fn wait_for(
         &self,
         id: u64,
@@ -100,8 +101,8 @@ impl Shared {
     ) -> u64 {
         if self.apply_lag.is_too_long(self.committed(), self.applied_index(), || self.now()) {
             let data = apply::encode_request(&request);
-            let answer = Err(api::Error::TooManyRequests.into());
-            waiter(Outcome { data, ..Outcome::at_once(answer) });
+            let result = Err(api::Error::TooManyRequests.into());
+            waiter(Outcome { data, ..Outcome::at_once(result) });
             return 0;
         }
         let (id, op) = (self.ids.next(), Op::of(&request));
@@ -111,8 +112,8 @@ impl Shared {
             // Compat: etcd's request metric counts this rejection as a success (`true`), like a request that entered
             // the log.
             self.metrics.requests.of(op).record(true, Duration::ZERO);
-            let answer = Err(api::Error::RequestTooLarge.into());
-            waiter(Outcome { data, ..Outcome::at_once(answer) });
+            let result = Err(api::Error::RequestTooLarge.into());
+            waiter(Outcome { data, ..Outcome::at_once(result) });
             return 0;
         }
         let waiter = self.with_leaderless_error(waiter);

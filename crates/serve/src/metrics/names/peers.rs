@@ -50,6 +50,7 @@ pub(super) fn peers(page: &mut Page, server: &Server, metrics: &Metrics) {
         "The total number of disconnected peers.",
         |family| {
             for (id, peer_metrics) in &all {
+                // `lost` counts disconnections, not lost messages.
                 let (remote, disconnects) = (member::format_id(*id), peer_metrics.lost.get());
                 if disconnects > 0 {
                     family.sample(&[("Local", &local), ("Remote", &remote)], float(disconnects));
@@ -168,6 +169,8 @@ fn peer_snapshots(page: &mut Page, all: &Peers) {
             }
         },
     );
+    // `snapshot_sends` and `snapshot_receives` are histograms of the durations of successful transfers.
+    // `snapshots_sent` and `snapshots_received` only count these transfers.
     page.family(
         "etcd_network_snapshot_send_total_duration_seconds",
         "histogram",
