@@ -2,8 +2,8 @@
 //! were removed long ago, or members of the cluster from which a backup was restored.
 //!
 //! Those releases ignore the buckets, and take the members from the latest `.snap` file and from the log. Compat: this
-//! module does the same, with the entries up to the last one that the database includes (its consistent index). The
-//! member applies later entries as usual.
+//! module does the same, but replays only the entries that etcd had already applied to the database: those up to its
+//! consistent index. The member applies later entries as usual.
 //!
 //! Source: etcd 3.5 `server/etcdserver/api/membership/cluster.go: Recover`.
 
@@ -29,12 +29,12 @@ const STORAGE_VERSION: &[u8] = b"storageVersion";
 /// # Errors
 /// [`ImageError::Members`], or `ImageError::Store` if the store cannot be written. The store must then be discarded.
 pub fn import_members(
-    into: &mut Opened,
+    opened: &mut Opened,
     v2_store: Option<&[u8]>,
     entries: &[Entry],
     max_learners: usize,
 ) -> Result<(), ImageError> {
-    let store = &mut into.store;
+    let store = &mut opened.store;
     if store.buckets().get(Bucket::Meta, STORAGE_VERSION).is_some() {
         return Ok(());
     }
@@ -46,8 +46,8 @@ pub fn import_members(
     }
     store.commit(index, term);
     // The flusher writes only changes whose log entries are durable. `u64::MAX` declares all entries durable.
-    into.flusher.step(Duration::ZERO, u64::MAX)?;
-    Ok(into.flusher.sync()?)
+    opened.flusher.step(Duration::ZERO, u64::MAX)?;
+    Ok(opened.flusher.sync()?)
 }
 
 /// Applies only the effect of an entry on the members and the cluster version.
@@ -69,8 +69,9 @@ fn apply_cluster_effects(
             Err(error) => Err(error),
         };
     }
-    // Older releases of etcd set attributes and the cluster version with v2 requests. Other data is ignored.
+    // Attributes and the cluster version are set by v3 requests, or in older releases of etcd by v2 requests.
     let Ok(request) = entry::decode(&entry.data.clone().unwrap_or_default()) else {
+        // This does nothing if the data is not a v2 request either.
         apply_v2_request(cluster, store, entry.data());
         return Ok(());
     };
@@ -191,7 +192,7 @@ mod tests {
             ..<_>::default()
         };
         let entries: Vec<_> = data.into_iter().zip(10..).map(entry).collect();
-        // The entries have the indexes 10 to 13, so the database does not include the last one.
+        // The entries have the indexes 10 to 13, so the last one is after the consistent index.
         let mut opened = database(12);
         import_members(&mut opened, Some(v2_store.as_bytes()), &entries, 1).unwrap();
         let cluster = Cluster::load(opened.store.buckets()).unwrap();

@@ -105,15 +105,15 @@ impl TestServer {
     }
 }
 
-/// Parses a command line without running it. Returns the command, ready to run, and the output to which it writes.
+/// Creates the `Call` for a command line, without running the command. Also returns the output to which it writes.
 pub(crate) fn call(line: &str) -> (Call, Output) {
     let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     let (path, words) = find_command("quoratectl", &ROOT, &words).expect("the command exists");
-    let found =
+    let parsed =
         parse_arguments(path, &words).expect("valid arguments").expect("the line has no --help");
     let output = Output::default();
     let io = Io { output: Box::new(output.clone()), ..Io::none() };
-    (Call::new("quoratectl", found, Vec::new(), io), output)
+    (Call::new("quoratectl", parsed, Vec::new(), io), output)
 }
 
 /// Returns a client that reaches the server without sockets. So the test can pause the clock of its

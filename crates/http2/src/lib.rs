@@ -14,16 +14,19 @@
 //! ```text
 //!  serve.rs                  entry point: serves one connection until it is closed
 //!  driver/                   the connection's task: transport, handler, service, outbox, timer
-//!  handler.rs, responder.rs  fast calls: the interface, and responses from any thread
-//!  response_message.rs       messages to clients, as a whole or in parts
-//!  body.rs, respond.rs       all other requests: the request's body, and the task that sends the response
+//!  handler.rs                fast calls: the `Handler` trait
+//!  responder.rs              fast calls: passes responses from any thread to the connection's task
+//!  response_message.rs       fast calls: the content of a response, encoded at once or produced in parts
+//!  body.rs                   other requests: the body of the request
+//!  respond.rs                other requests: the task that waits for the `Service` and sends its response
 //!  connection/               the protocol without I/O: converts input into events and output
 //!  frame.rs, hpack/          layout of frames, header compression
 //!  flow.rs, streams.rs       flow-control windows, open streams
 //!  head.rs, status.rs        gRPC: header fields of requests and responses
 //!  deadline.rs               gRPC: deadlines
 //!  buffer.rs                 output buffer
-//!  turns.rs                  limits how many connections produce large responses at the same time
+//!  turns.rs                  semaphore (`Turns`) and permit (`Turn`): limit how many connections produce large
+//!                            responses at the same time
 //!  header_log.rs             logs received header fields, to diagnose clients
 //! ```
 //!
@@ -49,8 +52,8 @@ mod response_message;
 mod serve;
 mod status;
 mod streams;
-/// The HTTP/2 client of the integration tests. Tests that lower one of the crate's `limit!` constants must be unit
-/// tests, because only code inside this crate can do that, and they need the client too.
+/// The HTTP/2 client of the integration tests, included here for unit tests. A test that lowers a `limit!` constant of
+/// this crate must be a unit test, because these constants are not public.
 #[cfg(test)]
 #[path = "../tests/http2/support/mod.rs"]
 #[allow(dead_code, reason = "not all of it is needed here")]

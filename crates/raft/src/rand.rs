@@ -1,5 +1,5 @@
-//! Pseudo-random numbers for election timeouts: SplitMix64 (Steele, Lea, Flood 2014). Not for secrets; the same seed
-//! always produces the same numbers.
+//! Pseudo-random numbers for election timeouts: SplitMix64 (Steele, Lea, Flood 2014). Not for secrets: the same seed
+//! always produces the same numbers, so that a test can replay a run from its seed.
 
 #[derive(Debug, Clone)]
 pub(crate) struct Rand(u64);

@@ -1,7 +1,7 @@
 //! The client API of a member: gRPC, HTTP, JSON, metrics.
 //!
-//! Layer F8 of ARCHITECTURE.md. The member itself is in the `server` crate, which does not depend on gRPC's types.
-//! `member.rs` starts a member with its ports.
+//! This crate is above the `server` crate (see the layers in ARCHITECTURE.md). `server` implements the member, and does
+//! not depend on gRPC's types. In this crate, `member.rs` starts such a member and opens its ports.
 //!
 //! A request arrives through `accept.rs` and `connection.rs`. `fast_calls/` handles the frequent gRPC calls in the
 //! connection's own task, `grpc/service.rs` all other gRPC calls, and `http/` everything else. `methods.rs` contains
@@ -23,7 +23,7 @@ pub mod limits;
 pub mod member;
 mod methods;
 pub mod metrics;
-/// Types of the API between members, which the `server` crate serves itself.
+/// Re-exports the handler of the HTTP API between members. The `server` crate implements and serves that API.
 pub mod peer_port {
     pub use server::PeerPaths;
 }

@@ -18,17 +18,17 @@ pub enum AutoCompaction {
     Revision(i64),
 }
 
-/// Maximum interval of periodic compactions, also if the period is longer.
+/// After the first periodic compaction, the next ones are due at least once an hour, even if the period is longer.
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Number of times that the current revision is recorded in a period, or in an hour if the period is longer.
 const RECORDS_PER_PERIOD: u32 = 10;
 
 /// Minimum time between two records. The configured period can be 0, and the task must still pause between steps.
-const RECORD_PERIOD_MIN: Duration = Duration::from_millis(1);
+const RECORD_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// Time between two checks with [`AutoCompaction::Revision`].
-const REVISION_PERIOD: Duration = Duration::from_secs(5 * 60);
+const REVISION_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// Selects the revisions to compact.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Compactor {
     /// The time of the last successful compaction, or of the start.
     last_compacted_at: Duration,
     /// Whether this member has attempted a compaction. The first attempt waits for a whole period.
-    first_period_passed: bool,
+    has_attempted: bool,
 }
 
 impl Compactor {
@@ -54,7 +54,7 @@ impl Compactor {
             wake_at: Duration::ZERO,
             last_compacted: 0,
             last_compacted_at: now,
-            first_period_passed: false,
+            has_attempted: false,
         };
         compactor.record(now, revision);
         compactor
@@ -65,14 +65,14 @@ impl Compactor {
         self.wake_at
     }
 
-    /// Returns the time between two steps, which is also the time until a failed compaction is repeated. In periodic
-    /// mode, each step records the current revision.
+    /// Returns the interval between two steps, which is also the time until a failed compaction is repeated. It is not
+    /// the retention period. Each step records the current revision in periodic mode, and nothing in revision mode.
     pub(crate) fn record_period(&self) -> Duration {
         match self.keep {
             AutoCompaction::Periodic(period) => {
-                (period.min(HOUR) / RECORDS_PER_PERIOD).max(RECORD_PERIOD_MIN)
+                (period.min(HOUR) / RECORDS_PER_PERIOD).max(RECORD_INTERVAL_MIN)
             }
-            AutoCompaction::Revision(_) => REVISION_PERIOD,
+            AutoCompaction::Revision(_) => REVISION_CHECK_INTERVAL,
         }
     }
 
@@ -95,7 +95,7 @@ impl Compactor {
             AutoCompaction::Periodic(period) => {
                 // Compat: if the period is longer than an hour, only the first compaction waits for the whole period.
                 // Later compactions run every hour.
-                let wait = if self.first_period_passed { period.min(HOUR) } else { period };
+                let wait = if self.has_attempted { period.min(HOUR) } else { period };
                 let oldest = *self.revisions.front()?;
                 let is_due = now.saturating_sub(self.last_compacted_at) >= wait
                     && oldest != self.last_compacted;
@@ -111,8 +111,8 @@ impl Compactor {
     /// Handles the result of a compaction: the compacted revision, or `None` after a failure. `revision` is the current
     /// one.
     pub(crate) fn compacted(&mut self, compacted: Option<i64>, now: Duration, revision: i64) {
-        // Compat: the first period also ends with a failed compaction.
-        self.first_period_passed = true;
+        // Compat: even after a failed first attempt, later attempts no longer wait for the whole period.
+        self.has_attempted = true;
         if let Some(compacted) = compacted {
             self.last_compacted = compacted;
             self.last_compacted_at = now;

@@ -26,10 +26,11 @@ pub use overlay::OverlayFs;
 
 use std::path::Path;
 
-/// Number of bytes that a long copy writes between two syncs. This is the value of `UNSYNCED_COPY_BYTES` in release
-/// builds, for callers that need a constant. Tests can change only `UNSYNCED_COPY_BYTES`.
+/// The interval in bytes at which `PeriodicSync` syncs in release builds, for callers that sync a long copy
+/// themselves. Tests can lower the interval of `PeriodicSync`, but that does not change this constant.
 pub const COPY_SYNC_BYTES: usize = UNSYNCED_COPY_BYTES.in_release();
 
+// `random_min` is the lowest value that a simulation may choose for the limit.
 limits::limit! {
     /// Bytes that a long copy writes between two syncs. A sync of the log on the same disk waits for these bytes: on
     /// average, it took 0.5 ms without a copy, 1.5 ms with this value, and 4.7 ms with 4 MiB.
@@ -179,7 +180,8 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Syncs the content and the length.
     ///
     /// # Errors
-    /// The error of the system. The state of the data on disk is then unknown, and the caller must not write it again.
+    /// The error of the system. The state of the data on disk is then unknown, even if a later sync succeeds. So the
+    /// caller must not retry, and must not write anything more to this file.
     fn sync_data(&self) -> Result<()>;
 
     /// Syncs the content and all metadata.
@@ -194,8 +196,10 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// [`Error::is_locked`] if another handle, in this or another process, has the lock.
     fn try_lock(&self) -> Result<()>;
 
-    /// Declares that the file will not be read again through any handle. Call this before dropping the last handle. If
-    /// the file was removed and is large, its space is then freed step by step in the background. Without this call,
-    /// the system would free all the space at once, and syncs of other files would wait for that.
+    /// Starts to free the space of a large, removed file step by step in the background. Does nothing for other files.
+    /// The file must not be read again through any handle.
+    ///
+    /// Call this before dropping the last handle. Otherwise, the system frees all the space at once, and syncs of other
+    /// files wait for that.
     fn free(&self) {}
 }

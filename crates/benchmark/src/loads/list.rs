@@ -30,16 +30,16 @@ pub(crate) fn run(mut bench: Bench, flags: &List) -> Result<()> {
     let request = range.encode_to_vec();
     // Send one request on connection 0, and wait for its response. It is not measured.
     let first_response = bench.pool.call(0, Method::Range, &request)?;
-    // The number of keys in the response, and the number of keys with the prefix.
-    let (kvs, count) = (
+    // With a limit, the response can contain fewer keys than match the prefix.
+    let (returned, matching) = (
         scan::all_bytes(&first_response, KVS).count() as u64,
         scan::number(&first_response, COUNT_FIELD),
     );
-    let expected_kvs =
+    let expected_returned =
         if flags.limit > 0 { flags.keys.min(flags.limit.unsigned_abs()) } else { flags.keys };
     ensure!(
-        kvs == expected_kvs && count.unsigned_abs() == flags.keys,
-        "the list has {kvs} of {count} keys, expected {expected_kvs} of {} keys",
+        returned == expected_returned && matching.unsigned_abs() == flags.keys,
+        "the list has {returned} of {matching} keys, expected {expected_returned} of {} keys",
         flags.keys
     );
     let is_large = first_response.len() > LARGE_RESPONSE_BYTES;
@@ -119,7 +119,8 @@ struct Lists {
 impl Load for Lists {
     fn request(&mut self, _: RequestContext, message: &mut Vec<u8>) -> Call {
         message.extend_from_slice(&self.request);
-        // For a `LengthOnly` call, the engine calls `response_length` instead of `response`.
+        // With `CallKind::Call`, the engine passes the whole response to `response`. With `LengthOnly`, it passes only
+        // the length to `response_length`.
         let kind = if self.is_large { CallKind::LengthOnly } else { CallKind::Call };
         Call { method: Method::Range, recorder: 0, kind }
     }

@@ -68,8 +68,9 @@ async fn claim<K: Kv>(store: &K, found: &[KeyValue]) -> Result<Option<Bytes>> {
     Ok(None)
 }
 
-/// Removes the first item with a prefix, in ascending order of `target`. Returns its value and the revision of the last
-/// read. The value is `None` if the queue was empty at that revision.
+/// Removes the first item with a prefix, in ascending order of `target`. Reads the queue again if other clients remove
+/// all the items that were read. Returns the item's value, and the revision of the final read. The value is `None` if
+/// the queue was empty at that revision.
 async fn take_first<K: Kv>(
     store: &K,
     prefix: &[u8],

@@ -33,7 +33,8 @@ impl Failure {
         Failure { error, unprocessed: false }
     }
 
-    /// Creates the failure of a call whose stream or connection failed after the request was started.
+    /// Creates the failure of a call whose stream or connection failed after the request was started. The error is
+    /// always `Error::Lost`. The outcome is unknown, unless the server has reported that it did not process the stream.
     fn lost(endpoint: &Arc<str>, cause: &h2::Error) -> Failure {
         // `h2` reports a GOAWAY frame as an error only to those streams that the server has not processed.
         // `REFUSED_STREAM` gives the same guarantee for a single stream.
@@ -43,7 +44,8 @@ impl Failure {
         Failure { error: Error::Lost { endpoint, cause }, unprocessed }
     }
 
-    /// Creates the failure of a call whose request was never sent.
+    /// Creates the failure of a call whose request was never sent. The error is also `Error::Lost`, but `unprocessed`
+    /// is always true.
     fn unsent(endpoint: &Arc<str>, cause: &h2::Error) -> Failure {
         Failure { unprocessed: true, ..Failure::lost(endpoint, cause) }
     }

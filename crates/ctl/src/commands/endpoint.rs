@@ -11,7 +11,7 @@ use net::boxed;
 use std::time::Instant;
 use tokio::task::JoinSet;
 
-/// Returns the endpoints from the flags, or with `--cluster` those of all members.
+/// Returns the endpoints from the flags, or those of all members if the boolean flag `--cluster` is set.
 pub(super) async fn endpoints(call: &Call, client: &Client) -> Result<Vec<String>, Exit> {
     if !call.switch("cluster") {
         return call.endpoints();
@@ -161,7 +161,8 @@ mod tests {
     fn a_member_with_an_alarm_is_unhealthy() {
         let test_server = TestServer::start();
         let server = &test_server.server;
-        // The surplus argument `true` is ignored, as in etcdctl.
+        // This also tests an exception in `no_arguments`: it ignores the arguments `true` and `false`, because scripts
+        // for etcdctl contain `--cluster true`. It rejects all other arguments.
         let health = || test_server.run(&["endpoint", "health", "--cluster=false", "true"], "");
         let unhealthy = |cause: &str| {
             let endpoint = test_server.address;

@@ -104,8 +104,8 @@ type Pair = Result<(Vec<u8>, Vec<u8>), String>;
 /// Parses the input on a separate thread. For each top-level JSON value, the returned channel receives the number of
 /// the line on which the value ends, and its keys with their values.
 fn parse(input: Box<dyn BufRead + Send>) -> mpsc::Receiver<(usize, Vec<Pair>)> {
-    // The channel holds a full batch of values with one key each, so that the thread can parse the next batch while a
-    // transaction is applied.
+    // `export` writes one JSON object for each key, so the channel has capacity for a full batch of its output. The
+    // thread can then parse the next batch while a transaction is applied.
     let (sender, receiver) = mpsc::channel(KEYS_MAX);
     tokio::task::spawn_blocking(move || {
         let line = Cell::new(1);
@@ -145,10 +145,11 @@ fn pair(object: &Map<String, Value>) -> Pair {
     if !object.contains_key("mod_revision") {
         return Ok((field_bytes(object, "key")?, field_bytes(object, "value")?));
     }
-    // etcdctl encodes all bytes in base64, and omits an empty value.
+    // etcdctl encodes all bytes in base64, and omits an empty value. `get --keys-only` omits all values, so importing
+    // its output sets every value to empty.
     let decoded = |name: &str| match object.get(name) {
         None => Ok(Vec::new()),
-        // `?` is not valid base64, so a field that is not a string results in an error.
+        // A field that is not a string is replaced by the text "?", which `decode` rejects as invalid base64.
         Some(text) => decode(name, text.as_str().unwrap_or("?")),
     };
     Ok((decoded("key")?, decoded("value")?))

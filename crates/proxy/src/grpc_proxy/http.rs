@@ -56,8 +56,9 @@ impl Client {
             return rejection.map(|text| Either::Left(text.into()));
         }
         let path = request.uri().path();
-        // With a namespace or leasing (`is_exclusive`), all accesses to keys must pass through the proxy's gRPC
-        // services, and a member's JSON gateway would bypass them. Compat: etcd's proxy serves only its own pages.
+        // `is_exclusive` is true if the proxy uses a namespace or leasing. All accesses to keys must then pass through
+        // the proxy's gRPC services, and a member's JSON gateway would bypass them. Compat: etcd's proxy serves only
+        // its own pages.
         let has_only_pages = self.port == Port::Metrics || self.proxy.keys.is_exclusive();
         if has_only_pages || PATHS.contains(&path) {
             let page = self.proxy.page(request.method(), path).await;
@@ -117,7 +118,7 @@ impl Client {
         let (stream, _) = self.proxy.members.connect_http1().await?;
         let (member, connection) = handshake(TokioIo::new(stream)).await.ok()?;
         tokio::spawn(async move {
-            // The requests on this connection report the error.
+            // Ignore the result: if the connection fails, its pending request fails too, and `forward` handles that.
             drop(connection.with_upgrades().await);
         });
         Some(member)

@@ -1,11 +1,12 @@
 //! The entries at the end of a `RaftLog` that are not known to be durable, and possibly a received snapshot.
 //!
-//! ```text
-//!   stable | in progress: returned for writing | not yet returned for writing
-//!          ^ offset                            ^ offset_in_progress
-//! ```
+//! Raft does not write to the disk itself. It returns new entries to its caller, which writes them. These entries are
+//! *returned for writing*, and become *stable* when the caller reports that they are durable.
 //!
-//! "Returned for writing" means that raft has passed the entries to its caller, which writes them to the disk.
+//! ```text
+//!   stable | returned for writing (in progress) | not yet returned for writing
+//!          ^ offset                             ^ offset_in_progress
+//! ```
 //!
 //! Invariants: entries are contiguous from `offset`; `offset <= offset_in_progress <= offset + entries.len()`; the
 //! index of `snapshot` is `offset - 1`, or lower once entries after the snapshot are durable.

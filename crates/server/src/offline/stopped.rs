@@ -29,6 +29,8 @@ impl StoppedMember {
             wal_dir: wal_dir.map(Path::to_owned),
             ..Config::default()
         };
+        // `source_dirs` provides an overlay file system, which keeps all writes of `open_store` and `restore` in
+        // memory.
         let restored = restore(&config, install::open_store(&source_dirs(&config))?)?;
         let image = restored.machine.image();
         Ok(Self { _restored: restored, image })

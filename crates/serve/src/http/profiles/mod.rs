@@ -22,6 +22,7 @@ const FREQUENCY: i32 = 100;
 const DEFAULT_SECONDS: u64 = 30;
 
 /// No sample is taken while a thread runs in one of these libraries, because unwinding its stack there could deadlock.
+/// So profiles omit the time in system calls and in functions such as `memcpy`.
 const SKIPPED_LIBRARIES: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
 const INDEX: &str = "<html><head><title>/debug/pprof/</title></head><body>\

@@ -19,19 +19,19 @@ use tokio::io::duplex;
 type Received = Arc<Mutex<Vec<(u128, usize)>>>;
 
 /// Returns the configuration of a client for a collector that responds only if `responds` is true.
-fn collector(responds: bool) -> (Config, Received) {
-    failing_collector(0, responds)
+fn client_config(responds: bool) -> (Config, Received) {
+    client_config_with_failures(0, responds)
 }
 
 /// Returns the configuration of a client for a collector that rejects the first `failures`
-/// requests.
-fn failing_collector(failures: usize, responds: bool) -> (Config, Received) {
-    collector_with_response(ExportResponse { partial_success: None }, failures, responds)
+/// requests. It responds only if `responds` is true.
+fn client_config_with_failures(failures: usize, responds: bool) -> (Config, Received) {
+    client_config_with_response(ExportResponse { partial_success: None }, failures, responds)
 }
 
 /// Returns the configuration of a client for a collector that sends `response`, with an error status for the first
 /// `failures` requests. If `responds` is false, the collector records the requests, but never responds.
-fn collector_with_response(
+fn client_config_with_response(
     response: ExportResponse,
     failures: usize,
     responds: bool,
@@ -93,7 +93,7 @@ fn start(collector: Config) -> (Tracer, Exporter) {
 }
 
 /// Starts and ends `count` calls, each of which adds one span to the queue of the exporter.
-fn end_calls(tracer: &Tracer, count: usize) {
+fn queue_spans(tracer: &Tracer, count: usize) {
     for _ in 0..count {
         tracer.start("a/B", None, None).expect("every call is sampled").end(Code::Ok);
     }
@@ -106,11 +106,11 @@ fn millis(count: u64) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn spans_are_sent_in_batches() {
     let _limits = [SPAN_INTERVAL.set(millis(700)), SPAN_BATCH_MAX.set(2)];
-    let (config, received) = collector(true);
+    let (config, received) = client_config(/* responds */ true);
     let (tracer, exporter) = start(config);
-    end_calls(&tracer, 5);
+    queue_spans(&tracer, 5);
     sleep(millis(800)).await;
-    end_calls(&tracer, 1);
+    queue_spans(&tracer, 1);
     sleep(millis(700)).await;
     exporter.end().await;
     // Full batches are sent at once, and the remaining spans at the end of each interval.
@@ -123,11 +123,11 @@ async fn spans_are_sent_in_batches() {
 #[tokio::test(start_paused = true)]
 async fn the_export_continues_after_a_collector_error_without_resending() {
     let _limit = SPAN_INTERVAL.set(millis(700));
-    let (config, received) = failing_collector(1, true);
+    let (config, received) = client_config_with_failures(1, /* responds */ true);
     let (tracer, exporter) = start(config);
-    end_calls(&tracer, 2);
+    queue_spans(&tracer, 2);
     sleep(millis(800)).await;
-    end_calls(&tracer, 1);
+    queue_spans(&tracer, 1);
     exporter.end().await;
     // The two spans of the failed request are not sent again.
     assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 2), (800, 1)]);
@@ -137,13 +137,14 @@ async fn the_export_continues_after_a_collector_error_without_resending() {
 async fn spans_beyond_the_queue_limit_are_dropped_and_logged() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(100)];
     let _interval = SPAN_INTERVAL.set(millis(700));
-    let (logs, (config, received)) = (testkit::Logs::record("quorate_serve"), collector(true));
+    let (logs, (config, received)) =
+        (testkit::Logs::record("quorate_serve"), client_config(/* responds */ true));
     let (tracer, exporter) = start(config);
-    end_calls(&tracer, 5);
+    queue_spans(&tracer, 5);
     sleep(millis(800)).await;
-    end_calls(&tracer, 3);
+    queue_spans(&tracer, 3);
     sleep(millis(700)).await;
-    end_calls(&tracer, 4);
+    queue_spans(&tracer, 4);
     exporter.end().await;
     assert_eq!(
         *received.lock().expect("the lock is not poisoned"),
@@ -159,8 +160,8 @@ async fn dropped_spans_are_logged_while_the_collector_is_unresponsive() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(1)];
     let _times = [SPAN_INTERVAL.set(millis(10)), COLLECTOR_TIMEOUT.set(millis(100))];
     let logs = testkit::Logs::record("quorate_serve");
-    let (tracer, exporter) = start(collector(false).0);
-    end_calls(&tracer, 5);
+    let (tracer, exporter) = start(client_config(/* responds */ false).0);
+    queue_spans(&tracer, 5);
     sleep(millis(150)).await;
     let warnings = logs.take(tracing::Level::WARN);
     assert!(warnings.iter().any(|line| line.ends_with(" dropped=2")), "{warnings:?}");
@@ -174,11 +175,11 @@ async fn exports_to_an_unresponsive_collector_time_out() {
         COLLECTOR_TIMEOUT.set(millis(1300)),
         LAST_SPANS_TIMEOUT.set(millis(400)),
     ];
-    let (config, received) = collector(false);
+    let (config, received) = client_config(/* responds */ false);
     let (tracer, exporter) = start(config);
-    end_calls(&tracer, 1);
+    queue_spans(&tracer, 1);
     sleep(millis(1000)).await;
-    end_calls(&tracer, 2);
+    queue_spans(&tracer, 2);
     sleep(millis(2000)).await;
     // The first request times out at 700 + 1300 ms, and the next one follows an interval later.
     assert_eq!(*received.lock().expect("the lock is not poisoned"), [(700, 1), (2700, 2)]);
@@ -194,8 +195,9 @@ async fn spans_that_the_collector_rejects_are_logged() {
         let partial_success = PartialSuccess { rejected_spans, error_message: "too old".into() };
         let response = ExportResponse { partial_success: Some(partial_success) };
         let logs = testkit::Logs::record("quorate_serve");
-        let (tracer, exporter) = start(collector_with_response(response, 0, true).0);
-        end_calls(&tracer, 3);
+        let (tracer, exporter) =
+            start(client_config_with_response(response, 0, /* responds */ true).0);
+        queue_spans(&tracer, 3);
         exporter.end().await;
         let warnings = logs.take(tracing::Level::WARN);
         assert_eq!(warnings.len(), expected_warnings, "{warnings:?}");
@@ -208,10 +210,10 @@ async fn dropped_spans_are_logged_once_per_interval() {
     let _limits = [WAITING_SPANS_MAX.set(3), SPAN_BATCH_MAX.set(1)];
     let _interval = SPAN_INTERVAL.set(millis(700));
     let logs = testkit::Logs::record("quorate_serve");
-    let (tracer, exporter) = start(collector(true).0);
+    let (tracer, exporter) = start(client_config(/* responds */ true).0);
     // The queue holds three spans, so two are dropped, and then one more in the same interval.
     for calls in [5, 4] {
-        end_calls(&tracer, calls);
+        queue_spans(&tracer, calls);
         sleep(millis(100)).await;
     }
     let warnings = logs.take(tracing::Level::WARN);

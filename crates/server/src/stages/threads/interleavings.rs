@@ -55,6 +55,7 @@ fn config() -> Config {
 struct RunningMember {
     shared: Arc<Shared>,
     watches: Watches,
+    /// The channels through which tasks send requests to the log and the store.
     task_ports: TaskPorts,
     snapshot_writer: SnapshotWriter,
     failure: watch::Receiver<Option<Arc<Fatal>>>,
@@ -65,6 +66,7 @@ impl RunningMember {
     /// Starts the threads as [`crate::Server::start`] does, with one difference: the driver is also a thread, and not a
     /// task of a runtime.
     fn start(parts: Parts<impl Peers>) -> Self {
+        // `ports` and `task_ports` are the channel ends of the driver and of the tasks, not network ports.
         let Parts { shared, watches, hub, driver_loop, ports, stages, task_ports, .. } = parts;
         let (failure_tx, failure) = watch::channel(None);
         let reporter = FailureReporter::new(Arc::clone(&shared), failure_tx);
@@ -141,8 +143,9 @@ impl WatchOutbox for WatchClient {
         self.0.send_modify(|(created, revisions)| match item {
             WatchItem::Created { revision, .. } => *created = Some(revision),
             WatchItem::Events { events, .. } => {
-                let record = |event: &watches::WatchEvent| KeyValue::decode(&*event.record);
-                let events = events.list().iter().map(record);
+                // The `record` of an event is an encoded `KeyValue`.
+                let decode = |event: &watches::WatchEvent| KeyValue::decode(&*event.record);
+                let events = events.list().iter().map(decode);
                 revisions
                     .extend(events.map(|event| event.expect("the record is a key").mod_revision));
             }
@@ -209,6 +212,7 @@ fn make_snapshot(member: &mut RunningMember) {
         }
     };
     let (done, recorded) = oneshot::channel();
+    // `lock_to` is a log index. The log unlocks old segments without later entries, so that they can be deleted.
     let request = WalSnapshot { record: saved.record.clone(), lock_to: saved.lock_to, done };
     assert!(member.task_ports.wal.try_send(request).is_ok());
     block_on(recorded).expect("the log responds");
@@ -309,9 +313,10 @@ impl Follower {
         let peers = LeaderConnection { disk: disk.clone(), first, acknowledged: Arc::new(acks) };
         let member = RunningMember::start(parts(config.clone(), &disk, peers));
         let (members, id) = (members.expect("the URLs differ"), member.shared.id);
-        // Choose as the leader the member with the next id after this member's. `late_sync.rs` orders the followers by
-        // id, starting after the leader. This member is then the last, so it delays its writes to the log if the other
-        // members are a majority without it.
+        // Choose the leader so that this member delays its writes to the log if it is one of three members.
+        // `late_sync.rs` orders the voters by id, starting with the leader and wrapping around, and only the first
+        // majority writes at once. So the leader is the member with the next higher id, or else with the lowest id: it
+        // has the largest wrapping difference. For example, member 2 chooses leader 3, and is last in 3, 1, 2.
         let others = members.iter().map(|other| other.id).filter(|other| *other != id);
         let leader = others.max_by_key(|other| id.wrapping_sub(*other));
         let leader = leader.expect("there are other members");
@@ -328,7 +333,7 @@ impl Follower {
 
     /// Receives the entries up to `last`, one per message, and waits until all are applied. Each entry is a put.
     /// `previous` is the index and the term of the entry before them.
-    fn apply_entries(&self, previous: (u64, u64), last: u64) {
+    fn receive_and_wait_applied(&self, previous: (u64, u64), last: u64) {
         let append = |(index, log_term): (u64, u64), entries, commit| {
             let (index, log_term, commit) = (Some(index), Some(log_term), Some(commit));
             let message = Message { index, log_term, entries, commit, ..Message::default() };
@@ -345,9 +350,9 @@ impl Follower {
         block_on(self.member.shared.wait_applied(last));
     }
 
-    /// Like [`Follower::apply_entries`], but also waits until all entries are acknowledged.
-    fn receive_entries(&mut self, previous: (u64, u64), last: u64) {
-        self.apply_entries(previous, last);
+    /// Like [`Follower::receive_and_wait_applied`], but also waits until all entries are acknowledged.
+    fn receive_and_wait_acknowledged(&mut self, previous: (u64, u64), last: u64) {
+        self.receive_and_wait_applied(previous, last);
         block_on(self.acknowledged.wait_for(|index| *index == last)).expect("the member runs");
     }
 }
@@ -356,7 +361,7 @@ impl Follower {
 fn a_follower_acknowledges_only_durable_entries() {
     check(|| {
         let mut follower = Follower::start(TWO_MEMBERS, LAST_INITIAL + 1);
-        follower.receive_entries((LAST_INITIAL, 1), LAST_INITIAL + 4);
+        follower.receive_and_wait_acknowledged((LAST_INITIAL, 1), LAST_INITIAL + 4);
         follower.member.stop();
     });
 }
@@ -368,7 +373,7 @@ fn a_stop_writes_entries_that_were_applied_before_they_were_durable() {
     check(|| {
         let cluster = format!("{TWO_MEMBERS},third=http://third:2380");
         let follower = Follower::start(&cluster, LAST_INITIAL + 2);
-        follower.apply_entries((LAST_INITIAL + 1, 1), LAST_INITIAL + 3);
+        follower.receive_and_wait_applied((LAST_INITIAL + 1, 1), LAST_INITIAL + 3);
         let Follower { member, config, disk, .. } = follower;
         member.stop();
         let restarted = parts(config, &disk.crash(0), NoPeers);
@@ -376,7 +381,8 @@ fn a_stop_writes_entries_that_were_applied_before_they_were_durable() {
     });
 }
 
-/// The log, the apply stage and the store wait for each other while a snapshot replaces the store.
+/// The threads of the log, the apply stage and the store must synchronize while a snapshot replaces the store. Checks
+/// that no interleaving deadlocks, and that the follower then applies and acknowledges further entries.
 #[test]
 fn a_follower_installs_a_snapshot() {
     let mut single = SingleMember::start(config());
@@ -396,7 +402,7 @@ fn a_follower_installs_a_snapshot() {
         let metadata = SnapshotMetadata { conf_state, index: Some(index), term: Some(2) };
         let snapshot = Some(Snapshot { data: Some("{}".into()), metadata: Some(metadata) });
         follower.receive(MessageType::MsgSnap, Message { snapshot, ..Message::default() });
-        follower.receive_entries((index, 2), index + 2);
+        follower.receive_and_wait_acknowledged((index, 2), index + 2);
         assert_eq!(shared.views.revision(), 8, "five puts are in the snapshot, and two follow");
         drop(shared);
         follower.member.stop();
