@@ -28,8 +28,11 @@ pub fn go_arch() -> &'static str {
     }
 }
 
-/// Logs the command line, and warnings about questionable or deprecated settings. A terminal shows the warnings with
-/// the target `log::DEFAULT_SETTINGS_TARGET` only if the user has set a log level.
+/// Logs the command line, and warnings about questionable or deprecated settings. The caller must redact the secrets
+/// in `args`.
+///
+/// Warnings about default settings have the target `log::DEFAULT_SETTINGS_TARGET`. A terminal shows them only if the
+/// user has set a log level.
 pub fn log_settings(raw: &RawSettings, args: &[String]) {
     if raw.get(Flag::ListenClientHttpUrls).is_empty() {
         tracing::warn!(
@@ -67,13 +70,14 @@ pub fn log_settings(raw: &RawSettings, args: &[String]) {
     tracing::info!(?args, "Running: ");
 }
 
-/// Logs an error in the flags, with a suggestion if there is one.
+/// Logs an error in the flags, with a suggestion if there is one. The caller must redact the secrets in `args`.
 pub fn log_invalid_flags(args: &[String], error: &str, hint: Option<String>) {
     tracing::info!(?args, "Running: ");
     tracing::warn!(error, hint, "failed to verify flags");
 }
 
-/// Prints on a terminal that the member waits for a majority, if `--initial-cluster` lists several members.
+/// Prints that the member waits for a majority, if `--initial-cluster` lists several members. The text appears only if
+/// the log goes to a terminal.
 pub fn print_waiting(config: &server::Config) {
     if config.initial_cluster.urls.len() > 1 {
         let names: Vec<&str> = config.initial_cluster.urls.keys().map(String::as_str).collect();
@@ -84,7 +88,7 @@ pub fn print_waiting(config: &server::Config) {
     }
 }
 
-/// Prints on a terminal how to reach the server, and a command to try.
+/// Prints how to reach the server, and a command to try. The text appears only if the log goes to a terminal.
 pub fn print_ready(client_urls: &[Url], data_dir: &Path) {
     let urls: Vec<String> = client_urls.iter().map(local_url).collect();
     // A leading `./` shows that the path is relative to the current directory. Unlike the absolute path, it is short
@@ -124,8 +128,8 @@ fn command_to_try(url: &str) -> String {
 }
 
 /// Logs whether the data directory already contains a member, and warns about any other files in it.
-pub fn log_data_directory(raw: &RawSettings, checked: &ServerSettings) {
-    let folder = &checked.config.data_dir;
+pub fn log_data_directory(raw: &RawSettings, settings: &ServerSettings) {
+    let folder = &settings.config.data_dir;
     let data_dir = folder.display().to_string();
     if raw.get(Flag::DataDir).is_empty() {
         tracing::warn!(target: log::DEFAULT_SETTINGS_TARGET, data_dir, "'data-dir' was empty; using default");
@@ -153,10 +157,10 @@ pub struct SettingsLine {
 }
 
 impl SettingsLine {
-    /// Collects the fields now, because the server takes ownership of `checked` before the line is written.
+    /// Collects the fields now, because the server takes ownership of `settings` before the line is written.
     /// `is_initialized` is true if the member already has data.
-    pub fn new(raw: &RawSettings, checked: &ServerSettings, is_initialized: bool) -> Self {
-        let config = &checked.config;
+    pub fn new(raw: &RawSettings, settings: &ServerSettings, is_initialized: bool) -> Self {
+        let config = &settings.config;
         let text = |flag: Flag| json!(raw.redacted(flag));
         let is_on = |flag: Flag| json!(raw.is_on(flag));
         let number = |flag: Flag| json!(raw.get(flag).parse::<i64>().unwrap_or_default());
@@ -207,9 +211,9 @@ impl SettingsLine {
             ("max-snapshots", number(Flag::MaxSnapshots)),
             ("snapshot-catchup-entries", number(Flag::SnapshotCatchupEntries)),
             ("initial-advertise-peer-urls", json!(config.advertise_peer_urls)),
-            ("listen-peer-urls", url_list(&checked.peer_urls)),
+            ("listen-peer-urls", url_list(&settings.peer_urls)),
             ("advertise-client-urls", json!(config.advertise_client_urls)),
-            ("listen-client-urls", url_list(&checked.client_urls)),
+            ("listen-client-urls", url_list(&settings.client_urls)),
             ("listen-metrics-urls", flag_list(raw, Flag::ListenMetricsUrls)),
             ("local-address", json!(local_address.unwrap_or_default())),
             ("cors", flag_list(raw, Flag::Cors)),
@@ -221,7 +225,7 @@ impl SettingsLine {
             ("max-request-bytes", json!(config.max_request_bytes)),
             ("max-concurrent-streams", number(Flag::MaxConcurrentStreams)),
             ("pre-vote", json!(config.pre_vote)),
-            ("feature-gates", json!(checked.gates.to_string())),
+            ("feature-gates", json!(settings.gates.to_string())),
             // Compat: in etcd, this field is always false, even if the feature gate of this name is
             // on.
             ("initial-corrupt-check", json!(false)),

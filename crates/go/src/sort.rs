@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn heapsort_has_gos_order() {
-        // The result of `sort.heapSort` in `go1.26.8` for the range `3..len - 1` of the same lists.
+        // The expected hash is from `go1.26.8`, whose `sort.heapSort` sorted the range `3..len - 1` of each list below.
         let mut hash = HASH_START;
         for len in 5..205_usize {
             let mut list: Vec<_> =
@@ -378,7 +378,8 @@ mod tests {
         let len = 5000;
         let mut positions: Vec<usize> = (0..len).collect();
         let mut values = vec![len; len];
-        // Without these values, the samples would suggest that the list is sorted, and some pivots would be good.
+        // Put the first two samples of `choose_pivot` in descending order. Otherwise, the samples would suggest that
+        // the list is sorted, and some pivots would be good.
         (values[len / 4 - 1], values[len / 4]) = (1, 0);
         let adversary = Adversary { values, next_solid: 2, candidate: 0 };
         let adversary = RefCell::new(adversary);

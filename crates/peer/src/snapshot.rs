@@ -4,7 +4,8 @@
 //! stream that reads the local database) fails, the connection is therefore aborted.
 //!
 //! If the receiver's machine fails, TCP reports this only after up to 15 minutes. Until then, raft would send no
-//! entries to that member, so the transfer fails earlier if the peer accepts no data.
+//! entries to that member, so the transfer fails earlier if the peer accepts no data. This time limit ends with the
+//! last part of the body: the wait for the response has none.
 
 use crate::connection;
 use crate::lock::lock;
@@ -28,7 +29,7 @@ use tracing::{info, warn};
 
 limits::limit! {
     /// Time after which a snapshot fails if the peer accepts no data. It must be longer than the pauses that a slow
-    /// disk of the peer causes in a transfer.
+    /// disk of the peer causes in a transfer. Simulations choose a random value of at least `random_min`.
     const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(60), random_min Duration::from_secs(10);
 }
 
@@ -50,6 +51,7 @@ pub(crate) async fn send_snapshot(peer: Arc<PeerState>, message: Message, body: 
                 warn!(peer = peer_id, index, %error, "failed to send database snapshot");
                 peer.set_inactive(&url, &error);
                 if matches!(error, PostError::Removed) {
+                    // The peer has replied that the local member was removed from the cluster.
                     peer.raft.removed();
                 }
                 SnapshotOutcome::Failed
@@ -76,6 +78,7 @@ async fn post(
     let (raft, id) = (peer.raft.clone(), peer.id);
     let mut frames = Box::pin(head.chain(body).map(move |part: io::Result<Bytes>| {
         let part = part?;
+        // Count the sent bytes in the metrics.
         raft.note(id, Traffic::Sent { bytes: part.len() as u64 });
         io::Result::Ok(Frame::data(part))
     }));

@@ -1,4 +1,6 @@
-//! Tests of `Usage` through its public functions.
+//! Tests of `Usage` as a whole.
+//!
+//! The *load* of a row is the estimated cost of its requests. A put of a small value has the load 1.
 
 use crate::clients::CLOSED_CLIENTS_MAX;
 use crate::tables::{SHARDS, USERS_PER_SHARD_MAX};
@@ -76,7 +78,7 @@ fn a_period_has_only_its_own_requests() {
     usage.start_period();
     assert!(rows(&usage, Group::Client, true).is_empty());
     usage.write(sender(&first), b"/b/", 1);
-    // The figures of closed connections are kept by address.
+    // The counters of closed connections are added up by IP address.
     drop(first);
     drop(second);
     assert_eq!(rows(&usage, Group::Client, true), [row("10.0.0.1", "/b/", "", 0, 1)]);
@@ -151,7 +153,7 @@ fn closed_clients_are_merged_above_the_limit() {
     let usage = Usage::default();
     let are_merged = [1, 2, 3, 4].map(|host| {
         usage.write(sender(&usage.connect(address(host, 1))), b"/a/", 1);
-        // `error` is the maximum load that a row can lack. It is 0 until rows are merged.
+        // The reported load of a row can be too low by at most `error`, which is 0 until rows are merged.
         usage.activity(Group::Client, false, 9).error > 0.0
     });
     assert_eq!(are_merged, [false, false, false, true]);
@@ -163,11 +165,11 @@ fn sum_below(counts: &BTreeMap<Vec<u8>, f64>, prefix: &[u8]) -> f64 {
     below.map(|(_, load)| load).sum()
 }
 
-/// The load of each prefix is less than an exact count by at most the reported error. The sum over all prefixes below a
-/// parent is exact for three parents that have too much load to be merged. Each request is a write of 0 bytes, which
-/// has the load 1.
+/// A full table merges the prefixes with the least load into their parents. The reported load of a prefix is then too
+/// low by at most the reported error. The three parents that are checked have too much load to be merged themselves, so
+/// the sum of the rows below each of them is exact. Each request is a write of 0 bytes, which has the load 1.
 #[test]
-fn the_figures_differ_from_an_exact_count_by_at_most_the_reported_error() {
+fn the_counters_differ_from_an_exact_count_by_at_most_the_reported_error() {
     const CLIENTS: usize = 10_000;
     const PREFIXES: usize = 100_000;
     const REQUESTS: usize = 1_000_000;
@@ -224,7 +226,8 @@ fn the_figures_differ_from_an_exact_count_by_at_most_the_reported_error() {
     }
 }
 
-/// Returns the clients of leases as "lease address user".
+/// Returns the clients of leases as "lease address user". Connections store only a hash of the user's name, so
+/// `Usage::lease_clients` needs the names of all users.
 fn lease_clients(usage: &Usage, leases: &[i64], limit: usize) -> Vec<String> {
     let rows = usage.lease_clients(leases, ["ann", "bob"], limit).into_iter();
     rows.map(|row| format!("{} {} {}", row.lease, row.client, row.user)).collect()
@@ -255,8 +258,10 @@ fn a_connection_remembers_four_leases() {
         let rows = usage.lease_clients(&[1, 2, 3, 4, 5], [], 9);
         rows.iter().map(|row| row.lease).collect::<Vec<_>>()
     };
+    // A repeated id is a renewal, which keeps the slot of the lease.
     assert_eq!(known_after(&[1, 2, 2, 2, 2, 3, 4]), [1, 2, 3, 4], "renewals need no slot");
-    // The leases are listed in the order of their slots. A new lease takes the slot of the oldest one.
+    // The leases are listed in the order of their slots. A new lease takes the slot of the lease that was added first,
+    // regardless of renewals.
     assert_eq!(known_after(&[5]), [5, 2, 3, 4]);
     assert_eq!(known_after(&[1]), [5, 1, 3, 4], "a renewal adds a forgotten lease again");
 }

@@ -68,6 +68,7 @@ impl Stream for Watcher {
     type Item = Result<WatchResponse>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // `has_ended` is true only after the error of the watch was returned.
         if self.reader.has_ended() {
             return Poll::Ready(None);
         }

@@ -3,13 +3,14 @@
 //! Kubernetes stops the pods with the highest numbers. Their members are called surplus members here. Stopping a member
 //! does not remove it from the cluster, so it still counts for the quorum.
 //!
-//! A running member must not be removed, because its pod may only be slow to stop. A failed connection does not prove
-//! that a member has stopped, because this computer may be unable to reach any member, or the pod may restart. So the
-//! surplus members are removed only if none of them accepts a connection for some time, while a remaining member of the
-//! set does accept one.
+//! A member that accepts connections is not removed, because its pod may only be slow to stop. A failed connection does
+//! not prove that a member has stopped, because this computer may be unable to reach any member, or the pod may
+//! restart. So the surplus members are removed only if none of them accepts a connection for some time, while a
+//! remaining member of the set does accept one.
 //!
-//! A member on a lost node does not respond at all. It cannot be distinguished from one behind a broken network, but
-//! its removal is safe: the servers reject a removal that would cost the cluster its quorum.
+//! A member on a lost node does not respond at all. It is removed after a longer time, although it may still run
+//! behind a broken network. This does not endanger the cluster: with `--strict-reconfig-check`, which is the default,
+//! the servers reject a removal that would cost the cluster its quorum.
 
 use crate::command::Call;
 use crate::commands::utf8_name;
@@ -121,8 +122,10 @@ fn pod_number(set: &str, pod: &str) -> Option<u32> {
     number.parse().ok().filter(|parsed: &u32| parsed.to_string() == number)
 }
 
-/// Waits until all surplus members have stopped. `remaining` are the members of the set that are not removed. The first
-/// failed check after `deadline` returns its error. While the checks succeed, the wait can continue beyond `deadline`.
+/// Waits until all surplus members have stopped. `remaining` are the members of the set that are not removed.
+///
+/// A check fails if a surplus member still runs, or if its state cannot be determined. Before `deadline`, this restarts
+/// the wait. After `deadline`, it returns an error. While the checks succeed, the wait can continue beyond `deadline`.
 async fn wait_until_stopped(
     surplus: &[&Member],
     remaining: &[&Member],

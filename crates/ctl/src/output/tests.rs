@@ -7,13 +7,14 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 use prost::Message as _;
 
-/// Returns a response in a format, with or without `--hex`.
-fn show(response: &impl Printable, format: Format, hex: bool) -> Vec<u8> {
+/// Returns the output for a response in a format, with or without `--hex`.
+fn bytes(response: &impl Printable, format: Format, hex: bool) -> Vec<u8> {
     format.render(response, TextOutput::new(hex, false)).expect("the format is supported")
 }
 
+/// Like `bytes`, but returns a string.
 fn text(response: &impl Printable, format: Format, hex: bool) -> String {
-    String::from_utf8(show(response, format, hex)).expect("the output is text")
+    String::from_utf8(bytes(response, format, hex)).expect("the output is text")
 }
 
 fn kv(key: &'static str, value: &'static str) -> KeyValue {
@@ -50,7 +51,7 @@ fn an_added_learner_is_shown_as_text_json_and_protobuf() {
     assert!(simple.starts_with(first_line), "{simple}");
     let json = text(&added, Format::Json, true);
     assert!(json.contains("\"ID\":\"abcdef0123456789\""), "{json}");
-    assert_eq!(show(&added, Format::Protobuf, false), encoded);
+    assert_eq!(bytes(&added, Format::Protobuf, false), encoded);
 }
 
 #[test]
@@ -73,7 +74,7 @@ fn previous_key_values_are_shown_for_deletions_and_watch_events() {
     let fields = text(&WatchEvents(&response), Format::Fields, false);
     assert!(fields.contains("\"Type\" : PUT\n\"PrevKey\" : \"a\"\n"), "{fields}");
     // The format `protobuf` adds a header, and omits `watch_id` and `cancel_reason`.
-    let encoded = show(&WatchEvents(&response), Format::Protobuf, false);
+    let encoded = bytes(&WatchEvents(&response), Format::Protobuf, false);
     let header = Some(ResponseHeader::default());
     let expected =
         pb::WatchResponse { header, events: response.events, ..pb::WatchResponse::default() };
@@ -89,6 +90,7 @@ fn unknown_results_of_a_transaction_are_empty() {
     let responses = [Some(nested), None, Some(put)].map(|response| pb::ResponseOp { response });
     let response = pb::TxnResponse { responses: responses.into(), ..pb::TxnResponse::default() };
     assert_eq!(text(&response, Format::Simple, false), "FAILURE\n\n\n\nOK\n");
+    // The format `fields` omits a revision of 0.
     let header = "\"ClusterID\" : 0\n\"MemberID\" : 0\n\"RaftTerm\" : 0\n";
     let fields = format!("{header}\"Succeeded\" : false\n{header}");
     assert_eq!(text(&response, Format::Fields, false), fields);
@@ -134,15 +136,15 @@ fn encoded_responses_can_be_decoded() {
     let header = Some(expected);
     let moved = || pb::MoveLeaderResponse { header };
     let output = Preformatted { text: String::new(), response: moved(), has_hex_ids: false };
-    let encoded = show(&output, Format::Protobuf, false);
+    let encoded = bytes(&output, Format::Protobuf, false);
     assert_eq!(pb::MoveLeaderResponse::decode(&*encoded), Ok(moved()));
     let alarms = vec![pb::AlarmMember { member_id: 16, alarm: pb::AlarmType::Nospace.into() }];
     let alarms = pb::AlarmResponse { header, alarms };
-    let encoded = show(&alarms, Format::Protobuf, false);
+    let encoded = bytes(&alarms, Format::Protobuf, false);
     assert_eq!(pb::AlarmResponse::decode(&*encoded), Ok(alarms));
     let response =
         pb::LeaseTimeToLiveResponse { header, id: 7, ..pb::LeaseTimeToLiveResponse::default() };
-    let encoded = show(&TimeToLive { response, keys: false }, Format::Protobuf, false);
+    let encoded = bytes(&TimeToLive { response, keys: false }, Format::Protobuf, false);
     assert_eq!(ResponseHeader::decode(&*encoded), Ok(expected));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The arguments of `Command::leaf` are the function that runs the command, its name, the synopsis of its arguments
 //! (empty if it has none), and its description. A `shared` flag of a group is also accepted by the group's commands.
-//! In an example, the text after ` # ` is its explanation.
+//! On a flag of a leaf command, `shared` has no effect. In an example, the text after ` # ` is its explanation.
 
 use super::requests::CONSISTENCY;
 use crate::command::Command;
@@ -48,7 +48,7 @@ pub(super) static ENDPOINT: Command = {
                 |call| block_on(endpoint::health(call)),
                 "health",
                 "",
-                "Checks whether each member can commit a request",
+                "Checks that each member reaches a quorum and reports no alarm",
             )
             .examples(&["endpoint health --cluster # all members; the command fails if a member is unhealthy"]),
             &Command::leaf(
@@ -72,6 +72,7 @@ pub(super) static ENDPOINT: Command = {
             .shared()]),
         ],
     );
+    // Equivalent to `.flags(&[CLUSTER])`. All three commands accept the flag.
     group.flags = &[CLUSTER];
     group
 };
@@ -131,7 +132,7 @@ pub(super) static MEMBER: Command = Command::group(
         )
         .details(
             "The pods of a StatefulSet are <set>-0, <set>-1 and so on. The command removes the members with\n\
-             these names from <set>-<count> on, and does not change other members. It waits until they have\n\
+             such a name and a number of at least <count>, and no other members. It waits until they have\n\
              stopped, and fails if one still runs after 2 minutes, or after --command-timeout if you set it.\n\
              A member on a lost node counts as stopped after 45 seconds without a response. Run the command\n\
              in a pod, because it connects to the peer ports.",

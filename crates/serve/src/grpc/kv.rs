@@ -31,7 +31,7 @@ pub(crate) fn put(
     if let Err(error) = quota.and_then(|()| Ok(check::put(&request)?)) {
         return reject(call.server(), error, done);
     }
-    // No memory is reserved for the response to a put, so there is no reservation (`share`) to pass on.
+    // The response to a put counts as small, so no memory is reserved for it. `done` needs only the response itself.
     let done =
         |result: Result<BudgetedResponse<_>, _>| done(result.map(|budgeted| budgeted.response));
     call.resources().write(request, call.caller(), done);
@@ -269,7 +269,8 @@ mod tests {
         let call = member.call(&root, Method::Range).await;
         let mut response = pin!(range_async(call, range));
         assert!(response.as_mut().now_or_never().is_none(), "the request must wait for memory");
-        // The range continues in a task. Let that task identify the user before the role is added.
+        // The range continues in a task, which first identifies the user and records the current auth revision. Let it
+        // do so now, so that the new role makes this revision outdated.
         tokio::task::yield_now().await;
         let role = AuthRoleAddRequest { name: "a".into() };
         auth::role_add(call, role).await.expect("the role is new");

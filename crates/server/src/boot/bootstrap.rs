@@ -10,7 +10,8 @@
 //! - the log determines the identity of the member. Flags for a new cluster apply only if there is no log;
 //! - the store can lag behind the log, and the missing entries are then applied again. If the log does not have them,
 //!   the start fails;
-//! - the store is never ahead of the log, unless the log was lost (`recover.rs`);
+//! - the store is never ahead of the log, unless the log was lost (`recover.rs`). An entry can be applied in memory
+//!   before it is durable in the log, but `stages/store.rs` writes its changes to the store's files only afterwards;
 //! - if the log has no hard state, the member has neither voted nor acknowledged an entry. Its first start was
 //!   interrupted, and can safely be repeated.
 
@@ -254,7 +255,7 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
     let snapshot = load_snapshot(&disk, index_max)?;
     let (start, mut storage) = (snapshot.record, snapshot.storage);
     let opened = open_log_and_store(config, &disk, &start, snapshot.members)?;
-    let OpenedFiles { mut wal, contents, emptied_to, metadata, restored } = opened;
+    let OpenedFiles { mut wal, contents, data_missing_to, metadata, restored } = opened;
     let (id, cluster_id) = (metadata.node_id(), metadata.cluster_id());
     let store_end = restored.machine.consistent_index();
     if store_end < start.index() {
@@ -283,9 +284,9 @@ fn restart_from(config: &Config, disk: Disk, index_max: u64) -> Result<Booted, F
         drop(restored);
         return restart(config, disk);
     }
-    // To save memory, `read_log` omits the data of the entries up to `emptied_to`, which the store has applied. Raft
-    // must not send such emptied entries to a follower, so its log starts after them.
-    let raft_applied = if has_hard_state { emptied_to.min(log_end) } else { start.index() };
+    // To save memory, `read_log` omits the data of entries up to `data_missing_to`, which the store has applied. Raft
+    // must not send entries without their data to a follower, so its log starts after them.
+    let raft_applied = if has_hard_state { data_missing_to.min(log_end) } else { start.index() };
     fill_storage(&mut storage, &contents, &restored.machine, (start.index(), raft_applied));
     // Rename etcd's database if it is still there, so that backup scripts do not copy outdated data.
     etcd_directory::rename_imported(&disk.dirs, log_end);
@@ -349,15 +350,15 @@ struct OpenedFiles {
     wal: Wal,
     contents: wal::Contents,
     /// To save memory, the entries in `contents` up to this index can lack their data. The store has applied them.
-    emptied_to: u64,
+    data_missing_to: u64,
     metadata: Metadata,
     restored: RestoredMachine,
 }
 
 /// Opens the log after the snapshot `start`, and the store. `members` is the list of members in that snapshot.
 ///
-/// If the store is empty or ends before the snapshot, and a database of etcd includes the snapshot, imports that
-/// database. If a crash has interrupted the replacement of the store by the leader's snapshot, completes the
+/// If the store is empty or ends before the snapshot, and a database of etcd has at least the snapshot's index, imports
+/// that database. If a crash has interrupted the replacement of the store by the leader's snapshot, completes the
 /// replacement.
 fn open_log_and_store(
     config: &Config,
@@ -371,8 +372,8 @@ fn open_log_and_store(
     let mut store = install::open_store(dirs)?;
     let store_index = store.store.consistent_index();
     let newer = etcd_directory::find_newer(dirs, store_index, start.index())?;
-    let applied = newer.as_ref().map_or(store_index, |database| database.index);
-    let (wal, contents, emptied_to) = read_log(dirs, start, locked, applied)?;
+    let store_end = newer.as_ref().map_or(store_index, |database| database.index);
+    let (wal, contents, data_missing_to) = read_log(dirs, start, locked, store_end)?;
     let metadata = Metadata::decode(contents.metadata.clone()).map_err(Fatal::lost(&dirs.wal))?;
     if let Some(database) = newer {
         let log = etcd_directory::Log { start: start.index(), members, entries: &contents.entries };
@@ -385,16 +386,16 @@ fn open_log_and_store(
     if machine.may_lack_permission_checks()
         && recover::only_member(machine.cluster()) == Some(metadata.node_id())
     {
-        // The store may contain writes that were applied without a permission check. The only member of a cluster
-        // accepts them, because it cannot differ from another member. In a larger cluster,
-        // `corruption::compare_unchecked` first compares the keys with those of the other members.
+        // The first version of Quorate did not check permissions, so it may have applied writes that other members
+        // rejected. A cluster of one has no other member whose keys could differ, so its store is marked as checked at
+        // once. In a larger cluster, `corruption::compare_unchecked` first compares the keys of the members.
         warn!(
             "the first version of quorate, which did not check permissions, wrote the store: checking them from now on"
         );
         machine.mark_permissions_checked();
         machine.commit_local_changes();
     }
-    Ok(OpenedFiles { wal, contents, emptied_to, metadata, restored })
+    Ok(OpenedFiles { wal, contents, data_missing_to, metadata, restored })
 }
 
 /// Adds the content of the log to raft's storage, which has the snapshot at index `start`. Raft passes the entries
@@ -406,18 +407,20 @@ fn fill_storage(
     (start, applied): (u64, u64),
 ) {
     let cluster = machine.cluster();
-    // The store can have a newer membership than raft's applied index. This is safe, because raft applies these entries
-    // again, and repeated changes have no effect.
+    // The store can have a newer membership than raft's applied index. This is safe, because the apply stage skips the
+    // membership changes that the store already has, and does not pass them to raft again.
     storage.set_conf_state(cluster.conf_state());
     let mut hard_state = contents.hard_state;
     if hard_state.term() > 0 {
         storage.append(&contents.entries);
         // Raise the commit index to the store's last entry. The store contains only committed entries, but the log
-        // records the commit index late. The commit index must include the last membership change in the store.
-        // Otherwise, a newly added member would receive that change as uncommitted, and would never campaign, even if
-        // no other member has a log that can win an election.
+        // records the commit index late. With the recorded index, a cluster that has just grown from one member to two
+        // could stay without a leader. This member would need the new member's vote, but would not report its addition
+        // as committed. The new member would therefore never campaign, and would deny its vote if its log is longer.
         //
-        // The term must match too: an earlier release can have left an uncommitted entry of another term at this index.
+        // After a power failure under an earlier release, the log can have an uncommitted entry of another term at this
+        // index. The commit index then stays unchanged, and the start continues. `recover::check_same_history` does not
+        // reject this case, because it detects only the large jump in terms that follows a lost log.
         let (index, term) = (machine.consistent_index(), machine.term());
         if contents.entries.iter().any(|entry| (entry.index(), entry.term()) == (index, term)) {
             hard_state.commit = Some(hard_state.commit().max(index));
@@ -463,21 +466,26 @@ fn read_log(
     }
 }
 
-/// Starts a member whose store ends at entry `applied`, because a part of the store could not be read. The log's newest
-/// snapshot is at the later index `snapshot`. The log files can still have the entries between the two, so the start is
-/// repeated from an older snapshot.
+/// Starts a member whose store ends at entry `store_end`, because a part of the store could not be read. The log's
+/// newest snapshot is at the later index `snapshot`. The log files can still have the entries between the two, so the
+/// start is repeated from an older snapshot.
 fn restart_with_incomplete_store(
     config: &Config,
     disk: Disk,
-    applied: u64,
+    store_end: u64,
     snapshot: u64,
 ) -> Result<Booted, Fatal> {
     let store = disk.dirs.store.clone();
     let names = disk.dirs.fs.read_dir(&store).unwrap_or_default();
     // When the store is opened, it moves unreadable data into `.broken` files.
     let broken: Vec<_> = names.into_iter().filter(|name| name.contains(".broken")).collect();
-    warn!(applied, snapshot, ?broken, "the store lacks entries; looking for them in the log");
-    restart_from(config, disk, applied).map_err(|error| {
+    warn!(
+        applied = store_end,
+        snapshot,
+        ?broken,
+        "the store lacks entries; looking for them in the log"
+    );
+    restart_from(config, disk, store_end).map_err(|error| {
         if matches!(error, Fatal::Config { .. }) {
             // This error already names the flag that must change.
             return error;
@@ -491,18 +499,19 @@ fn restart_with_incomplete_store(
             names => format!("; its unreadable data is kept in {}", names.join(", ")),
         };
         let reason = format!(
-            "it ends at entry {applied} and the log begins after entry {snapshot}{kept_files}"
+            "it ends at entry {store_end} and the log begins after entry {snapshot}{kept_files}"
         );
         Fatal::Lost { path: store, reason }
     })
 }
 
-/// Repeats the first start of a cluster, which was interrupted on this member. This requires that the flags produce the
-/// ids in the log's metadata `log`. Otherwise, the member is assumed to join a cluster, and waits for entries from the
-/// leader.
-fn repeat_first_start(config: &Config, log: &Metadata, raw: &mut RawNode<MemoryStorage>) {
+/// Repeats the first start of a cluster, which was interrupted on this member.
+///
+/// Computes the member id and the cluster id from the flags. If they differ from those in the log's `metadata`, assumes
+/// that the member joins an existing cluster, and only logs a warning. The member then waits for the leader's entries.
+fn repeat_first_start(config: &Config, metadata: &Metadata, raw: &mut RawNode<MemoryStorage>) {
     match InitialMembers::of_config(config) {
-        Ok(initial) if initial.log_metadata() == *log => {
+        Ok(initial) if initial.log_metadata() == *metadata => {
             info!("the first start was interrupted; starting the new cluster again");
             raw.bootstrap(&initial.raft_peers()).expect("there are peers, and the log is empty");
         }

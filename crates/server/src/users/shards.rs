@@ -4,7 +4,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const SHARDS: usize = 32;
-/// Knuth's multiplier for hashes: the highest bits of a product depend on all bits of the other factor.
+/// Knuth's multiplier for hashes. The high bits of a product depend on more input bits than the low ones, so the shard
+/// is selected by five bits of the product's highest byte.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[derive(Debug)]

@@ -55,15 +55,16 @@ impl Windows {
     fn step(&mut self, rng: &mut Rng) {
         let client_ids: Vec<u32> = self.client_windows.keys().copied().collect();
         match rng.below(16_u32) {
+            // The ranges overlap on purpose: if the client has five streams, 0 and 1 also send data.
             0..=1 if client_ids.len() < 5 => self.open(),
             0..=6 if !client_ids.is_empty() => self.send_data(rng.pick(&client_ids), rng),
             7 if !client_ids.is_empty() => {
                 let id = rng.pick(&client_ids);
                 self.client_windows.remove(&id);
                 // The error code 8 is CANCEL.
-                self.receive(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]);
+                self.pass_to_server(frame::RST_STREAM, 0, id, &[0, 0, 0, 8]);
             }
-            8 => self.receive_server_frames(),
+            8 => self.pass_to_client(),
             9..=12 if !self.server_streams.is_empty() => self.consume(rng),
             13 if !self.server_streams.is_empty() => {
                 let index = rng.below(self.server_streams.len());
@@ -90,7 +91,7 @@ impl Windows {
     fn open(&mut self) {
         let id = self.next_id;
         self.next_id += 2;
-        self.receive(frame::HEADERS, frame::END_HEADERS, id, REQUEST);
+        self.pass_to_server(frame::HEADERS, frame::END_HEADERS, id, REQUEST);
         self.client_windows.insert(id, STREAM_WINDOW);
     }
 
@@ -110,11 +111,11 @@ impl Windows {
         if ends {
             self.client_windows.remove(&id);
         }
-        self.receive(frame::DATA, flags, id, &payload);
+        self.pass_to_server(frame::DATA, flags, id, &payload);
     }
 
     /// Passes a frame of the client to the server.
-    fn receive(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
+    fn pass_to_server(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
         let events = self.peer.receive_frame(kind, flags, id, payload);
         for event in events.expect("the client respects all windows") {
             match event {
@@ -147,7 +148,7 @@ impl Windows {
 
     /// Passes the frames of the server to the client, and checks the windows. The client learns of a reset only here,
     /// so until then it can send on a stream that the server has closed.
-    fn receive_server_frames(&mut self) {
+    fn pass_to_client(&mut self) {
         for (head, payload) in self.peer.frames() {
             let number = || frame::read_u32(&payload);
             match head.kind {
@@ -168,15 +169,15 @@ impl Windows {
             }
         }
         // The server sends WINDOW_UPDATE once half of a window is consumed. So the bytes that the client may send and
-        // those that the server still holds must add up to more than half of the window, and at most all of it.
+        // those that the server has not consumed must add up to more than half of the window, and at most all of it.
         let unconsumed: usize = self.server_streams.iter().map(|stream| stream.unconsumed).sum();
         let available = self.client_connection_window + unconsumed;
         assert!(available > CONNECTION_WINDOW / 2, "only {available} bytes on the connection");
         assert!(available <= CONNECTION_WINDOW, "{available} bytes on the connection");
         for (id, window) in &self.client_windows {
             let stream = self.server_streams.iter().find(|stream| stream.key.id == *id);
-            let unconsumed = stream.map_or(0, |stream| stream.unconsumed + stream.withheld);
-            let available = window + unconsumed;
+            let unreleased = stream.map_or(0, |stream| stream.unconsumed + stream.withheld);
+            let available = window + unreleased;
             assert!(available > STREAM_WINDOW / 2, "only {available} bytes on stream {id}");
             assert!(available <= STREAM_WINDOW, "{available} bytes on stream {id}");
         }
@@ -192,6 +193,6 @@ fn no_part_of_a_receive_window_is_lost() {
         for _ in 0..500 {
             windows.step(&mut rng);
         }
-        windows.receive_server_frames();
+        windows.pass_to_client();
     }
 }

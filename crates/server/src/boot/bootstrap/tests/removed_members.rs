@@ -8,12 +8,12 @@ use crate::requests::members::{addition, removal};
 use prost::Message as _;
 use raftpb::{Entry, EntryType};
 
-/// The removed member must not take the identity of member "b", which still runs. Otherwise, two members with the same
-/// identity and different data would serve clients.
+/// The removed member must not take the identity of the last member "b". This test does not start "b", but in a real
+/// cluster it still runs, and two members with the same identity and different data would serve clients.
 #[test]
 fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
     let directory = Directory::filled(Config::default());
-    let database = database_of_removed_member(&directory, "b");
+    let database = database_after_removal(&directory, "b");
     ["wal", "store"].into_iter().for_each(|part| directory.remove(part));
     // The same data in two formats: etcd's database in `etcd_directory`, and Quorate's store in `directory`.
     let etcd_directory = directory.copy();
@@ -36,12 +36,12 @@ fn a_removed_member_without_its_log_does_not_continue_as_the_last_member() {
     }
 }
 
-/// The last member can have another name or other peer URLs than before its log was lost, as long as one of the two
-/// matches. If its name is not recorded and its URLs differ, it needs `--force-new-cluster`.
+/// After its log was lost, the last member can start with a new name or with new peer URLs, but not with both. If its
+/// name is not recorded and its URLs differ, it needs `--force-new-cluster`.
 #[test]
 fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
     let directory = Directory::filled(Config::default());
-    let databases = ["b", ""].map(|name| database_of_removed_member(&directory.copy(), name));
+    let databases = ["b", ""].map(|name| database_after_removal(&directory.copy(), name));
     ["wal", "store"].into_iter().for_each(|part| directory.remove(part));
     // `name` and `url` are those in the flags. The databases list the URL `http://localhost:1`, and the first one also
     // lists the name "b".
@@ -75,9 +75,9 @@ fn the_last_member_continues_without_its_log_with_its_name_or_its_peer_urls() {
     }
 }
 
-/// Returns the database of a member that was removed from a cluster of two. The database lists only the other member,
-/// which is called `name` and has the peer URL `http://localhost:1`.
-fn database_of_removed_member(directory: &Directory, name: &str) -> Vec<u8> {
+/// Returns the database of a cluster of two after the member in `directory` was removed. Both members have this data.
+/// It lists only the last member, which is called `name` and has the peer URL `http://localhost:1`.
+fn database_after_removal(directory: &Directory, name: &str) -> Vec<u8> {
     let (fs, config) = (Arc::new(directory.fs.clone()), directory.config.clone());
     let mut single = SingleMember::start_on(fs, config);
     let other = member::Member::new(name, vec!["http://localhost:1".to_owned()], "", None);
