@@ -48,9 +48,10 @@ pub(crate) struct State {
     pub early_unused: BTreeMap<u32, u64>,
 }
 
-/// The file that contains the records of a segment. After a rewrite, one file can contain several segments.
+/// The file and the offsets at which the records of one segment number are stored.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
+    /// The open file. A rewrite can merge several segments into one file, and their slots then share this value.
     pub segment: Arc<Segment>,
     /// The offset to which a rewrite has moved each record, or `None` if the records have their original offsets.
     pub moved: Option<Arc<MovedOffsets>>,
@@ -118,8 +119,9 @@ pub struct Usage {
     pub files: u64,
     /// Size of the files in bytes, without their footers.
     pub file_bytes: u64,
-    /// Size of the records of live revisions in sealed segments, which are those with a footer. It includes unused
-    /// deletions that a rewrite had to keep.
+    /// Size of the revision records that are still needed in sealed segments, which are those with a footer. These are
+    /// the live revisions, and the compacted deletions that a rewrite kept because an older file may still have the
+    /// deleted value.
     pub live_bytes: u64,
     /// Size of the frames that are only in memory.
     pub overlay_bytes: u64,
@@ -211,9 +213,11 @@ impl Shared {
         self.file_bytes.store(state.file_bytes(), Ordering::Relaxed);
     }
 
-    /// Counts records as unused. No unused record may be left out, because [`Segment::cleaned_to`] treats a file with a
-    /// count of 0 as free of unused records. A rewrite could then remove a deletion while this file still has the
-    /// deleted value.
+    /// Adds the sizes of these records to the unused bytes of their files.
+    ///
+    /// The caller must report every record that becomes unused. A rewrite assumes that a file with 0 unused bytes has
+    /// no deleted values ([`Segment::cleaned_to`]). If that were wrong, the rewrite of a later file could remove a
+    /// deletion while the deleted value is still on disk.
     pub(crate) fn add_unused(&self, locations: impl IntoIterator<Item = Location>) {
         // Returns false if the segment has no file yet.
         let count_in_file = |state: &State, segment: u32, bytes: u64| {
@@ -239,7 +243,8 @@ impl Shared {
         }
     }
 
-    /// Returns the size of the unused records in a segment.
+    /// Returns the size of the unused records in a segment. If a rewrite has merged the segment with others, the result
+    /// covers their whole file.
     pub(crate) fn unused_in(&self, segment: u32) -> u64 {
         let state = self.read();
         match state.slots.get(&segment) {
@@ -282,9 +287,11 @@ impl Shared {
         if packed >> 32 == u64::from(segment) { bytes } else { 0 }
     }
 
-    /// Returns the last segment whose checkpoint (a copy of the small buckets) is certain to survive a crash. Earlier
-    /// segments are not needed to restore the small buckets. The result is never after the segment in which an
-    /// unfinished commit starts, because the next start after a crash would remove the later segments.
+    /// Returns the last segment whose checkpoint is certain to survive a crash. A checkpoint is a copy of all data
+    /// except the revisions, such as leases and users. Earlier segments are not needed to restore that data.
+    ///
+    /// The result is never after the segment in which an unfinished commit starts, because the next start after a crash
+    /// would remove the later segments.
     pub(crate) fn last_checkpoint_segment(&self) -> u32 {
         let packed = self.durable.load(Ordering::Acquire);
         // The first frame of a segment is its checkpoint. While only the head is synced, the checkpoint of the previous

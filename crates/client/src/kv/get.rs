@@ -15,6 +15,7 @@ use std::pin::Pin;
 #[derive(Debug, Clone)]
 #[must_use = "the request is not sent until it is awaited"]
 pub struct Get<K = ()> {
+    /// The client, or a view of it such as a `Namespace`. It is `()` for a request in a transaction.
     store: K,
     request: RangeRequest,
 }

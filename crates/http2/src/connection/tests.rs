@@ -57,9 +57,11 @@ impl Parts for SplitMessage {
     }
 }
 
-/// A step of a scenario. `Respond`, `Parts` and `Finish` are actions of the server, and the steps before them are
-/// actions of the client. `index` selects one of the requests that suit the step (see `pick_request`). `len` is in
-/// bytes, and `end` sets `END_STREAM`. The `Widen` steps send a `WINDOW_UPDATE` of `by` bytes.
+/// A step of a scenario. `Respond`, `Parts` and `Finish` are actions of the server, `Arrive` is an action of the
+/// network, and all other variants are actions of the client.
+///
+/// `index` selects one of the requests that suit the step (see `pick_request`). `len` is in bytes, and `end` sets
+/// `END_STREAM`. The `Widen` steps send a `WINDOW_UPDATE` of `by` bytes.
 #[derive(Debug, Clone)]
 enum Step {
     Open {
@@ -280,8 +282,6 @@ impl Scenario {
     fn send_body(&mut self, index: usize, len: usize, padding: u8, end: bool) {
         let open = |request: &Request| !request.body_ended && !request.cancelled;
         let Some(id) = self.pick_request(index, open) else { return };
-        // The server consumes all data immediately, so a small body is always within the
-        // window.
         let mut payload = self.bytes(len);
         let request = self.requests.get_mut(&id).unwrap();
         request.body.extend_from_slice(&payload);
@@ -293,7 +293,8 @@ impl Scenario {
             payload.extend(std::iter::repeat_n(0, usize::from(padding)));
         }
         put(&mut self.to_server, frame::DATA, flags, id, &payload);
-        // Deliver the frame now. Otherwise, several unconsumed frames could add up to more than the window.
+        // The model does not track the client's send window, so deliver the frame now. The server consumes it at once,
+        // and one small frame always fits into the window. Several undelivered frames could exceed it.
         self.arrive(usize::MAX);
     }
 
@@ -398,6 +399,7 @@ impl Scenario {
             let payload = self.from_server.split_to(head.len);
             self.receive_frame_from_server(head, &payload);
         }
+        // Drain the closed streams. The assertion only checks that the count of sent bytes is plausible.
         while let Some(closed) = self.connection.next_closed() {
             assert!(closed.data.0 < 1 << 30);
         }

@@ -25,12 +25,13 @@ limits::limit! {
 
 #[derive(Debug, Default)]
 pub(crate) struct Leaf {
-    /// The keys, in ascending order. `Keys` stores a number with each key: here, the end of the key's revisions in
-    /// `items`.
+    /// The keys, in ascending order. The number that `Keys` stores with each key is the end offset of the key's
+    /// revisions in `items`. `keys.number(index)` returns one end offset, and `keys.key_numbers()` returns all of them.
     keys: Keys,
     /// The newest revisions of all keys, in the order of the keys.
     items: Vec<Item>,
-    /// The revisions that are no longer in `items`. `older.change(index)` returns those of a key for writing.
+    /// The revisions that are no longer in `items`. `older.change(index)` returns a mutable reference to those of one
+    /// key.
     older: OlderRevisions,
 }
 
@@ -86,7 +87,8 @@ impl Leaf {
         self.len() < LEAF_KEYS_MAX.get() / 4
     }
 
-    /// Returns true if the keys of both leaves fit into one, with space for further keys.
+    /// Returns true if the keys of both leaves fit into one. The joined leaf may have three quarters of `LEAF_KEYS_MAX`
+    /// keys, so that further keys fit. The limit on bytes has no such margin.
     pub(crate) fn fits(&self, other: &Self) -> bool {
         let bytes = self.keys.byte_len() + other.keys.byte_len();
         self.len() + other.len() <= LEAF_KEYS_MAX.get() * 3 / 4 && bytes <= LEAF_KEY_BYTES_MAX.get()
@@ -98,7 +100,7 @@ impl Leaf {
         if index == 0 { 0 } else { self.end(index - 1) }
     }
 
-    /// Returns the end of a key's revisions in `items`.
+    /// Returns the end of a key's revisions in `items`, which `keys` stores as the key's number.
     #[inline]
     fn end(&self, index: usize) -> usize {
         self.keys.number(index) as usize
@@ -138,6 +140,7 @@ impl Leaf {
                 self.keys.insert(index, key, u32_of(start));
                 reserve_space(&mut self.items, 1);
                 self.items.insert(start, item);
+                // Move the end offsets of this key and of all later keys.
                 self.keys.key_numbers()[index..].iter_mut().for_each(|end| *end += 1);
                 self.older.insert(index);
                 Delta { live: is_live, keys: 1 }

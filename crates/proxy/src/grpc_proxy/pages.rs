@@ -52,6 +52,7 @@ impl Proxy {
     /// Checks the health of the cluster with a read. Compat: as in etcd, a permission error also means that
     /// the cluster is healthy.
     async fn health(&self) -> Response<Bytes> {
+        // `self.keys` has the proxy's client of the cluster, and the prefix of its namespace.
         // The key need not exist: any successful linearizable read shows that the cluster has a quorum.
         let key = [self.keys.namespace.as_bytes(), b"a"].concat();
         let reading = async { self.keys.client.get(key).await };

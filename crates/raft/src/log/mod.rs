@@ -78,12 +78,12 @@ impl<S: Storage> RaftLog<S> {
         self.unstable.last_index().unwrap_or_else(|| expect_available(self.storage.last_index()))
     }
 
-    /// Returns the index up to which the storage contains this log. Later entries in the storage are about to be
-    /// replaced.
+    /// Returns the index up to which the entries in the storage equal those of this log. The storage can have further
+    /// entries, which a leader has overwritten in this log. They stay in the storage until the new entries are written.
     pub(crate) fn stable_index(&self) -> u64 {
         if self.unstable.snapshot.is_some() {
-            // The snapshot has moved `unstable.offset` forward. Below that offset, the storage can still contain
-            // replaced entries of an earlier leader, which must not count as stable.
+            // `unstable.offset` now follows the snapshot, which is not stored yet. So the offset no longer shows where
+            // the overwritten entries in the storage start. Use the index from before the snapshot arrived.
             return self.stable_before_snapshot;
         }
         expect_available(self.storage.last_index()).min(self.unstable.offset - 1)
@@ -130,6 +130,7 @@ impl<S: Storage> RaftLog<S> {
         entries: Vec<Entry>,
         committed: u64,
     ) -> Option<u64> {
+        // Without planted bugs, the condition is `!self.matches(prev)`.
         if !self.matches(prev)
             && (!planted::is(Bug::AppendBlindlyAccepted) || prev.index > self.last_index())
         {
@@ -137,7 +138,8 @@ impl<S: Storage> RaftLog<S> {
         }
         let last_new = prev.index + entries.len() as u64;
         let last = self.last_index();
-        // An entry is missing if the log ends before its index, or has another term there.
+        // An entry is missing if the log ends before its index, or has another term there. Without planted bugs, the
+        // condition is `!self.matches(EntryId::of(entry))`.
         let is_missing = |entry: &Entry| {
             (!self.matches(EntryId::of(entry)) || planted::is(Bug::DuplicateTruncates))
                 && (entry.index() > last || !planted::is(Bug::ConflictKept))
@@ -312,6 +314,9 @@ impl<S: Storage> RaftLog<S> {
     }
 
     /// Returns true if any committed entry that is not yet applied matches `predicate`.
+    ///
+    /// # Panics
+    /// If such an entry is compacted, which is the case while a received snapshot is not yet applied.
     pub(crate) fn any_unapplied(&self, predicate: impl Fn(&Entry) -> bool) -> bool {
         let mut low = self.applied + 1;
         while low <= self.committed {

@@ -1,5 +1,7 @@
 //! Tests of messages that a node rejects, of the old names of methods, and of a membership change that is applied while
 //! a snapshot is being stored.
+//!
+//! `local(kind, from)` creates a message with only a type and a sender. The tests also use it for messages from peers.
 
 use super::*;
 use crate::MemoryStorage;
@@ -29,7 +31,8 @@ fn forged_senders_and_impossible_indexes_are_rejected() {
     assert!(!node.has_ready());
 }
 
-/// If `step` did not reject it, a follower that knows a leader would forward the empty proposal.
+/// `step` must reject an empty proposal before the follower handles it, so that it is never forwarded to a leader. This
+/// follower knows no leader, so it would return `ProposalDropped` instead of `Malformed` without the check.
 #[test]
 fn a_follower_rejects_a_proposal_without_entries() {
     let config = Config { id: 1, ..Config::default() };

@@ -19,9 +19,11 @@ const ENCODING_FIELD: &str = "grpc-encoding";
 /// The maximum length of a message to a client.
 const SENT_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Returns true if the request's header fields announce gzip, so that its messages may be compressed. Fails for an
-/// unsupported encoding. Compat: as in etcd, responses are compressed if and only if the request announces gzip,
-/// whatever `grpc-accept-encoding` contains.
+/// Returns true if the request's header fields announce gzip. Its messages may then be compressed; the prefix of each
+/// message shows whether it is. Fails for an unsupported encoding.
+///
+/// Compat: as in etcd, responses are compressed if and only if the request announces gzip, whatever
+/// `grpc-accept-encoding` contains.
 pub(super) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
     let encoding = head.get(ENCODING_FIELD).map_or(&b""[..], HeaderValue::as_bytes);
     gzip::is_announced(encoding)
@@ -29,13 +31,13 @@ pub(super) fn is_compressed(head: &HeaderMap) -> Result<bool, Status> {
 
 /// Returns the messages of a request, with at most `max` bytes each. Compat: the error for an
 /// incomplete message has different codes in unary and streaming calls.
-pub(super) fn messages(body: Body, is_compressed: bool, max: usize, is_unary: bool) -> Messages {
+pub(super) fn messages(body: Body, gzip_announced: bool, max: usize, is_unary: bool) -> Messages {
     let incomplete_code = if is_unary { Code::Unknown } else { Code::Internal };
     let reader = RequestReader {
         body,
         message_reader: MessageReader::default(),
         data: Bytes::new(),
-        is_compressed,
+        gzip_announced,
         max,
         incomplete_code,
     };
@@ -52,7 +54,7 @@ struct RequestReader {
     /// Received data that was not processed yet.
     data: Bytes,
     /// The request has announced gzip, so its messages may be compressed.
-    is_compressed: bool,
+    gzip_announced: bool,
     /// The maximum length of a message, in bytes.
     max: usize,
     /// The code of the error if the body ends within a message.
@@ -64,9 +66,9 @@ impl RequestReader {
     /// messages can be read.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            let (data, is_compressed) = (&mut self.data, self.is_compressed);
+            let (data, gzip_announced) = (&mut self.data, self.gzip_announced);
             if let Some(message) =
-                self.message_reader.next_message(data, is_compressed, self.max)?
+                self.message_reader.next_message(data, gzip_announced, self.max)?
             {
                 return Ok(Some(message));
             }
@@ -92,11 +94,11 @@ pub(crate) fn status_response(status: &Status) -> Response {
 }
 
 /// Returns a response with these messages.
-pub(super) fn message_response(replies: Replies, is_compressed: bool) -> Response {
+pub(super) fn message_response(replies: Replies, gzip_announced: bool) -> Response {
     let mut response =
-        Response::new(Body::new(MessageBody { replies, is_compressed, has_ended: false }));
+        Response::new(Body::new(MessageBody { replies, gzip_announced, has_ended: false }));
     response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE);
-    if is_compressed {
+    if gzip_announced {
         response.headers_mut().insert(ENCODING_FIELD, HeaderValue::from_static(gzip::NAME));
     }
     response
@@ -107,7 +109,7 @@ const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 /// The body of a response.
 struct MessageBody {
     replies: Replies,
-    is_compressed: bool,
+    gzip_announced: bool,
     has_ended: bool,
 }
 
@@ -123,7 +125,7 @@ impl http_body::Body for MessageBody {
             return Poll::Ready(None);
         }
         let reply = std::task::ready!(self.replies.poll_next_unpin(context));
-        let message = reply.map(|reply| frame(&reply?, self.is_compressed));
+        let message = reply.map(|reply| encode_message(&reply?, self.gzip_announced));
         let status = match message {
             Some(Ok(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
             Some(Err(status)) => status,
@@ -141,11 +143,12 @@ impl http_body::Body for MessageBody {
 }
 
 /// Encodes a message with its prefix: one byte that is 1 if the message is compressed, and four bytes for the length.
-fn frame(reply: &Reply, is_compressed: bool) -> Result<Bytes, Status> {
+/// Compresses the message if `use_gzip` is true.
+fn encode_message(reply: &Reply, use_gzip: bool) -> Result<Bytes, Status> {
     let mut frame = vec![0; PREFIX_LEN];
     reply.put(&mut frame);
     // Compat: an empty message is not compressed.
-    if is_compressed && frame.len() > PREFIX_LEN {
+    if use_gzip && frame.len() > PREFIX_LEN {
         let compressed = gzip::compress([&frame[PREFIX_LEN..]].into_iter());
         let compressed = compressed.expect("writing to memory cannot fail");
         frame.truncate(PREFIX_LEN);
@@ -180,27 +183,27 @@ mod tests {
 
     /// Reads the messages of a streaming call from `bytes`, which arrive in pieces of `size` bytes. A message may have
     /// at most 60 bytes.
-    async fn read(bytes: &[u8], size: usize, is_compressed: bool) -> Vec<Result<Bytes, Status>> {
+    async fn read(bytes: &[u8], size: usize, gzip_announced: bool) -> Vec<Result<Bytes, Status>> {
         let pieces: Vec<_> =
             bytes.chunks(size).map(|piece| Ok::<_, Infallible>(piece.to_vec().into())).collect();
         let body = in_parts(stream::iter(pieces));
-        messages(body, is_compressed, 60, false).collect().await
+        messages(body, gzip_announced, 60, false).collect().await
     }
 
     #[tokio::test]
     async fn messages_round_trip_with_any_chunk_size() {
-        for is_compressed in [false, true] {
+        for gzip_announced in [false, true] {
             let replies = ["a", "", "some more"].map(|key| Ok(Reply::new(key_value(key))));
             let last = Err(Status::from(api::Error::NoLeader));
             let replies = stream::iter(replies.into_iter().chain([last])).boxed();
-            let response = message_response(replies, is_compressed);
-            assert_eq!(response.headers().contains_key(ENCODING_FIELD), is_compressed);
+            let response = message_response(replies, gzip_announced);
+            assert_eq!(response.headers().contains_key(ENCODING_FIELD), gzip_announced);
             let all = response.into_body().collect().await.expect("the body is complete");
             let trailers = all.trailers().expect("a status after the messages");
             assert_eq!(Status::read(trailers), Some(api::Error::NoLeader.into()));
             let bytes = all.to_bytes();
             for size in [1, 3, 7, 1000] {
-                let found = read(&bytes, size, is_compressed).await;
+                let found = read(&bytes, size, gzip_announced).await;
                 let found: Vec<_> = found
                     .into_iter()
                     .map(|message| message.expect("the message is valid"))
@@ -214,7 +217,8 @@ mod tests {
 
     #[test]
     fn an_empty_response_is_not_compressed() {
-        let encode = |key| frame(&Reply::new(key_value(key)), true).expect("a short message");
+        let encode =
+            |key| encode_message(&Reply::new(key_value(key)), true).expect("a short message");
         assert_eq!(encode("")[..], [0; PREFIX_LEN]);
         assert_eq!(encode("a")[0], 1);
     }

@@ -50,13 +50,13 @@ impl ReadOnlyTxn {
         // `slow_log` and the usage statistics use the total duration.
         let elapsed = self.timer.elapsed();
         let reading = elapsed.reading.unwrap_or_default();
-        // Record the metrics, whether or not the request was slow.
+        // Despite the name of its module, this function records the metrics of every transaction, slow or not.
         slow_requests::read_only_txn(server, &operations, response.is_ok(), reading);
         let (sender, prefix) = (sender(connection, identity), read_prefix(&request));
         let (keys, bytes) = response.as_ref().map_or((0, 0), read_size);
         resources.usage.read(sender, prefix, keys, bytes);
         if self.slow_log.is_slow(elapsed.total) {
-            // Counts a slow request that has deleted 0 keys.
+            // Count the request as slow in the usage statistics. The last two arguments are `is_slow` and `deleted`.
             resources.usage.completed(sender, prefix, true, 0);
         }
         let error = response.as_ref().err().map(ToString::to_string);
@@ -95,11 +95,12 @@ impl Read for ReadOnlyTxn {
         prepared: Result<PreparedCall, Status>,
         done: impl FnOnce(Result<Self::Response, Status>) + Send + 'static,
     ) {
+        // `share` is the memory that `prepare` has reserved for the response.
         let (share, identity) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return done(Err(error)),
         };
-        // A small response has no share of the memory budget, and is read on this thread.
+        // A small response needs no reservation, and is read on this thread.
         if share.is_none() {
             let response = self.run(resources, &caller.connection, &identity);
             return done(response.map(|response| BudgetedResponse { response, share }));

@@ -51,6 +51,7 @@ impl InitialCheck {
         let keys = self.keys.clone();
         // Revision 0 means the current one.
         let own = tokio::task::spawn_blocking(move || keys.hash_by_revision(0)).await;
+        // The outer error means that the task has panicked or was cancelled. The inner error is that of the store.
         let own = own.map_err(Fatal::ended("start"))??;
         let others = self.request_hashes(own.hash_revision).await;
         if !may_serve_clients(self.id, own, &others) {
@@ -62,6 +63,7 @@ impl InitialCheck {
         Ok(())
     }
 
+    /// Requests the hashes of all other members concurrently.
     async fn request_hashes(&self, revision: i64) -> Vec<PeerHash> {
         let others = self.cluster.members().filter(|member| member.id != self.id);
         join_few(others.map(|member| self.request_hash(member, revision))).await
@@ -108,6 +110,7 @@ mod tests {
             }
             _ => (404, Vec::new()),
         });
+        // `server` is a real leader, and the mock is a learner in its cluster.
         let (dir, server) = other.start_leader().await;
         server.propose(put("key", "value")).await.expect("the request is valid");
         let own = server.hash_by_revision(0).await.expect("the hash is not aborted");

@@ -14,7 +14,7 @@ pub enum JwtError {
     /// A file cannot be read. Compat: etcd's text, with details that etcd only writes to its log.
     #[error("auth: invalid auth options: {option}={path}: {cause}")]
     File {
-        /// The option with the name of the file.
+        /// The option whose value is the file's path: `pub-key` or `priv-key`.
         option: &'static str,
         /// The file.
         path: PathBuf,
@@ -28,7 +28,7 @@ pub enum JwtError {
     /// The file contains no key that suits the signing method.
     #[error("auth: invalid key: {option}: {reason}")]
     Key {
-        /// The option with the name of the file.
+        /// The option whose value is the file's path: `pub-key` or `priv-key`.
         option: &'static str,
         /// The reason.
         reason: String,

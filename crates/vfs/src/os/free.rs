@@ -34,6 +34,8 @@ fn queue() -> MutexGuard<'static, Option<Vec<File>>> {
 }
 
 /// Frees a file in the background if it is removed and larger than one step (`FREED_BYTES`). Otherwise, does nothing.
+///
+/// The file is truncated for all its open handles, so the caller must ensure that none of them reads it again.
 pub(super) fn free(file: &File) {
     // Ignore errors, here and in the thread: the system then frees the whole file at once when its last handle is
     // closed.
@@ -60,7 +62,8 @@ fn free_all() {
     }
 }
 
-/// Returns a writable handle to the file if it has no name and is large.
+/// Opens a new, writable handle to the file if it has no name and is larger than one step (`FREED_BYTES`). Returns
+/// `None` for any other file.
 fn large_and_removed(file: &File) -> io::Result<Option<File>> {
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || metadata.len() <= FREED_BYTES.get() {

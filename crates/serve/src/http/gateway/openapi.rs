@@ -18,9 +18,9 @@ pub(super) fn description() -> String {
             "details": {"type": "array", "items": {"type": "object"}},
         }}),
     );
-    let about = "Keys and values are in base64. 64-bit integers are strings. A response with several messages has \
-                 a line for each. If authentication is enabled, send the token from /v3/auth/authenticate in the \
-                 header Authorization.";
+    let about = "Keys and values are in base64. 64-bit integers are strings. A streaming response is \
+                 newline-delimited JSON: each line is an object with one message in its field result. If \
+                 authentication is enabled, send the token from /v3/auth/authenticate in the header Authorization.";
     let description = json!({
         "openapi": "3.0.3",
         "info": {"title": "etcd v3", "version": api::version::VERSION, "description": about},

@@ -3,6 +3,8 @@
 //! A mock belongs to the cluster `c1` unless the test names another one. The status 421 for `/quorate/join` means that
 //! the mock is not the leader; the body then has the leader's id, or is empty if there is no leader. In a list of
 //! members, an entry with client URLs belongs to a member that has been active.
+//!
+//! A mock from `MockMember::start` continues to reply after it is dropped, so a test only needs to keep its URL.
 
 use super::replies::{AUTO_JOIN_REPLY_TIMEOUT, Obstacle};
 use super::search::Search;
@@ -45,8 +47,8 @@ fn mock_with_bodies(bodies: &[(&str, String)]) -> MockMember {
     })
 }
 
-/// Returns a member without data that would create the cluster `id`.
-fn empty(id: u64) -> MockMember {
+/// Starts a mock of a member without data that would create the cluster `id`.
+fn mock_without_data(id: u64) -> MockMember {
     mock_with_bodies(&[("/quorate/new-cluster", member::format_id(id))])
 }
 
@@ -84,7 +86,7 @@ fn set_members(server: &Server, members: Vec<Member>) {
 
 #[tokio::test]
 async fn a_cluster_is_created_if_all_members_would_create_the_same() {
-    let (same, different) = (empty(7), empty(8));
+    let (same, different) = (mock_without_data(7), mock_without_data(8));
     let failing = MockMember::start(|_, _| (500, Vec::new()));
     assert_eq!(search(&format!("b={}", same.url)).await, Ok(None));
     let urls = format!("b={},c={}", same.url, failing.url);
@@ -123,7 +125,7 @@ async fn a_member_without_a_leader_prevents_a_new_cluster() {
         "/quorate/join" => (421, b"\n".to_vec()),
         _ => (404, Vec::new()),
     });
-    let urls = format!("b={},c={}", without_leader.url, empty(7).url);
+    let urls = format!("b={},c={}", without_leader.url, mock_without_data(7).url);
     assert_eq!(search(&urls).await, Err("c1 has no leader".to_owned()));
 }
 
@@ -255,6 +257,7 @@ async fn a_member_rejoins_an_etcd_cluster_through_the_client_api() {
 #[tokio::test]
 async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
     let learner = MockMember::start(|_, _| (404, Vec::new()));
+    // `server` is a real leader, and the mock is a learner in its cluster.
     let (_dir, server) = learner.start_leader().await;
     let member = |url: &str| Member { peer_urls: vec![url.to_owned()], ..Member::default() };
     // The learner has an entry and has never been active, so it is admitted without a second entry.
@@ -268,7 +271,8 @@ async fn a_leader_admits_neither_a_running_member_nor_a_second_learner() {
         panic!("the URL of the running leader must be rejected")
     };
     assert!(running.contains("still runs: use another URL, or stop that member"), "{running}");
-    // A voter without its data would become a second learner.
+    // To admit a voter that has lost its data, the leader removes it and adds it again as a learner. Here, that would
+    // be the second learner.
     let voter = Member::new("voter", vec!["http://h:8".to_owned()], "", None);
     let voter = Member { client_urls: vec!["http://h:9".to_owned()], ..voter };
     set_members(&server, server.cluster().members().cloned().chain([voter]).collect());
@@ -290,6 +294,7 @@ async fn a_learner_repeats_the_request_for_its_promotion() {
             _ => (200, b"[]".to_vec()),
         }
     });
+    // `server` is a real follower, and the mock is its leader.
     let (_dir, server) = leader.start_follower().await;
     // `promote_itself` first waits until the member has published its name and URLs.
     server.shared.published.send_replace(true);

@@ -12,10 +12,12 @@ use raftpb::{ConfChange, Message, Snapshot};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The positions from which the leader decides whether a learner has caught up; `None` if this member is not the
-/// leader. The first value is the index up to which the other member's log is known to match the leader's, or `None` if
-/// that member does not exist. The second value is the last index on the leader's disk, or the commit index if that is
-/// higher.
+/// The log positions of another member and of the leader. They show, for example, whether a learner has caught up.
+///
+/// - `None`: this member is not the leader.
+/// - `Some((None, _))`: the other member does not exist.
+/// - `Some((Some(matched), leader))`: the other member's log is known to match the leader's up to the index `matched`.
+///   `leader` is the last index on the leader's disk, or the commit index if that is higher.
 pub(crate) type LogPositions = Option<(Option<u64>, u64)>;
 
 /// An input of the driver. Large and rare variants are boxed, because thousands of inputs can wait.
@@ -23,7 +25,8 @@ pub(crate) type LogPositions = Option<(Option<u64>, u64)>;
 pub(crate) enum Input {
     /// A tick of the clock.
     Tick,
-    /// Advances the election timer by a number of ticks, so that an election can start earlier.
+    /// Advances the election timer by a number of ticks, so that an election can start earlier. It is unrelated to
+    /// `RawNode::advance`.
     Advance(u32),
     /// Proposes an entry for the log.
     Propose { id: u64, data: Bytes },
@@ -106,7 +109,8 @@ pub(crate) struct RaftState {
     pub last_index: u64,
     /// Index up to which the log on disk equals raft's log.
     pub stable: u64,
-    /// Whether this member is the leader and the only member, and has applied all entries that were committed before
-    /// it became so, also before a restart. Linearizable reads then need no read index.
+    /// Whether linearizable reads need no read index. This member must be the leader and the only member. It must also
+    /// have applied all entries that were committed before it became the leader without peers. These include the
+    /// entries that were committed before its last restart.
     pub has_local_reads: bool,
 }
