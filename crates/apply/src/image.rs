@@ -32,9 +32,11 @@ const TERM: &[u8] = b"term";
 /// of the log.
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 
-/// Key of a mark which states that permissions were checked for all writes in this store. The first version of Quorate
-/// neither checked permissions nor wrote this key, so the keys in its stores can differ from those of other members.
-/// The mark is local to this member, and is not part of an image.
+/// Key in the bucket `meta` that marks a store in which permissions were checked for all writes.
+///
+/// The first version of Quorate neither checked permissions nor set this mark, so it may have applied writes that other
+/// members rejected. If the mark is missing and authentication is enabled, the member compares its data with the other
+/// members before it serves clients. The mark is local to this member: an image omits it, and every import sets it.
 const PERMISSIONS_CHECKED: &[u8] = b"quorate_rights_checked";
 
 /// Keys in the bucket `meta` whose values differ between members with the same state. Hashes exclude them.
@@ -63,7 +65,7 @@ pub enum ImageError {
     /// The members in the database or in the log are invalid.
     #[error("members")]
     Members(#[from] member::Error),
-    /// The database contains an invalid item, or an item in a bucket that this version does not know.
+    /// An item cannot be imported: it is invalid, it is a duplicate, or this version does not know its bucket.
     #[error("bucket {}: {reason}", .bucket.escape_ascii())]
     Unknown {
         /// The bucket.
@@ -92,6 +94,7 @@ pub fn import<R: ReadAt>(
     let mut write_part = || write_and_sync(flusher);
     copy_database(database, store, (index, term), (COPY_SYNC_BYTES, &mut write_part))?;
     into.flusher.step(Duration::ZERO, u64::MAX)?;
+    // A deliberate bug, which the simulator must find. Without the feature `planted-bugs`, `is` returns false.
     if planted::is(Bug::ImportNotSynced) {
         return Ok(());
     }
@@ -112,6 +115,7 @@ pub fn import_at_start<R: ReadAt>(
     into: &mut Opened,
 ) -> Result<(), ImageError> {
     let Opened { store, flusher, .. } = &mut *into;
+    // Disable the automatic syncs. The thread `syncer` syncs instead, so that the writer need not wait.
     flusher.sync_on_request();
     std::thread::scope(|scope| {
         // The channels have no buffer. So this thread, which reads the database, waits until the previous part is
@@ -233,19 +237,19 @@ fn import_keys<R: ReadAt>(
     (part_bytes, write_part): (usize, &mut WritePart<'_>),
     database_bytes: u64,
 ) -> Result<(), ImageError> {
-    let unknown = |reason: String| ImageError::Unknown { bucket: KEY_BUCKET.to_vec(), reason };
+    let invalid = |reason: String| ImageError::Unknown { bucket: KEY_BUCKET.to_vec(), reason };
     let mut cursor = bucket.cursor()?;
     // Bytes of keys and values: since the last part, in all earlier parts, and at the time of the last log line.
     let (mut unwritten, mut copied, mut reported) = (0, 0, 0);
     while let Some((key, value)) = cursor.next_item()? {
         let parsed = RevisionKey::parse(key);
         let (revision, tombstone) = parsed.ok_or_else(|| {
-            unknown(format!("{} is not a valid revision key", key.escape_ascii()))
+            invalid(format!("{} is not a valid revision key", key.escape_ascii()))
         })?;
         // The keys are sorted. So if a revision is not higher than the previous one, the database contains it twice,
         // for example as a put and as a tombstone. No member writes such a database.
         if revision <= into.last_revision() || backend::KeyValue::parse(value).is_none() {
-            return Err(unknown(format!("revision {revision} has an invalid or duplicate record")));
+            return Err(invalid(format!("revision {revision} has an invalid or duplicate record")));
         }
         into.put(revision, tombstone, value);
         unwritten += value.len() + key.len();
@@ -380,6 +384,7 @@ impl Source for Image {
             items.remove(PERMISSIONS_CHECKED);
             items.extend(version.as_ref().map(|version| (STORAGE_VERSION, version.as_bytes())));
         }
+        // A deliberate bug, which the simulator must find (`planted.rs`).
         if bucket == Bucket::Members && planted::is(Bug::ImageWithoutMembers) {
             items.clear();
         }

@@ -25,7 +25,7 @@ pub(super) fn auth_token(raw: &RawSettings) -> Result<AuthToken, ConfigError> {
     let result = parse(raw.get(Flag::AuthToken)).and_then(|parsed| match parsed {
         Parsed::Token(token) => Ok(token),
         Parsed::Jwt(options) => {
-            Jwt::open(options).map(AuthToken::Jwt).map_err(|wrong| wrong.to_string())
+            Jwt::open(options).map(AuthToken::Jwt).map_err(|error| error.to_string())
         }
     });
     result.map_err(|text| start_error(Flag::AuthToken, &text))

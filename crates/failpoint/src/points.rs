@@ -164,7 +164,9 @@ pub(crate) fn eval(name: &str) -> Option<String> {
     }
 }
 
-/// Number of threads that sleep at failpoints of raft, whose names start with `raft`.
+/// Number of threads that sleep at failpoints of raft, whose names start with `raft`. While such a thread sleeps,
+/// the server does not start to confirm linearizable reads. Compat: etcd's tests expect this, because the same
+/// failpoints block the loop in which etcd confirms reads.
 static RAFT_SLEEPERS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts a sleeping thread in [`RAFT_SLEEPERS`] until the guard is dropped. The field is the amount that was added: 1

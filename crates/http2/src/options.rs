@@ -51,12 +51,12 @@ pub struct Options {
     /// Limit for the count of received frames that neither start nor continue a request, such as PING. Above this, the
     /// connection is closed. A frame of a request or a response resets the count. It also decreases by one every 10 ms.
     pub idle_frames_max: u32,
-    /// Limits how many connections produce parts of large responses at the same time. The limit is shared by all
-    /// connections that use these options or a clone of them.
+    /// A semaphore that limits how many connections produce parts of large responses at the same time. A *turn* is one
+    /// of its permits. All connections that use these options or a clone of them share the semaphore.
     pub turns: Turns,
-    /// Names of the header fields that the handler reads with [`crate::Head::named`]: at most
-    /// eight, in lower case. The argument of that function is the position in this list. It does not
-    /// find names that this crate reads itself, such as `user-agent` (see `hpack/name.rs`).
+    /// Names of the header fields that the handler reads with [`crate::Head::named`]: at most eight, in lower case.
+    /// `named(i)` returns the value of the field `names[i]`. Do not list a field that this crate reads itself, such as
+    /// `user-agent` (see `hpack/name.rs`), because `named` would not find it.
     pub names: &'static [&'static str],
 }
 

@@ -26,10 +26,11 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns true if the host is empty or `0.0.0.0`; `[::]` does not count. A listener on such an endpoint uses all
-    /// IPv4 and IPv6 addresses of the machine, or only the IPv4 addresses if the port is already in use for IPv6. So
-    /// open it after the listeners with a specific IPv6 address on the same port, which would otherwise find their
-    /// address in use.
+    /// Returns true if the host is empty or `0.0.0.0`. Unlike `IpAddr::is_unspecified`, it returns false for `[::]`.
+    ///
+    /// A listener on such an endpoint uses all IPv4 and IPv6 addresses of the machine, or only the IPv4 addresses if
+    /// the port is already in use for IPv6. So open these listeners last. Otherwise, a listener with a specific IPv6
+    /// address and the same port fails with "address in use".
     #[must_use]
     pub fn is_unspecified(&self) -> bool {
         let Endpoint::Tcp(authority) = self else { return false };
@@ -112,7 +113,8 @@ impl Address {
         Address::parse(&format!("{scheme}://{authority}"))
     }
 
-    /// Returns the name for requests to this endpoint: `host:port`, or the file name of a unix socket.
+    /// Returns the `:authority` of HTTP/2 requests to this endpoint: `host:port`, or the file name of a unix socket.
+    /// `name`, `host_header` and `authority` differ only for unix sockets.
     #[must_use]
     pub fn name(&self) -> &str {
         match &self.endpoint {

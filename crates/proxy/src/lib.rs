@@ -1,7 +1,7 @@
 //! Proxies between clients and members: `gateway` forwards connections, `grpc-proxy` forwards gRPC calls.
 //!
-//! Layer F8 of ARCHITECTURE.md. This crate does not depend on the server. The program `quorate` runs the commands in
-//! [`PROXY`], and the crate `ctl` parses their flags.
+//! The program `quorate` runs the commands in [`PROXY`], and the crate `ctl` parses their flags. So this crate is
+//! between the two, in layer F8 of ARCHITECTURE.md. It does not depend on the server.
 
 mod address;
 mod gateway;
@@ -17,7 +17,7 @@ use grpc_proxy::NO_EFFECT;
 pub const PROXY: Program = Program { name: "quorate", etcd_name: "etcd", root: &ROOT };
 
 static ROOT: Command =
-    Command::group("", "Proxies of a cluster's clients.", &[&GATEWAY, &GRPC_PROXY]);
+    Command::group("", "Proxies between clients and a cluster.", &[&GATEWAY, &GRPC_PROXY]);
 
 static GATEWAY: Command = Command::group(
     "gateway",

@@ -1,4 +1,4 @@
-//! [`Ready`]: the state to store, messages to send and entries to apply that a node returns to its application.
+//! A node returns its work to the application in a [`Ready`]: state to store, messages to send, and entries to apply.
 
 use raftpb::{Entry, HardState, Message, Snapshot};
 use std::fmt;

@@ -1,5 +1,5 @@
-//! `export` prints keys and values as lines of JSON, and `edit` opens the value of a key in an editor. `diff` and
-//! `tree` also read keys with [`read_pages`].
+//! Commands that turn keys into text for files: `export` prints keys and values as lines of JSON, and `edit` opens a
+//! value as a temporary file in an editor. `export`, `diff` and `tree` read their keys with [`read_pages`].
 
 use super::{no_arguments, one_argument};
 use crate::command::Call;
@@ -83,7 +83,7 @@ pub(crate) async fn edit(call: &mut Call) -> Result<(), Exit> {
     // A key that does not exist has an empty value and revision 0.
     let (before, revision) =
         existing.map_or_else(Default::default, |kv| (kv.value, kv.mod_revision));
-    // Catch Ctrl-C while the editor runs: the keystroke is meant for the editor, and must not end this process.
+    // `Stop::new` installs signal handlers, so that Ctrl-C does not end this process. Ctrl-C is meant for the editor.
     let _stop = Stop::new()?;
     let file = create_temporary_file(&std::env::temp_dir(), &before)?;
     let failed = |why: String| Exit::error(format!("{why}; your text is in {}", file.display()));

@@ -70,6 +70,8 @@ impl<M> ServiceCall<M> {
         is_accepted
     }
 
+    /// Ends the request's body. The connection has already rejected malformed trailers. If `headers` cannot convert
+    /// them, for example because they have too many names, the body ends without trailers.
     pub(super) fn end_with_trailers(&self, trailers: &Fields) {
         self.body_queue().end(headers(trailers).map_or(BodyEnd::NoTrailers, BodyEnd::Trailers));
     }
@@ -105,6 +107,7 @@ where
         if !end && expectation.is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue")) {
             self.connection.send_continue(key);
         }
+        // `idle_states` is a pool of the states of finished calls. Reusing one saves an allocation.
         let state = self.idle_states.state_for(key, &self.outbox);
         let content_length = self.connection.stream(key).and_then(|stream| stream.remaining_body);
         let (body_queue, body) = if end {

@@ -27,13 +27,13 @@ pub(crate) struct PendingRead {
 }
 
 impl Requester {
-    /// Returns the pending read of a range request.
+    /// Notes the keys of a range request for its line. The caller executes the request, and then calls `completed`.
     pub(crate) fn range(self, range: &RangeRequest) -> Box<PendingRead> {
-        self.read(Method::Range, range_of(range), Vec::new())
+        self.pending_read(Method::Range, range_of(range), Vec::new())
     }
 
-    /// Returns the pending read of a read-only transaction. Its line has the compared keys, and the ranges of both
-    /// branches. A read-only transaction has no nested transactions, because these count as writes.
+    /// Same as `range`, for a read-only transaction. Its line has the compared keys, and the ranges of both branches.
+    /// A read-only transaction has no nested transactions, because these count as writes.
     pub(crate) fn txn(self, txn: &TxnRequest) -> Box<PendingRead> {
         let compared =
             txn.compare.iter().map(|compare| (compare.key.clone(), compare.range_end.clone()));
@@ -43,16 +43,21 @@ impl Requester {
             _ => None,
         }));
         let first = keys.next().unwrap_or_default();
-        self.read(Method::Txn, first, keys.collect())
+        self.pending_read(Method::Txn, first, keys.collect())
     }
 
-    /// Adds the line of a new or rejected watcher.
+    /// Adds the line of a new or rejected watcher immediately, because the result is already known.
     pub(crate) fn watch(self, options: &WatchOptions, error: Option<&Status>) {
         let key = (options.key.clone(), options.range_end.clone());
-        self.read(Method::Watch, key, Vec::new()).completed(error.map_or(Ok(()), Err));
+        self.pending_read(Method::Watch, key, Vec::new()).completed(error.map_or(Ok(()), Err));
     }
 
-    fn read(self, method: Method, first: KeyAndEnd, others: Vec<KeyAndEnd>) -> Box<PendingRead> {
+    fn pending_read(
+        self,
+        method: Method,
+        first: KeyAndEnd,
+        others: Vec<KeyAndEnd>,
+    ) -> Box<PendingRead> {
         Box::new(PendingRead { requester: self, method, first, others })
     }
 }

@@ -125,8 +125,9 @@ impl NewMember<'_> {
         wal.close()?;
         fs.sync_dir(&snap).map_err(Fatal::disk(&snap))?;
         let Some(wal_dir) = self.wal_dir.filter(|_| !log.starts_with(partial)) else {
-            // The log is inside `partial`, and is renamed with it. The list is empty because `write` has already
-            // registered `partial` for removal on a signal.
+            // The log is inside `partial`, and is renamed with it. `finish` needs a guard, which keeps the signal
+            // handler from running during the rename. This guard has no paths, because `write` has already registered
+            // `partial` for removal on a signal.
             return self.finish(&**fs, partial, Unfinished::new(Vec::new()));
         };
         // The log is outside `partial`: move its segments from the temporary subdirectory up into `wal_dir`.
@@ -156,8 +157,8 @@ impl NewMember<'_> {
     }
 }
 
-/// Rejects a `wal_dir` that is the same as `data_dir`, and directories that are not empty. The remains of an
-/// interrupted run and `lost+found` do not count.
+/// Rejects a `wal_dir` that is the same as `data_dir`, and directories that are not empty. `lost+found` and the
+/// `member.partial` of an interrupted run do not count. Segments that such a run has moved into `wal_dir` do count.
 pub(super) fn check_new(fs: &dyn Fs, data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Fatal> {
     if wal_dir.is_some_and(|wal_dir| absolute(wal_dir) == absolute(data_dir)) {
         let reason =
@@ -211,8 +212,8 @@ fn write_database(
 /// `bytes` is the approximate size of `source`, to report progress. No server may use the database.
 ///
 /// # Errors
-/// Errors of the source and of the disk. The old database then still exists, unless only the sync of the directory
-/// after the rename has failed.
+/// Errors of the source and of the disk. The old database then still exists, with one exception: `Fs::rename` syncs the
+/// directory after the rename. If only that sync fails, `path` is already the new database.
 pub fn replace_database(
     path: &Path,
     source: &mut impl Source,
@@ -227,8 +228,9 @@ pub fn replace_database(
     drop(fs.remove(&new));
     let _unfinished = Unfinished::new(vec![new.clone()]);
     let old = std::fs::OpenOptions::new().read(true).write(true).open(path);
-    // `invalidate` overwrites the old file if its link count is zero. Some file systems always report zero, even for a
-    // file with a hard link in a backup. So check that the count is above zero while the file still has its name.
+    // After the rename, `invalidate` makes the old file unusable, so that a waiting server cannot write to it. It must
+    // not damage a hard link in a backup, so it requires a link count of zero. But some file systems always report
+    // zero. Detect these now, while the file still has its name, and skip `invalidate` on them.
     let has_link = |old: &std::fs::File| old.metadata().is_ok_and(|metadata| metadata.nlink() > 0);
     let reports_links = old.as_ref().is_ok_and(has_link);
     let written = write_database(&fs, &new, source, bytes, report_progress)

@@ -22,6 +22,7 @@ limits::limit! {
 #[derive(Debug, Clone)]
 pub struct PeerPaths(pub Server);
 
+/// Handles the requests for which the peer protocol has no path. The result is `None` if the path is unknown here too.
 impl FallbackHandler for PeerPaths {
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Option<Response<ResponseBody>>> {
         match Path::parse(request.uri().path()) {
@@ -31,8 +32,8 @@ impl FallbackHandler for PeerPaths {
     }
 }
 
-/// A handler that serves [`PeerPaths`], and passes all other paths to `O`, the handler that the embedding program adds
-/// to the peer port.
+/// A chain of two handlers for the requests that are not part of the peer protocol. [`PeerPaths`] serves the paths that
+/// it knows. All other paths go to `O`, the handler that the embedding program adds to the peer port.
 #[derive(Debug, Clone)]
 pub(crate) struct WithFallback<O>(pub PeerPaths, pub O);
 
@@ -56,6 +57,7 @@ async fn respond(
         Path::HashKv => hash_kv(server, request).await,
         Path::DowngradeEnabled => downgrade_enabled(server, &request).await,
         Path::Renew => leader::renew(server, request).await,
+        // A `LeaseTimeToLive` request that another member has forwarded.
         Path::LeaseTimes => leader::lease_times(server, request).await,
         Path::Promote(id) => leader::promote(server, request.method(), &id).await,
         Path::RenewMany => leader::renew_many(server, request).await,
@@ -64,7 +66,8 @@ async fn respond(
             http_error(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch")
         }
         Path::Join => leader::admit(server, request).await,
-        // Only a member that has no data yet serves this path, before it runs as a `Server`.
+        // With this path, a starting member finds out whether the other members have no data either, so that they can
+        // create a cluster. Only a member without data serves it (`boot/auto_join/empty_member.rs`).
         Path::NewCluster => http_error(StatusCode::NOT_FOUND, "404 page not found"),
     }
 }

@@ -1,8 +1,10 @@
 //! Tests of how long the background tasks sleep between two checks.
 //!
-//! Most tests run a task for a `SingleMember`, whose clock only the test advances. The task needs a `Server`, so
-//! `SingleMember::handle` borrows the threads and connections of an unrelated member, `running`. The mock `other` is
-//! the leader of that member, and responds to every request with 404.
+//! Most tests have this setup:
+//! - `single` is the member under test. Only the test advances its clock.
+//! - `server` is the `Server` that the task needs. It has the state of `single`.
+//! - `running` is an unrelated member. It supplies the threads and connections that `server` needs and `single` lacks.
+//! - `other` is a mock of the leader of `running`. It responds to every request with 404.
 
 use super::timeouts::TIMEOUT_CHECK_PERIOD;
 use super::*;
@@ -49,13 +51,14 @@ async fn leases_are_checked_when_one_may_have_expired() {
     tokio::time::pause();
     let (_terms_tx, terms) = mpsc::channel(1);
     assert_waits(millis(70), expire_leases(server.clone(), terms)).await;
-    // Even without leases, the next check is in one second. A lease that is granted in the meantime has a TTL of at
-    // least two seconds, and its first checkpoint is due after half of its TTL.
+    // Even without leases, the next check is in one second, because a client could create a lease during the sleep.
+    // The minimum TTL is two seconds, and the first checkpoint of a lease is due after half of its TTL.
     assert_eq!(time_to_next_lease(&server.shared), millis(1000));
     let lease = |id, ttl| lease::Lease { id, ttl, remaining_ttl: 0 };
     let now = server.shared.now();
     server.shared.expiry().promote(Duration::ZERO, now);
     // `next` is the time to the next check in milliseconds: one second, or half of `ttl` (in seconds) if that is less.
+    // The test starts the timers directly, so the minimum TTL does not apply.
     for (id, ttl, next) in [(1, 60, 1000), (2, 1, 500)] {
         server.shared.expiry().grant(lease(id, ttl), now);
         assert_eq!(time_to_next_lease(&server.shared), millis(next));
@@ -98,19 +101,19 @@ async fn a_member_waits_for_its_first_peers_until_the_limit() {
     let other = MockMember::start(|_, _| (404, Vec::new()));
     let (_dir, server) = other.start_follower().await;
     tokio::time::pause();
-    // `advance_ticks` counts the connected peers every 50 ms. None connects, so it returns after `counts` such pauses.
-    for (limit, counts) in [(100, 2), (101, 3)] {
+    // `advance_ticks` checks for connected peers every 50 ms. No peer connects, so it pauses until the limit.
+    for (limit, pauses) in [(100, 2), (101, 3)] {
         let _limit = FIRST_PEERS_TIMEOUT.set(Duration::from_millis(limit));
         let began = Instant::now();
         advance_ticks(server.clone()).await;
-        assert_eq!(began.elapsed().as_millis() / 50, counts, "{limit} ms");
+        assert_eq!(began.elapsed().as_millis() / 50, pauses, "{limit} ms");
     }
     tokio::time::resume();
     server.stop().await;
 }
 
-/// Three reads time out. The second one does so 1 ms before a request timeout has passed since the first, and is not
-/// counted in `reads_slow`. The third one, 1 ms later, is counted.
+/// `reads_slow` increases at most once per request timeout. Three reads time out: at the times `t`,
+/// `t + request_timeout - 1 ms` and `t + request_timeout`. Only the first and the third are counted.
 #[tokio::test]
 async fn slow_reads_are_counted_once_in_each_request_timeout() {
     let other = MockMember::start(|_, _| (404, Vec::new()));

@@ -120,8 +120,10 @@ impl Server {
         if self.is_auth_unchanged(identity) { Ok(()) } else { Err(api::Error::AuthOldRevision) }
     }
 
-    /// Returns true if users and roles have not changed since the user was identified. Compat: always returns true for
-    /// a request without a user, so that such a request continues to read after authentication is enabled.
+    /// Returns true if users and roles have not changed since the user was identified, or if the request has no user.
+    ///
+    /// Compat: unlike `check_auth_unchanged`, this function accepts a request that started before authentication was
+    /// enabled. `RangeStream` calls it before each chunk, so that such a stream continues.
     #[must_use]
     pub fn is_auth_unchanged(&self, identity: &Identity) -> bool {
         identity.revision == 0
@@ -137,7 +139,8 @@ impl Server {
         !self.is_auth_enabled() || auth.check_read(user, key, range_end).is_ok()
     }
 
-    /// Returns the keys that are attached to a lease on this member. Empty if the lease does not exist.
+    /// Returns the keys that are attached to a lease on this member. Empty if the lease does not exist. A request that
+    /// uses a lease can require permissions for all these keys, so permission checks call this function.
     ///
     /// # Errors
     /// [`api::Error::Stopped`].

@@ -39,7 +39,8 @@ fn the_initial_settings_and_window_update_announce_the_limits() {
 #[test]
 fn the_flags_of_a_block_in_several_frames_are_combined() {
     let mut peer = TestPeer::new(Options::default());
-    // The flags 1 in the last case are `END_STREAM` again. Each frame carries one byte of the block.
+    // `END_STREAM`, whose value is 1, is set, not set, and set again: a block must not inherit the flag of the previous
+    // block. Each frame carries one byte of the block.
     for (id, flags, ends) in [(1, frame::END_STREAM, true), (3, 0, false), (5, 1, true)] {
         let mut events = Vec::new();
         let (last, parts) = (REQUEST.len(), REQUEST.chunks(1));
@@ -125,6 +126,7 @@ fn a_complete_response_permits_another_cancellation() {
     for round in 0..5 {
         let (is_accepted, unused_id) = cancel(&mut peer);
         assert!(is_accepted, "round {round}");
+        // Start another request, and complete its response.
         peer.respond_early(unused_id);
     }
     assert_eq!([cancel(&mut peer).0, cancel(&mut peer).0], [true, false]);
@@ -140,6 +142,7 @@ fn only_the_reply_to_its_own_ping_confirms_a_goaway() {
     peer.receive_frame(frame::PING, frame::ACK, 0, &[0; 8]).expect("a valid reply");
     assert!(!peer.connection.is_done());
     assert_eq!(peer.sent(), []);
+    // Start a request on stream 1, and complete its response.
     peer.respond_early(1);
     peer.sent();
     peer.receive_frame(frame::PING, frame::ACK, 0, &ping.2).expect("a valid reply");
@@ -167,6 +170,7 @@ fn a_connection_without_any_call_is_closed_when_idle() {
     let idle_max = Duration::from_secs(9);
     let mut peer = TestPeer::new(Options { idle_max: Some(idle_max), ..Options::default() });
     assert_eq!(peer.connection.next_timeout(), Some(peer.start + idle_max));
+    // The argument of `advance_time` is the time since `peer.start`, not since the previous call.
     peer.advance_time(idle_max - Duration::from_millis(1));
     assert_eq!(peer.sent(), []);
     peer.advance_time(idle_max);

@@ -2,6 +2,9 @@
 //! group has a task ([`run`]), which owns the [`Group`]. A *watcher* is the watch of a client ([`ClientWatch`]). A
 //! watcher that lags behind the shared watch gets a *separate watch* at a member, until it has caught up.
 //!
+//! In the code, a variable named `watch` is a watcher. The type `client::Watcher` is not: it is the proxy's own watch
+//! at a member, as in `shared_watch` and `separate_watch`.
+//!
 //! Invariant: a watcher receives each event from its start revision on exactly once, in order. The watcher's
 //! `next_revision` is the first revision that it has not received.
 
@@ -52,8 +55,8 @@ struct Group {
     shared: HashMap<u64, ClientWatch>,
     /// The watchers with a separate watch, because they are slow, or need events that are no longer in `history`.
     separate: HashMap<u64, SeparateWatch>,
-    /// New watchers. Before they join, a read at a member checks that their token and its permissions are still valid.
-    /// The read also returns the member's revision. For these watchers, it has not been sent yet.
+    /// New watchers whose access check has not started. The check is a read at a member, which verifies the token and
+    /// its permissions, and returns the member's revision. A watcher joins the group only after this check.
     unchecked: Vec<ClientWatch>,
     /// The watchers that wait for the response to that read. Watchers that arrive later need a new read, because the
     /// member may have executed this one before they arrived.
@@ -204,8 +207,8 @@ impl Group {
         let is_same_client = |index: &usize| requests[*index].sender.same_channel(&progress.sender);
         let client_indices: Vec<usize> = (0..requests.len()).filter(is_same_client).collect();
         if client_indices.len() >= PENDING_PROGRESS_MAX {
-            // The other groups share the dropped request, and must not confirm a revision that this group has not
-            // reached. With 0, the client gets no response.
+            // The response to a request has its `min_revision`, the lowest revision that a group has reported. Without
+            // a report of this group, that revision could be too high. So set 0, which suppresses the response.
             requests.remove(client_indices[0]).min_revision.store(0, Ordering::Relaxed);
         }
         requests.push(progress);
@@ -298,6 +301,8 @@ impl Group {
         } else {
             let (number, sender) = (watch.number, watch.sender.clone());
             // The client's pending progress requests must get no response, because this watcher now lacks events.
+            // A new generation suppresses all these responses, also for requests that this group does not have.
+            // `min_revision = 0` would only affect a single request.
             watch.progress_generation.increment();
             // The watcher returns to the shared watch when it has advanced by at least one revision, and has reached
             // the start of `history`.
@@ -430,6 +435,7 @@ async fn send_missing_events(
     watch: &mut ClientWatch,
     return_revision: i64,
 ) -> Result<(), Error> {
+    // The loop also ends if the client disconnects, because `confirm` then returns true.
     while !watch.is_created {
         watch.is_created = watch.confirm(watch.next_revision - 1);
         if !watch.is_created {

@@ -1,8 +1,10 @@
 //! Tests the service Election with a [`FakeStore`], which keeps its keys in memory.
 //!
 //! `FakeStore::new` takes the ids of the existing leases, and the store starts at revision 1. The election is named
-//! `e`, so the key of a candidate is `e/<lease id in hex>`. `wait_for_idle_watches(n)` returns once watches have found
-//! no new event `n` times in total. The tests use it to wait until a candidate or an observer is blocked.
+//! `e`, so the key of a candidate is `e/<lease id in hex>`.
+//!
+//! The store counts each time that a watch blocks because it has no new event. `wait_for_idle_watches(n)` returns when
+//! this count reaches `n`. The tests use it to wait until a candidate or an observer is blocked.
 
 use super::super::fake_store::{FIRST_LEASE, FakeStore, revision, status_of};
 use super::*;
@@ -84,7 +86,8 @@ async fn a_leader_proclaims_and_resigns() {
     resign(&store, ResignRequest { leader: Some(key) }).await.unwrap();
 }
 
-/// `Proclaim` and `Resign` are rejected without the field `leader`, before a lease is granted.
+/// `Proclaim` and `Resign` grant a lease if their field `leader` names none. A request without that field is rejected,
+/// and grants no lease.
 #[tokio::test]
 async fn proclaim_and_resign_require_the_leader_field() {
     let store = FakeStore::new(&[]);
@@ -94,8 +97,8 @@ async fn proclaim_and_resign_require_the_leader_field() {
     let resigned = resign(&store, ResignRequest::default()).await;
     assert_eq!(status_of(resigned.unwrap_err()), expected);
     assert!(store.granted().is_empty());
-    // If the field `leader` has no lease, one is granted, even if the request then fails. So the campaign, which has no
-    // lease either, gets the second id.
+    // This request grants a lease, although it then fails. So the campaign, which names no lease either, gets the
+    // second lease id.
     let leader = Some(LeaderKey { key: "e/a".into(), rev: 2, ..LeaderKey::default() });
     proclaim(&store, ProclaimRequest { leader, value: "v".into() }).await.unwrap_err();
     assert_eq!(store.granted().len(), 1);

@@ -12,7 +12,7 @@ impl Driver {
         entries
     }
 
-    /// Returns the index of the last applied entry, and raft's configuration. Returns `None` while a snapshot is being
+    /// Returns the index `applied`, and raft's configuration at that index. Returns `None` while a snapshot is being
     /// installed, because raft already uses the configuration of the snapshot.
     pub(crate) fn configuration(&self) -> Option<(u64, ConfState)> {
         if self.raw.has_unstable_snapshot() {
@@ -26,7 +26,7 @@ impl Driver {
         Some((self.applied, conf_state))
     }
 
-    /// Returns the index of the last entry that raft knows to be applied.
+    /// Returns the index of the last entry that the apply stage has reported to the driver as applied.
     pub(crate) fn applied(&self) -> u64 {
         self.applied
     }
