@@ -35,10 +35,10 @@ pub struct Config {
 /// An error that prevents the start of a member inside a program.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting does not exist, or its value cannot be parsed.
+    /// A parse error: a setting does not exist, or its value has the wrong format.
     #[error(transparent)]
     Setting(#[from] FlagError),
-    /// A parsed value is not allowed, or conflicts with another setting.
+    /// A validation error: all settings were parsed, but a value is not allowed, or conflicts with another setting.
     #[error(transparent)]
     Settings(#[from] ConfigError),
     /// The start failed.
@@ -133,6 +133,7 @@ impl Config {
     /// # Errors
     /// [`Error`] if a setting is invalid, or the start fails, for example because a port is in use.
     pub async fn start(self) -> Result<Member, Error> {
+        // `Opened` is a member whose ports are open, but which has not started yet.
         let mut member = Opened::open(self.check()?).await?.start().await?;
         member.serve();
         Ok(member)

@@ -23,8 +23,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 limits::limit! {
-    /// Pause before a call is repeated. A unary call only pauses once its failed attempts exceed half the number of
-    /// endpoints. Without the pause, a client would send thousands of requests while the members elect a leader.
+    /// Pause before a call is repeated. A unary call is repeated without a pause until its failed attempts exceed half
+    /// the number of endpoints. Without the pause, a client would send thousands of requests while the members elect a
+    /// leader.
     const CALL_RETRY_DELAY: Duration = Duration::from_millis(25), random_min Duration::from_millis(1);
 
     /// Maximum number of attempts of a unary call, as in etcd's clients. The limit also applies to calls without a
@@ -36,7 +37,7 @@ limits::limit! {
     pub(crate) const RETRY_JITTER_PERCENT: u64 = 10, random_min 0;
 }
 
-/// Sends requests. Clones share the connections and the login.
+/// The part of a client that sends its requests. Clones share the connections and the login.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pool: Pool,
@@ -144,7 +145,7 @@ impl Caller {
     }
 
     /// Sends a request until it succeeds or must not be repeated. `last_error` receives the error of each failed
-    /// attempt, so that the caller can report the latest one after a timeout.
+    /// attempt, so that `send` can report the latest one after a timeout.
     async fn send_with_retries(
         &self,
         method: Method,
@@ -259,8 +260,9 @@ impl Caller {
         call
     }
 
-    /// Sends a request whose response has several messages. Compat: as in etcd's client, this needs no leader, so that
-    /// a member that has lost its quorum can still be backed up.
+    /// Starts a server-streaming call, such as the download of a snapshot, and sends `frame` as its only request.
+    /// Compat: as in etcd's client, this needs no leader, so that a member that has lost its quorum can still be backed
+    /// up.
     pub(crate) async fn send_download(&self, path: &'static str, frame: Bytes) -> Result<Call> {
         let opening = async {
             loop {

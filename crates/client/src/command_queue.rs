@@ -18,7 +18,7 @@ struct Inner<C> {
 #[derive(Debug)]
 struct State<C> {
     commands: Vec<C>,
-    /// Whether a task processes the commands.
+    /// Whether a task processes the commands. Only `try_stop` resets this, so it stays true if the task is dropped.
     has_task: bool,
 }
 
@@ -58,6 +58,7 @@ impl<C> CommandQueue<C> {
     }
 
     /// Records that a task processes the queue. Returns true if no task was running; the caller must then start one.
+    /// Call `push` first, because a running task can stop whenever the queue is empty.
     pub(crate) fn try_start(&self) -> bool {
         !std::mem::replace(&mut self.state().has_task, true)
     }

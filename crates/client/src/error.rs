@@ -12,8 +12,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The cluster returned an error that etcd defines. After some of these errors, such as timeouts, a change may
-    /// still have been applied: see [`Error::is_uncertain`].
+    /// Any error from the cluster that etcd defines: a rejection, but also a timeout in the server. So despite the name
+    /// of this variant, a change may have been applied: see [`Error::is_uncertain`].
     #[error("{0}")]
     Refused(#[from] api::Error),
     /// An error that etcd does not define. It usually comes from a server or a proxy, but the client also uses it, for
@@ -26,7 +26,7 @@ pub enum Error {
         message: String,
     },
     /// The cluster has accepted the request, but its response is malformed, or longer than the limit in the client's
-    /// settings. If the request was a change, it has been applied.
+    /// settings. A change has been applied, but its result is unknown, so `is_uncertain` returns true.
     #[error("{message}")]
     InvalidResponse {
         /// The corresponding gRPC status code.
@@ -37,7 +37,7 @@ pub enum Error {
     /// No response arrived in time, or no member was reachable. A change may have been applied.
     #[error("no answer within {patience:?}{}", format_cause(.cause.as_deref()))]
     TimedOut {
-        /// The time limit of the call.
+        /// The timeout of the call, which has expired.
         patience: Duration,
         /// The last error before the timeout.
         cause: Option<Arc<str>>,
@@ -83,7 +83,7 @@ impl Error {
         }
     }
 
-    /// Returns true if a change that failed with this error may have been applied nevertheless.
+    /// Returns true if a change that failed with this error was applied, or may have been applied.
     ///
     /// This includes `NoSpace`: as in etcd, a change remains applied if a member only notices the exceeded quota while
     /// it applies the change. So an uncertain error does not imply that a repeated request can succeed.
@@ -177,7 +177,7 @@ mod tests {
     /// The list of uncertain errors must be complete, because programs assume that a change had no effect after any
     /// other error, and may repeat it.
     #[test]
-    fn only_errors_with_an_unknown_outcome_are_uncertain() {
+    fn errors_that_can_follow_an_applied_change_are_uncertain() {
         let all = E::ALL.iter().copied();
         let uncertain = all.filter(|error| Error::Refused(*error).is_uncertain());
         let expected = [

@@ -1,8 +1,8 @@
-//! [`Command`] defines a command in a table. [`Call`] is a running command with its arguments,
-//! flags and output format, and is passed to the command's function.
+//! [`Command`] defines a command or a group of commands. [`Call`] is a running command with its arguments, flags and
+//! output format, and is passed to the command's function.
 //!
-//! A `path` of commands starts with the root of the table, continues with the groups, and ends with
-//! the command itself.
+//! The commands of a program form a tree. A *command path* leads from the root through the groups to one command, as in
+//! `quoratectl endpoint health`. The fields named `path` contain command paths.
 
 use crate::exit::Exit;
 use crate::flag::{Flag, Flags, Value};
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// An argument of the command line. Keys and values can contain any bytes.
 pub(crate) type Word = Vec<u8>;
 
-/// Returns an argument as a path. It need not be valid UTF-8.
+/// Returns an argument as a file path. It need not be valid UTF-8.
 #[must_use]
 pub fn path(word: &[u8]) -> PathBuf {
     use std::os::unix::ffi::OsStrExt as _;
@@ -149,17 +149,19 @@ impl Command {
     }
 }
 
-/// Returns all flags that the last command of `path` accepts: its own, and those that the root and the groups share
-/// with their subcommands.
-pub(crate) fn accepted_flags(path: &[&'static Command]) -> impl Iterator<Item = &'static Flag> {
-    let (last, groups) = path.split_last().expect("a path has a command");
+/// Returns all flags that the last command of `command_path` accepts: its own, and those that the root and the groups
+/// share with their subcommands.
+pub(crate) fn accepted_flags(
+    command_path: &[&'static Command],
+) -> impl Iterator<Item = &'static Flag> {
+    let (last, groups) = command_path.split_last().expect("a path has a command");
     let shared = groups.iter().flat_map(|group| group.flags).filter(|flag| flag.is_shared);
     last.flags.iter().chain(shared).collect::<Vec<_>>().into_iter()
 }
 
 /// Returns the full name of a command, as in `quoratectl endpoint health`.
-pub(crate) fn full_name(program: &str, path: &[&'static Command]) -> String {
-    let names = path.iter().skip(1).map(|command| command.name);
+pub(crate) fn full_name(program: &str, command_path: &[&'static Command]) -> String {
+    let names = command_path.iter().skip(1).map(|command| command.name);
     std::iter::once(program).chain(names).collect::<Vec<_>>().join(" ")
 }
 

@@ -8,7 +8,7 @@
 //!
 //! Source: gofail `runtime/http.go`.
 
-use crate::points::{NAMES, disable, enable_and_respond, status};
+use crate::points::{NAMES, disable, enable_and_respond, status as failpoint_status};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -46,10 +46,11 @@ fn handle(stream: TcpStream) -> std::io::Result<()> {
     let mut body = String::new();
     reader.take(length).read_to_string(&mut body)?;
     let name = target.trim_start_matches('/');
-    let (status, text, terms_to_enable) = route(&method, name, &body);
+    let (http_status, text, terms_to_enable) = route(&method, name, &body);
     let length = text.len();
-    let response =
-        format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{text}");
+    let response = format!(
+        "HTTP/1.1 {http_status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{text}"
+    );
     let mut stream = stream;
     let mut send = || stream.write_all(response.as_bytes());
     match terms_to_enable {
@@ -58,18 +59,18 @@ fn handle(stream: TcpStream) -> std::io::Result<()> {
     }
 }
 
-/// The status, the body, and the terms to enable when the response is sent.
-type Response = (&'static str, String, Option<String>);
+/// The HTTP status and the body of the response. For a valid `PUT`, also the terms that the caller must enable.
+type RouteResult = (&'static str, String, Option<String>);
 
 /// Returns the response to a request. A `DELETE` takes effect here. For a `PUT`, the caller enables
 /// the failpoint with `enable_and_respond`, which keeps an action such as `panic` from stopping the process
 /// before the response is sent.
-fn route(method: &str, name: &str, body: &str) -> Response {
+fn route(method: &str, name: &str, body: &str) -> RouteResult {
     let bad_request = |text: String| ("400 Bad Request", text + "\n", None);
     match (method, name) {
         ("GET", "") => {
             let lines = NAMES.iter().map(|name| {
-                let terms = status(name).map(|(terms, _)| terms).unwrap_or_default();
+                let terms = failpoint_status(name).map(|(terms, _)| terms).unwrap_or_default();
                 format!("{name}={terms}\n")
             });
             ("200 OK", lines.collect(), None)
@@ -79,7 +80,7 @@ fn route(method: &str, name: &str, body: &str) -> Response {
                 Some(point) => (point, true),
                 None => (name, false),
             };
-            match status(point) {
+            match failpoint_status(point) {
                 Ok((_, count)) if wants_count => ("200 OK", format!("{count}\n"), None),
                 Ok((terms, _)) => ("200 OK", terms + "\n", None),
                 Err(error) => ("404 Not Found", format!("failed to GET: {error}\n"), None),

@@ -1,7 +1,11 @@
 //! Responds to the requests of the peer protocol, which `serve.rs` receives. Source: etcd rafthttp/http.go.
 //!
-//! The order of the checks, all status codes and all error texts are those of etcd, because members that run etcd act
-//! on them.
+//! The order of the checks, the status codes and the error texts follow etcd, because members that run etcd act on
+//! them. One difference: a POST request of a removed member is rejected before its body is read, and with another text
+//! than etcd's. In that case, etcd acts only on the status 403.
+//!
+//! A *peer* is a known member of the cluster. A *remote* is a member that is not known to be in the cluster yet, but to
+//! which raft's responses can be sent.
 
 use crate::local::{PEER_URLS, RAFT_TO, SERVER_FROM};
 use crate::raft::Traffic;
@@ -81,8 +85,8 @@ impl Transport {
             return http_error(StatusCode::GONE, "removed member");
         }
         let Some(queue) = shared.stream_queue(from, kind) else {
-            // The sender is not a peer, but may be a new member that the local member does not know yet. As a remote,
-            // it can receive messages in POST requests. It repeats its request for the stream.
+            // The sender may be a new member that the local member does not know yet. Add it as a remote, so that
+            // messages can be sent to it in POST requests. The sender will repeat its request for the stream.
             self.add_sender_as_remote(from, headers);
             return http_error(StatusCode::NOT_FOUND, "error sender not found");
         };
@@ -103,7 +107,7 @@ impl Transport {
 
     /// Receives one raft message, which is the body of a POST request. etcd calls this transport the pipeline.
     async fn receive_message(&self, request: Request<Incoming>) -> Response<ResponseBody> {
-        if let Some(rejection) = self.reject_post(&request) {
+        if let Some(rejection) = self.check_post_and_add_remote(&request) {
             return rejection;
         }
         let from = request.headers().get(SERVER_FROM).and_then(|from| from.to_str().ok());
@@ -128,7 +132,7 @@ impl Transport {
 
     /// Receives a snapshot: its message, followed by the database.
     async fn receive_snapshot(&self, request: Request<Incoming>) -> Response<ResponseBody> {
-        if let Some(rejection) = self.reject_post(&request) {
+        if let Some(rejection) = self.check_post_and_add_remote(&request) {
             return rejection;
         }
         let mut body = request.into_body();
@@ -146,7 +150,7 @@ impl Transport {
         if message.r#type() != MessageType::MsgSnap {
             return http_error(StatusCode::BAD_REQUEST, "wrong raft message type");
         }
-        if let Some(rejection) = self.reject_message(&message) {
+        if let Some(rejection) = self.check_message(&message) {
             return rejection;
         }
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index());
@@ -157,6 +161,7 @@ impl Transport {
         let transfer = is_peer.then(|| Transfer::receiving(&raft, from));
         let body = snapshot_body(database_start, body, idle_timeout).inspect_ok(move |part| {
             if is_peer {
+                // `note` records the traffic in the metrics.
                 raft.note(from, Traffic::Received { bytes: part.len() as u64 });
             }
         });
@@ -172,7 +177,7 @@ impl Transport {
         self.process(message).await
     }
 
-    /// Reports traffic for the metrics, if the sender is a peer.
+    /// Records traffic in the metrics (with `Raft::note`), if the sender is a peer.
     fn report_traffic(&self, from: u64, traffic: Traffic) {
         if self.shared.is_peer(from) {
             self.shared.raft.note(from, traffic);
@@ -181,7 +186,10 @@ impl Transport {
 
     /// Checks the method and the headers of a POST request. Returns the response if the request is rejected. Otherwise,
     /// adds an unknown sender as a remote.
-    fn reject_post(&self, request: &Request<Incoming>) -> Option<Response<ResponseBody>> {
+    fn check_post_and_add_remote(
+        &self,
+        request: &Request<Incoming>,
+    ) -> Option<Response<ResponseBody>> {
         if request.method() != Method::POST {
             return Some(method_not_allowed("POST"));
         }
@@ -200,7 +208,7 @@ impl Transport {
     }
 
     /// Checks the sender, the receiver and the type of a message. Returns the response if the message is rejected.
-    fn reject_message(&self, message: &Message) -> Option<Response<ResponseBody>> {
+    fn check_message(&self, message: &Message) -> Option<Response<ResponseBody>> {
         if self.shared.raft.is_id_removed(message.from()) {
             return Some(http_error(StatusCode::FORBIDDEN, "removed member"));
         }
@@ -221,7 +229,7 @@ impl Transport {
             warn!(from, "ignored a local raft message received from a peer");
             return no_content();
         }
-        if let Some(rejection) = self.reject_message(&message) {
+        if let Some(rejection) = self.check_message(&message) {
             return rejection;
         }
         match self.shared.raft.process(message).await {
@@ -233,9 +241,8 @@ impl Transport {
         }
     }
 
-    /// Adds the sender of a request as a remote, with the peer URLs in the request's headers. A remote is a member that
-    /// is not yet known to be in the cluster, but to which raft's responses can be sent. Does nothing if the sender is
-    /// a peer, or if the URLs are missing or invalid.
+    /// Adds the sender of a request as a remote, with the peer URLs in the request's headers. Does nothing if the
+    /// sender is a peer, or if the URLs are missing or invalid.
     fn add_sender_as_remote(&self, id: u64, headers: &HeaderMap) {
         let urls = headers.get(PEER_URLS).and_then(|urls| urls.to_str().ok()).unwrap_or_default();
         let urls: Result<Vec<_>, _> = urls.split(',').map(PeerUrl::parse).collect();
@@ -246,6 +253,7 @@ impl Transport {
 }
 
 /// Returns the response to a health probe. etcd uses `Now` to measure the difference between the two clocks.
+/// `Now` has the time format of Go's JSON: RFC 3339 with nanoseconds.
 fn probe_response() -> Response<ResponseBody> {
     let now = DateTime::<Utc>::from(SystemTime::now());
     let now = now.to_rfc3339_opts(SecondsFormat::Nanos, true);

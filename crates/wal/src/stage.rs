@@ -1,9 +1,9 @@
 //! Group commit: combines all waiting appends into one write and one sync.
 //!
-//! [`WalStage`] (the *stage*) has no thread and no clock. Its owner calls `step` with a group of requests, and receives
-//! their acknowledgements. In a member, the owner is the server's `LogStage`. Other programs can use [`spawn`], which
-//! runs a stage on its own thread. Requests that arrive during a sync are handled together in the next step, so groups
-//! grow with the latency of the disk.
+//! [`WalStage`] is the stage of a member's pipeline that writes the log. It has no thread and no clock. The caller
+//! passes a group of requests to `step`, and receives their acknowledgements. In a member, the caller is the server's
+//! `LogStage`. Other programs can use [`spawn`], which runs a stage on its own thread. Requests that arrive during a
+//! sync are handled together in the next step, so groups grow with the latency of the disk.
 //!
 //! Invariants: acknowledgements are in the order of the requests. A request is acknowledged only after its data is as
 //! durable as requested. After a failure, there are no further acknowledgements.
@@ -27,7 +27,7 @@ pub struct Append<T> {
     pub token: T,
 }
 
-/// The owner of an open log, which appends to it in groups of requests.
+/// A pipeline stage that owns an open log, and appends groups of requests to it.
 #[derive(Debug)]
 pub struct WalStage {
     wal: Wal,
@@ -51,7 +51,8 @@ impl WalStage {
         }
         let mut sync = false;
         for append in inbox.iter() {
-            // `Wal::stage` only adds the request to the log's write buffer. `commit` below writes the buffer.
+            // In `Wal::stage`, "stage" is a verb: the method only adds the request to the log's write buffer. `commit`
+            // below writes the buffer.
             match self.wal.stage(&append.hard_state, &append.entries) {
                 Ok(must_sync) => sync |= must_sync | append.must_sync,
                 // Earlier requests of the group are already in the log's write buffer, and a retry would add them a
@@ -86,8 +87,10 @@ impl WalStage {
 }
 
 /// Maximum number of requests that wait for the log's thread, which `spawn` starts.
+// Tests can change `LOG_QUEUE_MAX`. `in_release` returns its unchanged value.
 pub const QUEUE_MAX: usize = LOG_QUEUE_MAX.in_release();
 
+// `random_min` is the lowest value that randomized tests choose for a limit.
 limits::limit! {
     /// Maximum number of requests that wait for the log's thread. Usually, fewer requests than this arrive during one
     /// sync, even of a slow disk. So a full queue means that the disk cannot keep up, and the sender waits.

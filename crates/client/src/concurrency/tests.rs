@@ -132,6 +132,8 @@ async fn acquire(
     is_read_write: bool,
     random: &mut Rng,
 ) -> Result<Option<(Lock, Access)>> {
+    // A mutex is always exclusive, so the first arm ignores the random number. For a read-write lock, the number
+    // selects the access.
     let (access, waiting): (_, Boxed<'_, Result<Lock>>) = match random.below(2) {
         _ if !is_read_write => (Access::Exclusive, boxed(session.lock("l"))),
         0 => (Access::Exclusive, boxed(session.write_lock("l"))),
@@ -287,6 +289,7 @@ fn keys_of_negative_leases_have_the_same_format_as_in_go() {
     }
 }
 
+/// `held_condition` returns a comparison for transactions, which is true while the lock or the leadership is held.
 #[tokio::test(start_paused = true)]
 async fn the_conditions_of_locks_and_leaders_are_true_until_their_lease_ends() {
     let server = FakeServer::default();

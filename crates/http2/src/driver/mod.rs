@@ -44,7 +44,7 @@ use tokio::time::Sleep;
 
 /// A connection with its transport, handler and service.
 pub(crate) struct Driver<S, H: Handler, F> {
-    /// The transport, such as a TCP or TLS connection. It is not a stream of HTTP/2.
+    /// The transport, such as a TCP or TLS connection. Everywhere else in this file, "stream" means an HTTP/2 stream.
     stream: S,
     handler: H,
     service: F,
@@ -73,8 +73,8 @@ pub(crate) struct Driver<S, H: Handler, F> {
     /// Tasks of requests that the service handles.
     tasks: JoinSet<()>,
     timer: Timer,
-    /// Whether the connection has, or waits for, permission to produce a part of a large response.
-    /// Only a few connections may do so at a time ([`crate::Turns`]).
+    /// Whether the connection has a *turn*, or waits for one. A large response is produced in parts, and a turn is the
+    /// permit to produce one part. Only a few connections have a turn at a time ([`crate::Turns`]).
     turn: TurnState,
     /// The time since which the transport has accepted no output. None if no write is blocked.
     blocked_since: Option<Instant>,
@@ -94,6 +94,7 @@ impl<H: Handler> Call<H> {
     /// Returns the state that the connection's task shares with the call's responders.
     fn state(&self) -> &CallState<H::Response> {
         match self {
+            // `queued` and `sent` are called only for bytes of a response body, and a rejection has no body.
             Self::Unassigned => unreachable!("such a request has a response without a body"),
             Self::Fast(fast) => &fast.state,
             Self::Service(call) => &call.state,
@@ -192,13 +193,15 @@ where
             if written.is_ready() && self.input_closed {
                 return Poll::Ready(self.result_after_disconnect());
             }
+            // Produce the next part of a large response, if the connection has the permit for it (see `turn`).
             let had_turn = self.produce_part(cx);
             let has_progress =
                 has_read || had_turn || (output_was_full && !self.connection.is_output_full());
             // `poll_write` can also move data from the queues of the streams to the output. That can
             // end the last call or reopen a window, so another round is needed.
             let has_sent_queued = self.connection.queued() < queued_before_write;
-            // `try_sleep` fails if the outbox has new entries. Otherwise, the next entry will wake the task.
+            // `try_sleep` returns false if the outbox has new entries. Otherwise, it marks this task as waiting, so
+            // that the next entry wakes the task.
             if !has_progress && !has_sent_queued && self.outbox.try_sleep() {
                 self.free_idle_memory();
                 ready!(self.poll_timer(cx, now));

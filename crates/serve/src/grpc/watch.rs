@@ -1,6 +1,7 @@
 //! The service Watch. [`RequestHandler`] checks requests and passes them to the member. The member produces *items*
 //! ([`WatchItem`]), which [`response`] converts to responses. The fast path for gRPC (`fast_calls/watch.rs`), which
-//! needs no task for each call, uses `RequestHandler` and `response` directly. All other transports use [`watch`].
+//! needs no task for each call, uses `RequestHandler` and `response` directly. Clients in the same process use
+//! `WatchSession`, and all other transports use [`watch`].
 
 use crate::caller::Caller;
 use crate::grpc::OVERHEAD_BYTES;
@@ -153,6 +154,7 @@ impl WatchSession {
 /// configured, so that not all streams are notified at the same time.
 pub(crate) fn progress_period(server: &Server, stream: &WatchHandle) -> Duration {
     let period = server.config().watch_progress_interval;
+    // The sequence number of the stream selects the jitter: 0 to 99 thousandths of the interval.
     let period = period + period / 1000 * (stream.number() % 100);
     period.max(Duration::from_millis(1))
 }
@@ -179,6 +181,8 @@ impl RequestHandler {
                     self.counter.created(range);
                 }
                 if let Some(ranges) = &self.ranges {
+                    // `ranges` matches responses to create requests by their order. So it needs an entry for a rejected
+                    // request too, which is `None`.
                     ranges.record_request(checked.as_ref().ok().cloned().flatten());
                 }
                 match checked {

@@ -76,9 +76,11 @@ async fn check_compactions(server: &Server, hashes: &mut CompactionHashes) {
         if others.is_empty() {
             continue;
         }
-        // `None` means that the reported hashes are equal, but some members have reported none.
+        // `compare` has three results:
+        // - `None`: the hashes are equal, but some members have reported none. Try the next older compaction.
+        // - An empty list: all members have reported the same hash.
+        // - A list of ids: the hashes differ, and each id needs an alarm.
         let Some(corrupt) = hashes.compare(server.id(), own, &others) else { continue };
-        // The list is empty if all members have the same hash.
         for member in corrupt {
             raise_corrupt_alarm(server, member).await;
         }

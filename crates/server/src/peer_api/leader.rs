@@ -50,7 +50,8 @@ pub(super) async fn renew_many(
     }
 }
 
-/// Returns the remaining and the granted time to live of a lease, and its keys if they are requested.
+/// Handles a forwarded `LeaseTimeToLive` request. Returns the remaining and the granted time to live of a lease, and
+/// its keys if they are requested.
 pub(super) async fn lease_times(
     server: &Server,
     request: Request<Incoming>,
@@ -79,7 +80,8 @@ pub(super) async fn lease_times(
     }
 }
 
-/// Promotes a learner. Compat: as in etcd, the id in the path is decimal, and not hexadecimal as usual.
+/// Promotes a learner. Compat: as in etcd, the id in the path is decimal, and not hexadecimal as usual. Unlike
+/// etcd, this function does not check the client's token.
 pub(super) async fn promote(server: &Server, method: &Method, id: &str) -> Response<ResponseBody> {
     if method != Method::POST {
         return method_not_allowed("POST");

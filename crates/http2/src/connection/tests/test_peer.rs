@@ -11,8 +11,10 @@ use grpc::PREFACE;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The server's side of a connection. The test plays the client: the methods pass the client's frames to the
-/// connection, and return the server's frames. `id` is a stream id, or 0 for the whole connection, except in
+/// The server's side of a connection. The test acts as the client.
+///
+/// `request`, `data`, `widen` and the methods whose names start with `receive` pass frames of the client to the server.
+/// `sent` and `frames` return the frames of the server. `id` is a stream id, or 0 for the whole connection, except in
 /// `receive_setting`.
 pub(super) struct TestPeer {
     pub(super) connection: Connection<SentBytes>,
@@ -76,7 +78,7 @@ impl TestPeer {
         self.connection.send_head(key, b"\x88", true);
     }
 
-    /// Receives a DATA frame of `len` bytes that the connection must drop, for example on a closed stream.
+    /// Receives a DATA frame of `len` bytes, for example on a closed stream, and asserts that the connection drops it.
     pub(super) fn data(&mut self, id: u32, len: usize) {
         let events = self.receive_frame(frame::DATA, 0, id, &vec![0; len]).expect("valid DATA");
         assert!(events.is_empty(), "the connection drops the data without an event");

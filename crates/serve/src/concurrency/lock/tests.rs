@@ -1,8 +1,10 @@
 //! Tests of the Lock service with a store in memory.
 //!
 //! `FakeStore::new` takes the ids of the leases that exist. The store starts at revision 1. The key of a client is the
-//! name of the lock, a slash, and the id of the client's lease in hexadecimal. `wait_for_idle_watches(n)`
-//! returns once watches have found no new event `n` times in total. The tests use it to wait until a client is blocked.
+//! name of the lock, a slash, and the id of the client's lease in hexadecimal.
+//!
+//! A client that waits for the lock blocks in a watch. `wait_for_idle_watches(n)` returns when clients have blocked `n`
+//! times since the store was created.
 
 use super::super::fake_store::{FIRST_LEASE, FakeStore, revision, status_of};
 use super::*;
@@ -145,6 +147,7 @@ async fn a_waiting_request_fails_and_deletes_its_key_if_its_watch_ends() {
         (canceled(""), Code::Unknown, "etcdserver: mvcc: required revision is a future revision"),
         (canceled(etcd_error), Code::Unknown, etcd_error),
         (canceled("other"), Code::FailedPrecondition, "other"),
+        // The watch ends without a cancellation: its last response is empty.
         (WatchResponse::default(), Code::Unknown, "lost watcher waiting for delete"),
     ] {
         let store = FakeStore::new(&[1, 2]);

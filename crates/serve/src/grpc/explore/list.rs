@@ -1,5 +1,5 @@
 //! Lists the keys and folders below a prefix. A *folder* stands for all keys that are equal up to the next slash after
-//! the prefix.
+//! the prefix. For example, below the prefix `a/`, the keys `a/b/1` and `a/b/2` form the folder `a/b/`.
 
 use super::{KEYS_PAGE_BYTES, KEYS_PAGE_ENTRIES, ReadResult, Reader, entries_max, key_entry};
 use crate::grpc::call::Call;
@@ -23,6 +23,7 @@ pub(crate) async fn list(
         let page_bytes = page.bytes;
         Ok((page, page_bytes))
     });
+    // `share` is the page's reservation in the memory budget, or `None` for a small page. It is kept with the response.
     let ReadResult { view, result: page, bytes, share } = reading.await?;
     // Add the read to the usage statistics.
     reader.count(&prefix, page.entries.len() as u64, bytes);
