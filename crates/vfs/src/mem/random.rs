@@ -19,7 +19,7 @@ impl Random {
     /// Returns a number in `0..bound`. Panics if `bound` is 0.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         // `index` converts a `u64` to a `usize`.
-        super::index(self.next() % bound as u64)
+        super::to_usize(self.next() % bound as u64)
     }
 
     /// Returns true with a probability of `odds` / 256.
